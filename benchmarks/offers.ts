@@ -30,7 +30,7 @@ const POLL = { everyMs: 250, limitMs: 1_800_000 };
 
 export const offers: Bench = {
   about: 'CPU time and memory of a seeder that gets many offers at once',
-  parts: [],
+  parts: ['in-place'],
   sizeBytes: 8 * 2 ** 20,
   async run(options) {
     const { directory, offerCount, signal, notify } = options;
@@ -38,9 +38,12 @@ export const offers: Bench = {
     try {
       const cluster = await createCluster({ command: await bundled(directory, signal), directory });
       lifecycle.onClose('the daemons', () => cluster.stop());
-      const glance = await startGlance(join(cluster.root, 'glance'), lifecycle);
+      const files = join(cluster.root, 'glance');
+      const glance = await startGlance(files, lifecycle);
+      const inPlace = ['--origin', 'glance-store', '--origin-path', files, '--in-place', 'true'];
+      const flags = ['--watch', '1m', ...(options.only.includes('in-place') ? inPlace : [])];
       // The hosts must know the id of the seeder, so it runs once before them.
-      const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags: ['--watch', '1m'] });
+      const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags });
       await seeder.member().client.call(listNow);
       await seeder.kill('SIGTERM');
       const hosts: GatewayNode[] = [];

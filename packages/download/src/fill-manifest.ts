@@ -1,9 +1,10 @@
 /** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
 import { chunkNeeds } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import { imageSteps, type VerifiedStep } from '@quarry/image';
+import { findBadChunks, imageSteps } from '@quarry/image';
+import type { BlockReaderDeps, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
-import { differs, verifiedSteps } from './direct/verified-steps.ts';
+import { differs, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
 import { planFetch } from './file/plan-fetch.ts';
 import { runFetch, type ChunkCounts } from './file/run-fetch.ts';
@@ -71,7 +72,7 @@ export async function fillFromManifest(
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the store
  */
 export async function fillFromBlocks(
-  deps: Pick<FillDeps, 'store'>,
+  deps: Pick<FillDeps, 'store'> & Pick<BlockReaderDeps, 'compute'>,
   image: DescribedManifest,
   blocks: AsyncIterable<VerifiedStep>,
   { signal, skippedPacks }: Abortable & { readonly skippedPacks: ReadonlySet<PackId> },
@@ -82,11 +83,23 @@ export async function fillFromBlocks(
   await addPacks(deps, stored, { signal });
   const range = { from: 0, to: image.manifest.imageBytes };
   const steps = await Array.fromAsync(imageSteps(image.manifest, descriptorOf, range));
+  const isSkipped = ({ descriptor }: StepPart): boolean => skippedPacks.has(descriptor.id);
+  // Threads can hash shared memory, so a seeder compares one image on each core.
+  const pool = deps.compute?.blocks.openPool();
+  const allocate = ({ length, parts }: ImageStep): Uint8Array =>
+    pool && parts.every(isSkipped) ? pool.take().subarray(0, length) : new Uint8Array(length);
+  const compare = async (part: StepPart, bytes: Uint8Array): Promise<void> => {
+    const [chunk] = await findBadChunks(deps, part, bytes.subarray(part.at, part.at + part.length));
+    if (chunk !== undefined) throw differs({ pack: part.descriptor.id, chunk });
+  };
   let comparedBytes = 0;
-  for await (const { length, pieces } of verifiedSteps(steps, range, () => blocks)) {
+  for await (const { length, parts, bytes } of gatheredSteps(steps, range, () => blocks, allocate)) {
     comparedBytes += length;
-    const kept = pieces.filter(({ descriptor }) => !skippedPacks.has(descriptor.id));
-    await Promise.all(kept.map((piece) => deps.store.writePiece(piece, { signal })));
+    if (!bytes) continue;
+    await Promise.all(parts.filter(isSkipped).map((part) => compare(part, bytes)));
+    const pieces = parts.flatMap((part) => (isSkipped(part) ? [] : piecesOf(part, bytes)));
+    await Promise.all(pieces.map((piece) => deps.store.writePiece(piece, { signal })));
+    pool?.give(bytes);
   }
   if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
 }

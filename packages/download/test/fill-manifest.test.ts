@@ -1,6 +1,6 @@
 import { domain } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
-import { ingestImage, type VerifiedStep } from '@quarry/image';
+import { createCompute, ingestImage, type VerifiedStep } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -15,6 +15,8 @@ const CHUNK = 65_536;
 const { signal } = new AbortController();
 const runs = { numRuns: propertyRuns(10) };
 const anyBlockBytes = fc.oneof(fc.constant(CHUNK), fc.integer({ min: 1000, max: 20 * CHUNK }));
+/** Its blocks are used again, so they contain the bytes of earlier images. */
+const compute = createCompute({ maxThreads: 0 });
 const DIFFERS = { code: 'IMAGE_ORIGIN_DIFFERS' };
 /** Data, zeros, data, and zeros up to an end within a chunk. */
 const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
@@ -40,7 +42,7 @@ async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<
 
 async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep>, skipped: readonly PackId[] = []) {
   const node = createTestNode();
-  await fillFromBlocks(node, image, blocks, { signal, skippedPacks: new Set(skipped) });
+  await fillFromBlocks({ ...node, compute }, image, blocks, { signal, skippedPacks: new Set(skipped) });
   return node;
 }
 
@@ -52,6 +54,13 @@ describe('a manifest that is filled from the blocks of a file', () => {
       expect((await readImage(node, image.manifest)).equals(bytes)).toBe(true);
     });
     await fc.assert(property, runs);
+  });
+
+  test('is refused if a hole lies where the image has data', async () => {
+    const image = await cut(sparse);
+    await fill(image, blocksOf(sparse, CHUNK), image.manifest.packs);
+    const holed = Buffer.from(sparse).fill(0, 0, CHUNK / 2);
+    await expect(fill(image, blocksOf(holed, CHUNK / 2), image.manifest.packs)).rejects.toMatchObject(DIFFERS);
   });
 
   test('is refused if one byte differs, in a chunk or a run of zeros, also in a pack that is not stored', async () => {

@@ -1,6 +1,6 @@
 // The only way from a manifest and the store to the bytes of an image.
 import { addChunk, chunkDigest, chunkOffset, createChunkSet, digestEquals, digestOf } from '@quarry/content';
-import { hasChunk, limits } from '@quarry/content';
+import { hasChunk, isZero, limits } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
 import { ImageError, storeFailure } from './image-error.ts';
@@ -95,17 +95,29 @@ function cutTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): Veri
   return { offset: range.from, length: to - range.from, bytes: bytes?.subarray(range.from - offset, to - offset) };
 }
 
-/** Deletes the chunks from the store that do not match their digests, and throws if there are any. */
-async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, { signal }: AbortOptions) {
-  const { store, compute, logger } = deps;
-  const { descriptor, firstChunk, count } = part;
+/** The numbers of the chunks of a part that differ from their digests. `bytes` are those of the part. */
+export async function findBadChunks(
+  { compute }: Pick<BlockReaderDeps, 'compute'>,
+  { descriptor, firstChunk, count }: StepPart,
+  bytes: Uint8Array,
+): Promise<number[]> {
   const numbers = chunksFrom(firstChunk, count);
   const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
   const chunks = numbers.map((chunk) => bytes.subarray(offsetOf(chunk), offsetOf(chunk + 1)));
   const isShared = bytes.buffer instanceof SharedArrayBuffer;
   const digests = compute && isShared ? await compute.digests(chunks) : Buffer.concat(chunks.map(digestOf));
-  const digestAt = (i: number): Uint8Array => digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
-  const bad = numbers.filter((chunk, i) => !digestEquals(digestAt(i), chunkDigest(descriptor, chunk)));
+  return numbers.filter((chunk, i) => {
+    const digest = digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
+    // A thread returns zeros for a chunk of zeros. That is no digest, but a false descriptor could contain it.
+    return isZero(digest) || !digestEquals(digest, chunkDigest(descriptor, chunk));
+  });
+}
+
+/** Deletes the chunks from the store that do not match their digests, and throws if there are any. */
+async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, { signal }: AbortOptions) {
+  const { store, logger } = deps;
+  const { descriptor } = part;
+  const bad = await findBadChunks(deps, part, bytes);
   if (bad.length === 0) return;
 
   logger.warn('chunks in the store are damaged', { pack: descriptor.id, chunks: bad });

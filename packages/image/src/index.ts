@@ -5,7 +5,7 @@
  * - block-reader.ts reads the chunks of a range from the store, and verifies them.
  * - threads/ hashes and writes on other threads.
  */
-export { openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
+export { findBadChunks, openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
 export { checkRoom, findDestination, refuseForeignLinks } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';

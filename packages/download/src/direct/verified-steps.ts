@@ -34,6 +34,20 @@ export async function* verifiedSteps(
   range: ImageRange,
   open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
 ): AsyncGenerator<VerifiedStep & { readonly pieces: readonly VerifiedPiece[] }, void, undefined> {
+  for await (const { offset, length, parts, bytes } of gatheredSteps(steps, range, open))
+    yield { offset, length, bytes, pieces: bytes ? parts.flatMap((part) => piecesOf(part, bytes)) : [] };
+}
+
+/**
+ * Yields each step with its bytes, in memory from `allocate`. Checks the runs of zeros, but not the chunks.
+ * @throws as `verifiedSteps`
+ */
+export async function* gatheredSteps(
+  steps: readonly ImageStep[],
+  range: ImageRange,
+  open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
+  allocate = ({ length }: ImageStep): Uint8Array => new Uint8Array(length),
+): AsyncGenerator<ImageStep & { readonly bytes: Uint8Array | undefined }, void, undefined> {
   const [first, last] = [steps[0], steps.at(-1)];
   if (!first || !last) return;
   // Chunks can only be checked whole, but a run of zeros may reach far beyond the range.
@@ -47,17 +61,21 @@ export async function* verifiedSteps(
       const { offset, length, parts } = step;
       const start = Math.max(offset, block.offset);
       const part = block.bytes?.subarray(start - block.offset, offset + length - block.offset) ?? new Uint8Array();
-      if (parts.length > 0) (bytes ??= new Uint8Array(length)).set(part, start - offset);
-      else if (!isZero(part)) throw differs({ offset });
+      if (parts.length > 0) {
+        bytes ??= allocate(step);
+        if (block.bytes) bytes.set(part, start - offset);
+        else bytes.fill(0, start - offset, blockEnd - offset);
+      } else if (!isZero(part)) throw differs({ offset });
       if (Math.min(offset + length, to) > blockEnd) break;
-      const whole = bytes;
-      [index, bytes] = [index + 1, undefined];
-      yield { offset, length, bytes: whole, pieces: whole ? parts.flatMap((part) => piecesOf(part, whole)) : [] };
+      yield { ...step, bytes };
+      index += 1;
+      bytes = undefined;
     }
   }
 }
 
-function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8Array): VerifiedPiece[] {
+/** `bytes` are those of the part's step. @throws ImageError IMAGE_ORIGIN_DIFFERS */
+export function piecesOf({ descriptor, firstChunk, count, at }: StepPart, bytes: Uint8Array): VerifiedPiece[] {
   const { chunksPerPiece, offsets } = descriptor;
   const start = (offsets[firstChunk] ?? 0) - at;
   const pieces: VerifiedPiece[] = [];

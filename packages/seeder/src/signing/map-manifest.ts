@@ -1,8 +1,9 @@
 import { NOWHERE } from '@quarry/content';
 import type { ForeignFile, ImageHash, PackStore } from '@quarry/content';
 import { fillFromBlocks, type DescribedManifest } from '@quarry/download';
-import { chunkPlaces, createImageHasher, hasRun, type SparseSource, type VerifiedStep } from '@quarry/image';
-import type { Abortable } from '@quarry/runtime';
+import { chunkPlaces, createImageHasher, hasRun } from '@quarry/image';
+import type { Compute, SparseSource, VerifiedStep } from '@quarry/image';
+import type { Abortable, BufferPool } from '@quarry/runtime';
 import { badOffer } from './check-offer.ts';
 
 export interface MapOptions extends Abortable {
@@ -10,6 +11,8 @@ export interface MapOptions extends Abortable {
   readonly file: ForeignFile | undefined;
   /** The hash that the bytes must have. Undefined if a seeder has signed the manifest. */
   readonly expectedHash: ImageHash | undefined;
+  /** Gets the buffers of `source` back. */
+  readonly pool: BufferPool;
 }
 
 /**
@@ -18,10 +21,10 @@ export interface MapOptions extends Abortable {
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; SeederError SEEDER_BAD_OFFER; the errors of the origin and of the store
  */
 export async function mapManifest(
-  { store }: { readonly store: PackStore },
+  { store, compute }: { readonly store: PackStore; readonly compute: Compute },
   image: DescribedManifest,
   source: SparseSource,
-  { signal, file, expectedHash }: MapOptions,
+  { signal, file, expectedHash, pool }: MapOptions,
 ): Promise<void> {
   const places = file && store.referPack ? chunkPlaces(image.manifest, (pack) => image.descriptors.get(pack)) : [];
   const referred = [...places.values()].filter(
@@ -33,11 +36,12 @@ export async function mapManifest(
     for await (const block of blocksOf(source)) {
       await (block.bytes ? hasher?.update(block.bytes) : hasher?.updateZeros(block.length));
       yield block;
+      if (block.bytes) pool.give(block.bytes);
     }
   }
   try {
     const skippedPacks = new Set(referred.map(({ descriptor }) => descriptor.id));
-    await fillFromBlocks({ store }, image, hashed(), { signal, skippedPacks });
+    await fillFromBlocks({ store, compute }, image, hashed(), { signal, skippedPacks });
     if ((await hasher?.finish())?.value !== expectedHash?.value) throw badOffer('the file has another hash');
   } finally {
     await hasher?.discard();

@@ -1,5 +1,5 @@
 import { chunkNeeds, imageKeyOf, minus, plainBytesOf, refuseViewName } from '@quarry/content';
-import type { Domain, ForeignFile, Origin, OriginImage, PackDescriptor, PackId } from '@quarry/content';
+import type { Domain, ForeignFile, ImageHash, Origin, OriginImage, PackDescriptor, PackId } from '@quarry/content';
 import { fillFromSwarm, type DescribedManifest } from '@quarry/download';
 import { checkImageHash, ingestImage, openSparse, removeUnnamedPacks, type SparseSource } from '@quarry/image';
 import { codesOf, createKeyedSemaphore, errorCode, messageOf, type BufferPool } from '@quarry/runtime';
@@ -73,12 +73,11 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
 
 /** Resolves to false if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
 async function adopt(deps: SigningDeps, job: Job, signed: DescribedManifest): Promise<boolean> {
-  const { image, file, signal } = job;
+  const { image, file } = job;
   const isTaken =
     image.hash && (file ? isComplete(deps, signed.manifest) : await takeFromHosts(deps, image, signed, job));
   try {
-    const options = { signal, file, expectedHash: undefined };
-    if (!isTaken) await readOrigin(deps, job, undefined, (source) => mapManifest(deps, signed, source, options));
+    if (!isTaken) await mapOntoOrigin(deps, job, signed, undefined);
   } catch (error) {
     if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS') return false;
     throw error;
@@ -100,10 +99,8 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
   const reference = store.reference(manifest.packs);
   try {
     const newBytes = missingBytesOf(deps, offered);
-    if (file) {
-      const options = { signal, file, expectedHash: key.hash };
-      await readOrigin(deps, job, undefined, (source) => mapManifest(deps, offered, source, options));
-    } else {
+    if (file) await mapOntoOrigin(deps, job, offered, key.hash);
+    else {
       await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, label: image.ref }));
       await checkImageHash(deps, manifest, { expectedHash: key.hash, onBytes: job.onBytes, signal });
     }
@@ -128,21 +125,27 @@ async function cut(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, file, signal, confirm, discardOnFailure } = job;
   const { ref, domain, imageBytes, hash: expectedHash } = image;
   await deps.viewMaker?.awaitOriginal(image, { signal });
-  const pool = deps.compute.blocks.openPool();
   const options = { signal, discardOnFailure, ...(confirm && { confirm }) };
-  const { manifest, report } = await readOrigin(deps, job, pool, (source) =>
+  const { manifest, report } = await readOrigin(deps, job, (source, pool) =>
     ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options),
   );
   return { manifest, way: 'cut', newBytes: report.newBytes };
 }
 
+function mapOntoOrigin(deps: SigningDeps, job: Job, image: DescribedManifest, expectedHash: ImageHash | undefined) {
+  const { signal, file } = job;
+  return readOrigin(deps, job, (source, pool) =>
+    mapManifest(deps, image, source, { signal, file, expectedHash, pool }),
+  );
+}
+
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
 async function readOrigin<T>(
-  { originReads }: SigningDeps,
+  { originReads, compute }: SigningDeps,
   { origin, image, signal, pace, onProgress, onBytes }: Job,
-  pool: BufferPool | undefined,
-  use: (source: SparseSource) => Promise<T>,
+  use: (source: SparseSource, pool: BufferPool) => Promise<T>,
 ): Promise<T> {
+  const pool = compute.blocks.openPool();
   const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
   const holeBytes = skipped.reduce((sum, { length }) => sum + length, 0);
   const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
@@ -157,7 +160,7 @@ async function readOrigin<T>(
   }
   originReads.add(read);
   try {
-    return await use({ bytes: paced(), skipped });
+    return await use({ bytes: paced(), skipped }, pool);
   } finally {
     originReads.delete(read);
   }
