@@ -38,7 +38,7 @@ export class ClusterRead implements ClusterSource {
   readonly #signal: AbortSignal;
   readonly #writes = new Set<Promise<unknown>>();
   #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
-  #filling: Promise<unknown> = Promise.resolve();
+  #filling: Promise<void> = Promise.resolve();
   #receivedBytes = 0;
   #hasReadOrigin = false;
 
@@ -135,14 +135,8 @@ export class ClusterRead implements ClusterSource {
   /** Fills again after a failure, with growing pauses, and whenever the store loses chunks of the image. */
   async #keepFilling(): Promise<void> {
     const { store, clock } = this.#deps;
-    const { range, numbers, onChange, onCounts } = this.#options;
+    const { numbers, onChange } = this.#options;
     const signal = this.#signal;
-    const listener: FetchListener = {
-      onCounts,
-      onBytes: (bytes) => void (this.#receivedBytes += bytes),
-      onSpread: () => void (this.spreads += 1),
-      onQueued: () => void (this.waits += 1),
-    };
     let onLoss = (): void => {};
     // The packs of a deleted image stay readable, and a fill would make the store keep them.
     const isDamaged = (pack: PackId): boolean =>
@@ -151,11 +145,7 @@ export class ClusterRead implements ClusterSource {
     try {
       for (let pauseMs = 4 * numbers.retryMs; ; ) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
-        this.failure = undefined;
-        if (!this.#file.has(range))
-          this.#filling = this.#file
-            .fill([range], { ...listener, signal })
-            .catch((error) => (this.failure = { error }));
+        this.#filling = this.#fillOnce();
         await this.#filling;
         if (this.failure) {
           onChange();
@@ -165,6 +155,24 @@ export class ClusterRead implements ClusterSource {
       }
     } finally {
       stopListening();
+    }
+  }
+
+  /** Never rejects: an error is saved in `failure`. */
+  async #fillOnce(): Promise<void> {
+    const { range, onCounts } = this.#options;
+    this.failure = undefined;
+    if (this.#file.has(range)) return;
+    try {
+      await this.#file.fill([range], {
+        signal: this.#signal,
+        onCounts,
+        onBytes: (bytes) => void (this.#receivedBytes += bytes),
+        onSpread: () => void (this.spreads += 1),
+        onQueued: () => void (this.waits += 1),
+      });
+    } catch (error) {
+      this.failure = { error };
     }
   }
 }
