@@ -4,6 +4,7 @@ import { createDescriptorCache, imageSteps, type ImageRange, type VerifiedStep }
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
 import { missingSteps, verifiedSteps } from './direct/verified-steps.ts';
+import { isDiscarded } from './file/file-packs.ts';
 import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 import { openImageFile } from './file/image-file.ts';
 import { totalOf } from './file/run-fetch.ts';
@@ -138,9 +139,8 @@ export class ClusterRead implements ClusterSource {
     const { numbers, onChange } = this.#options;
     const signal = this.#signal;
     let onLoss = (): void => {};
-    // The packs of a deleted image stay readable, and a fill would make the store keep them.
-    const isDamaged = (pack: PackId): boolean =>
-      this.#file.manifest.packs.includes(pack) && store.present(pack) !== undefined;
+    // The packs of a deleted image stay readable, so they are no loss.
+    const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(store, pack);
     const stopListening = store.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
       for (let pauseMs = 4 * numbers.retryMs; ; ) {

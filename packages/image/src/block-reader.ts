@@ -9,7 +9,7 @@ import { imageSteps, type ImageRange, type StepPart, type VerifiedStep } from '.
 import type { Compute } from './threads/compute.ts';
 
 export interface BlockReaderDeps {
-  readonly store: Pick<PackStore, 'present' | 'readChunks' | 'dropChunks'>;
+  readonly store: Pick<PackStore, 'present' | 'readable' | 'readChunks' | 'dropChunks'>;
   readonly logger: Logger;
   /** Threads that hash blocks in shared memory. Default: the calling thread. */
   readonly compute?: Pick<Compute, 'digests' | 'blocks'> | undefined;
@@ -31,18 +31,15 @@ export interface BlockReaderOptions extends AbortOptions {
  */
 export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefined>;
 
-/** Open a reader for each read: it does not hash chunks again that arrive after this call. */
+/**
+ * Open a reader for each read: it does not hash chunks again that arrive after this call. The caller references the
+ * packs, so the reader goes on after the image was deleted.
+ */
 export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
   const { store } = deps;
   const { ranges, descriptorOf, allocate, signal } = options;
   const before = new Map(packsIn(manifest, ranges).map((pack) => [pack, store.present(pack)]));
-  const lastSeen = new Map(before);
 
-  // The store no longer lists a discarded pack, but a reader with a reference can still read it.
-  const presentOf = (pack: PackId): ChunkSet | undefined => {
-    lastSeen.set(pack, store.present(pack) ?? lastSeen.get(pack));
-    return lastSeen.get(pack);
-  };
   const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean => {
     const set = before.get(descriptor.id);
     // A pack that the store did not list may have been discarded, and can return with its old chunks.
@@ -53,7 +50,6 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     const into = block.subarray(at, at + length);
     await store.readChunks(descriptor.id, firstChunk, count, { into, signal }).catch((cause: unknown) => {
       if (errorCode(cause) !== 'STORE_CHUNK_ABSENT') throw storeFailure('an image was read', cause, signal);
-      lastSeen.delete(descriptor.id);
       throw badChunks(descriptor, chunksFrom(firstChunk, count), cause);
     });
     if (wasHere(part)) await verify(deps, part, into, { signal });
@@ -63,7 +59,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     const { value: step } = await imageSteps(manifest, descriptorOf, range).next();
     if (!step) throw new TypeError(`image ${manifest.id} has no byte ${range.from}`);
     if (step.parts.length === 0) return cutTo(range, { offset: step.offset, length: step.length, bytes: undefined });
-    const parts = presentStart(step.parts, presentOf);
+    const parts = presentStart(step.parts, (pack) => store.readable(pack));
     const last = parts.at(-1);
     if (!last) return undefined;
     const bytes = allocate(last.at + last.length);

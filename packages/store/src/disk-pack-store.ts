@@ -79,6 +79,11 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       const pack = known.find(id);
       return pack && copyChunkSet(pack.presence.present);
     },
+    readable(id) {
+      calls.check();
+      const pack = known.findAny(id);
+      return pack && copyChunkSet(pack.presence.present);
+    },
     access(id) {
       calls.check();
       const pack = known.find(id);

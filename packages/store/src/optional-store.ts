@@ -129,6 +129,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     },
     inventory: () => slot.store?.packs.inventory() ?? [],
     present: (pack) => slot.store?.packs.present(pack),
+    readable: (pack) => slot.store?.packs.readable(pack),
     access: (pack) => slot.store?.packs.access(pack),
     evictable: (maxBytes) => slot.store?.packs.evictable(maxBytes) ?? [],
     usage: () => slot.store?.packs.usage() ?? { packs: 0, presentBytes: 0, storedBytes: 0, pinnedPacks: 0 },

@@ -38,6 +38,8 @@ export interface PackStore {
   inventory(): Iterable<PackInventory>;
   /** A copy of the set of present chunks; undefined for an unknown pack. From memory. */
   present(pack: PackId): ChunkSet | undefined;
+  /** Like `present`, but also for a discarded pack that is still referenced. Only for the holder of a reference. */
+  readable(pack: PackId): ChunkSet | undefined;
   /** Which nodes may read a known pack from this host; undefined for an unknown pack. From memory. */
   access(pack: PackId): PackAccess | undefined;
   /**
@@ -128,7 +130,7 @@ export interface PackStore {
   /**
    * Removes packs of deleted images. Unknown and pinned packs are ignored.
    * A pack that is referenced, or being read or written, becomes unknown immediately. Its bytes are removed when the
-   * last reference is released. Until then `findPack` and `readChunks` still work for the holders of references.
+   * last reference is released. Until then `findPack`, `readable` and `readChunks` still work for its holders.
    * The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
    * The store also gives up the image files with these packs, and those of the images with the names `images`.

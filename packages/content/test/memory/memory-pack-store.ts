@@ -68,8 +68,13 @@ function findCalls(
 }
 
 /** The calls that read chunks. */
-function readCalls(state: MemoryPacks): Pick<PackStore, 'readChunks'> {
+function readCalls(state: MemoryPacks): Pick<PackStore, 'readable' | 'readChunks'> {
   return {
+    readable(pack) {
+      state.enter();
+      const known = state.packs.get(pack) ?? state.hidden.get(pack);
+      return known && copyChunkSet(known.present);
+    },
     async readChunks(pack, firstChunk, count, { into, signal } = {}) {
       state.enter(signal);
       const known = state.getAny(pack);

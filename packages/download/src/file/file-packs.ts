@@ -1,5 +1,5 @@
 /** What must be in the store before the first chunk of a file: descriptors, the record, and the store's file. */
-import type { PackDescriptor, PackId } from '@quarry/content';
+import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
@@ -65,6 +65,11 @@ export function createFilePacks(
       return await describe(ranges, options);
     },
   };
+}
+
+/** Whether the pack is in the store only for those that still read it. */
+export function isDiscarded(store: Pick<PackStore, 'present' | 'readable'>, pack: PackId): boolean {
+  return !store.present(pack) && store.readable(pack) !== undefined;
 }
 
 /** Returns a function that runs `work` until it has succeeded once. Calls that overlap share one run. */

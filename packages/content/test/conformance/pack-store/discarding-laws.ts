@@ -59,6 +59,7 @@ export function discardingLaws({ open }: Laws): void {
     const pack = await addWhole(store, { seed: 1 });
     const { id } = pack.descriptor;
     const [first, second] = [store.reference([id]), store.reference([id])];
+    const present = store.present(id);
     const notified: string[] = [];
     store.onAbsent((absent) => notified.push(absent));
     expect(await store.discard([id])).toEqual({
@@ -75,8 +76,10 @@ export function discardingLaws({ open }: Laws): void {
     expect((await store.findPack(id))?.id).toBe(id);
     expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
     expectBytes(await store.readChunks(id, 4, 4), pack.run(4, 4));
+    expect(store.readable(id)).toEqual(present);
     second.release();
     await untilRemoved(store, id);
+    expect(store.readable(id)).toBeUndefined();
     expect(notified).toEqual([id]);
   });
 

@@ -34,6 +34,7 @@ const callsWithoutSignal: Readonly<Record<string, (store: PackStore) => Promise<
 const memoryCalls: Readonly<Record<string, (store: PackStore) => unknown>> = {
   inventory: (store) => store.inventory(),
   present: (store) => store.present(id),
+  readable: (store) => store.readable(id),
   reference: (store) => store.reference([id]),
   usage: (store) => store.usage(),
   onPresent: (store) => store.onPresent(() => {}),
