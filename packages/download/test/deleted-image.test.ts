@@ -1,11 +1,14 @@
 // The promise: a reader gets the chunks that arrived before its image was deleted, and the image then leaves the host.
+import { readFile } from 'node:fs/promises';
 import { imageRef } from '@quarry/content';
 import { removeImage } from '@quarry/image';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { diskImage } from '../../image/test/support/any-image.ts';
-import { createFetchNode } from '../../image/test/support/fetch-node.ts';
+import { connect, createFetchNode } from '../../image/test/support/fetch-node.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
+import { temporaryStore } from '../../store/test/temporary-store.ts';
+import { openImageFile } from '../src/index.ts';
 import { opened, settle, targetOf, until } from './support/open-images.ts';
 
 const start = diskImage(64, 1);
@@ -23,4 +26,46 @@ test('a slow client also gets the packs that it had not reached when the image w
   expect((await collect(stream.bytes)).equals(disk)).toBe(true);
   await settle();
   expect([...node.store.inventory()]).toEqual([]);
+});
+
+test('a fill of a complete image that was deleted succeeds, and does not bring its packs back', async () => {
+  const node = createFetchNode(seeder, [seeder]);
+  await using file = openImageFile(node, found);
+  await file.fill();
+  await removeImage(node, anyRef);
+  expect(await file.fill()).toMatchObject({ presentBytes: disk.length });
+  expect([...node.store.inventory()]).toEqual([]);
+});
+
+test('a filled file gets a name after its image was deleted, and its packs do not come back', async () => {
+  const temporary = await temporaryStore({ reserveBytes: 0 });
+  onTestFinished(() => temporary.dispose());
+  const { packs: store, images: catalog } = temporary.store;
+  const node = connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]);
+  await using file = openImageFile(node, found, { storeFile: { directory: undefined } });
+  await file.fill();
+  await removeImage(node, anyRef);
+  expect((await readFile(await file.link())).equals(disk)).toBe(true);
+  expect([...store.inventory()]).toEqual([]);
+});
+
+test('a fill of an incomplete image that was deleted fails, and does not bring its packs back', async () => {
+  const node = createFetchNode(seeder, [seeder]);
+  await using file = openImageFile(node, found);
+  await file.describe();
+  const arrived = [{ from: 0, to: start.length }];
+  await file.fill(arrived);
+  await removeImage(node, anyRef);
+  await expect(file.fill()).rejects.toThrow();
+  expect((await collect(file.read(arrived))).equals(start)).toBe(true);
+  expect([...node.store.inventory()]).toEqual([]);
+});
+
+test('packs that were discarded with another image return for an image that is still listed', async () => {
+  const node = createFetchNode(seeder, [seeder]);
+  await using file = openImageFile(node, found);
+  await file.describe();
+  await node.store.discard(found.manifest.packs);
+  await file.fill();
+  expect(node.store.usage().presentBytes).toBe(disk.length);
 });

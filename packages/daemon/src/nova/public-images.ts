@@ -1,6 +1,7 @@
 /** Opens public images for clients without a token. They come from the cluster: this host reads no origin for them. */
 import type { ByteRange, BytesBySource, ImageRecord, OpenedImage } from '@quarry/content';
-import { findImage, openImageFile, withFirstBlock, type FoundManifest, type ImageFile } from '@quarry/download';
+import { findImage, listImage, openImageFile, withFirstBlock } from '@quarry/download';
+import type { FoundManifest, ImageFile } from '@quarry/download';
 import type { PublicImage, PublicImages } from '@quarry/gateway';
 import { createSingleFlight, type Abortable, type Lifecycle } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -64,13 +65,20 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
     const totalBytes = running.reduce((sum, { file }) => sum + file.manifest.imageBytes, 0);
     return running.length === 1 || shared.requests > 1 || totalBytes <= config.store.maxBytes;
   };
+  const prepareFetch = async (shared: SharedFile, { length }: ByteRange, abortOptions: Abortable): Promise<void> => {
+    if (!(fitsBesideOthers(shared) && (await deps.hasRoom(length))))
+      throw new DaemonError('DAEMON_NO_ROOM', 'the store of this host has no room for the image now. Try again later');
+    // An operator may have removed the image from this host while its file was open. The file then fetches nothing.
+    await listImage(deps, shared.file, abortOptions).catch((error: unknown) =>
+      deps.logger.debug('cannot list a public image', { image: shared.file.record.ref, error }),
+    );
+  };
 
   const open = async (record: ImageRecord, range: ByteRange, { signal }: Abortable): Promise<OpenedImage> => {
     const shared = await enter(record, { signal });
     const { file } = shared;
     const wanted = { from: range.offset, to: range.offset + range.length };
-    if (!file.has(wanted) && !(fitsBesideOthers(shared) && (await deps.hasRoom(range.length))))
-      throw new DaemonError('DAEMON_NO_ROOM', 'the store of this host has no room for the image now. Try again later');
+    if (!file.has(wanted)) await prepareFetch(shared, range, { signal });
     if (range.offset === 0) deps.noteRequested(record.ref);
     const sources = countSources(shared, range.length);
     const blocks = file.read([wanted], { isUrgent: range.length <= MAX_URGENT_BYTES, signal });

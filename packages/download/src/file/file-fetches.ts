@@ -1,6 +1,6 @@
 /** The fetches of one `ImageFile`, and the bytes that they have brought. */
 import { asImage } from '@quarry/content';
-import type { BytesBySource, FetchPriority } from '@quarry/content';
+import type { BytesBySource, FetchPriority, PackId } from '@quarry/content';
 import { rangeNeeds, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { FoundManifest } from '../resolving/find-image.ts';
@@ -31,6 +31,9 @@ export function createFileFetches(
   packs: FilePacks,
   { origin }: ImageFileOptions,
 ): FileFetches {
+  const { store } = deps;
+  // The file references its packs, so it need not fetch the chunks of those that were discarded.
+  const planningStore = { ...store, present: (pack: PackId) => store.readable(pack) };
   const running = new Set<Fetch>();
   let total = NO_BYTES;
 
@@ -39,7 +42,7 @@ export function createFileFetches(
     const isCounted = !running.values().some((other) => countsFor(other, fetch));
     running.add(fetch);
     const descriptorOf = await packs.prepare(ranges, options);
-    const plan = await planFetch(deps, await rangeNeeds(manifest, descriptorOf, ranges), descriptorOf, options);
+    const plan = await planFetch({ store: planningStore }, await rangeNeeds(manifest, descriptorOf, ranges), descriptorOf, options);
     let counted = NO_BYTES;
     return await runFetch(deps, plan, descriptorOf, {
       ...options,

@@ -1,6 +1,6 @@
 /** What must be in the store before the first chunk of a file: descriptors, the record, and the store's file. */
 import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
-import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf } from '@quarry/image';
+import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, storeFailure } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
@@ -30,20 +30,32 @@ export function createFilePacks(
   { storeFile, isListed = true, searchMs = downloadDefaults.searchMs }: ImageFileOptions,
   closing: Abortable,
 ): FilePacks {
-  const { store } = deps;
-  const { manifest } = found;
+  const { store, catalog } = deps;
+  const { record, manifest } = found;
   const described = new Map<PackId, PackDescriptor>();
   const describedOf: DescriptorOf = (pack) => described.get(pack) as PackDescriptor;
   const stored = createDescriptorCache(deps, manifest, closing);
+  let wasListed = false;
 
   const list = once(async () => {
-    if (isListed) await listImage(deps, found, closing);
+    if (!isListed) return;
+    await listImage(deps, found, closing);
+    wasListed = true;
   });
+  /** Adding a discarded pack makes the store keep and serve it again. That is wrong if this image was deleted. */
+  const withoutDeleted = async (descriptors: readonly PackDescriptor[], options: Abortable) => {
+    const others = descriptors.filter(({ id }) => !isDiscarded(store, id));
+    if (!wasListed || others.length === descriptors.length) return descriptors;
+    const records = await catalog.findRecords(record.ref, options).catch((error: unknown) => {
+      throw storeFailure(`the record of image ${record.ref} was read`, error, options.signal);
+    });
+    return records.some((listed) => listed.manifest === manifest.id) ? descriptors : others;
+  };
   const describe: FilePacks['describe'] = async (ranges, { signal }) => {
     const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !store.present(pack));
     const fresh = await getDescriptors(deps, { ...manifest, packs }, { searchMs, signal });
     if (fresh.size > 0) await rangeNeeds(manifest, (pack) => fresh.get(pack) ?? describedOf(pack), ranges);
-    await addPacks(deps, fresh.values(), { signal });
+    await addPacks(deps, await withoutDeleted([...fresh.values()], { signal }), { signal });
     for (const [pack, descriptor] of fresh) described.set(pack, descriptor);
     await list({ signal });
     return describedOf;

@@ -12,6 +12,7 @@ import type { ChunkCounts } from './run-fetch.ts';
  * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.
  * - Calls may overlap, also on several files of one image. They share the streams of this host.
  * - No pack of the file is evicted before `close`.
+ * - If the image is deleted, the chunks that have arrived stay readable. Only pinned packs get further chunks.
  *
  * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST,
  * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_STORE_FAILED, with the errors of `Swarm.fetch`, and with
