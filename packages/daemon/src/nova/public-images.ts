@@ -20,6 +20,8 @@ interface SharedFile {
   /** The part of the file's progress that requests have reported as theirs. */
   readonly reportedBytes: Record<(typeof REMOTE_SOURCES)[number], number>;
   requests: number;
+  /** Whether the image has fitted beside the others since its running requests began. */
+  isAdmitted: boolean;
   cancelClose: () => void;
 }
 
@@ -54,19 +56,22 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
     shared.requests += 1;
     signal.addEventListener('abort', () => {
       shared.requests -= 1;
+      if (shared.requests === 0) shared.isAdmitted = false;
       const isIdle = shared.requests === 0 && files.get(keyOf(shared.file.record)) === shared;
       if (isIdle) shared.cancelClose = clock.after(KEEP_OPEN_MS, () => void close(shared));
     });
     return shared;
   };
   /** The store cannot evict the images of running requests, so they must fit into it together. */
-  const fitsBesideOthers = (shared: SharedFile): boolean => {
+  const doRunningImagesFit = (): boolean => {
     const running = [...files.values()].filter(({ requests }) => requests > 0);
     const totalBytes = running.reduce((sum, { file }) => sum + file.manifest.imageBytes, 0);
-    return running.length === 1 || shared.requests > 1 || totalBytes <= config.store.maxBytes;
+    return running.length === 1 || totalBytes <= config.store.maxBytes;
   };
   const prepareFetch = async (shared: SharedFile, { length }: ByteRange, abortOptions: Abortable): Promise<void> => {
-    if (!(fitsBesideOthers(shared) && (await deps.hasRoom(length))))
+    abortOptions.signal.throwIfAborted();
+    shared.isAdmitted ||= doRunningImagesFit();
+    if (!(shared.isAdmitted && (await deps.hasRoom(length))))
       throw new DaemonError('DAEMON_NO_ROOM', 'the store of this host has no room for the image now. Try again later');
     // An operator may have removed the image from this host while its file was open. The file then fetches nothing.
     await listImage(deps, shared.file, abortOptions).catch((error: unknown) =>
@@ -103,7 +108,7 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
 }
 
 function share(file: ImageFile): SharedFile {
-  return { file, reportedBytes: { peer: 0, seeder: 0 }, requests: 0, cancelClose() {} };
+  return { file, reportedBytes: { peer: 0, seeder: 0 }, requests: 0, isAdmitted: false, cancelClose() {} };
 }
 
 /** A request reports bytes that were read ahead for it with their sources, and not as bytes of this host. */

@@ -44,3 +44,11 @@ test('a public image that was removed from this host between two requests is fet
   await readChunk('first', 50);
   expect(await node.catalog.findRecords(imageRef('first'))).toHaveLength(1);
 });
+
+test('an image that does not fit beside a running one is refused, also for simultaneous requests', async () => {
+  const { readChunk } = startHost();
+  await readChunk('first', 10);
+  for (const result of await Promise.allSettled([readChunk('second', 10), readChunk('second', 50)]))
+    expect(result).toMatchObject({ reason: { code: 'DAEMON_NO_ROOM' } });
+  await readChunk('first', 50);
+});
