@@ -4,7 +4,7 @@ import type { FetchPriority, PackDescriptor, PackId, PackStore, Swarm } from '@q
 import type { ImageRange } from '@quarry/image';
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { anyImage, diskImage } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode, createKnowingPeer, type FetchNode } from '../../image/test/support/fetch-node.ts';
@@ -128,6 +128,16 @@ describe('urgent reads', () => {
       await expect(collect(file.read([range]))).rejects.toThrow('the disk fails');
     },
   );
+
+  test.for(['addPack', 'findPack'] as const)('download a descriptor once while %s of the store fails', async (call) => {
+    const bare = createTestNode();
+    const store: PackStore = { ...bare.store, [call]: () => Promise.reject(new CodedError('STORE_IO', 'it fails')) };
+    const node = connect({ ...bare, store }, [seeder], [seeder]);
+    const findDescriptor = vi.spyOn(node.swarm, 'findDescriptor');
+    await using file = openImageFile(node, found);
+    for (const chunk of [90, 2, 70]) await collect(file.read([chunkRange(chunk)], { isUrgent: true }));
+    expect(findDescriptor).toHaveBeenCalledTimes(1);
+  });
 
   test('end well if the store is lost after their last block', async () => {
     const loss = new AbortController();

@@ -10,6 +10,7 @@ import type { FillOptions, ImageFile, ImageFileDeps, ImageFileOptions, ReadOptio
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges } from './read-ranges.ts';
 import { readUnstored, untilLoss } from './read-unstored.ts';
+import { rememberDescriptors } from './remember-descriptors.ts';
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
 const MAX_READS_AHEAD = 8;
@@ -18,7 +19,7 @@ const MAX_LINK_ATTEMPTS = 4;
 
 /** The manifest must be signed by a trusted seeder: the file is compared with its digests, and with no hash. */
 export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options: ImageFileOptions = {}): ImageFile {
-  return new OpenFile(deps, found, options);
+  return new OpenFile({ ...deps, swarm: rememberDescriptors(deps.swarm) }, found, options);
 }
 
 class OpenFile implements ImageFile {

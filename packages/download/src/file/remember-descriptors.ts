@@ -1,0 +1,18 @@
+import type { PackDescriptor, PackId } from '@quarry/content';
+import type { ImageFileDeps } from './file-port.ts';
+
+type FileSwarm = ImageFileDeps['swarm'];
+
+/** Keeps the descriptors that peers have sent. If the store cannot save them, each read would download them again. */
+export function rememberDescriptors(swarm: FileSwarm): FileSwarm {
+  const received = new Map<PackId, PackDescriptor>();
+  return {
+    fetch: (wants, options) => swarm.fetch(wants, options),
+    reportNoSource: (record) => swarm.reportNoSource(record),
+    async findDescriptor(pack, options) {
+      const descriptor = received.get(pack) ?? (await swarm.findDescriptor(pack, options));
+      if (descriptor) received.set(pack, descriptor);
+      return descriptor;
+    },
+  };
+}
