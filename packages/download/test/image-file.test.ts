@@ -92,6 +92,21 @@ test('a reader gets each chunk when it arrives, before the rest of its piece', a
   await expectEnded(node);
 });
 
+test.for([10, 25])('two fills count each byte once, if the first one ends after %d of 25 pieces', async (pieces) => {
+  const node = manualNode(seeder);
+  await using file = openImageFile(node, found);
+  const first = new AbortController();
+  const fills = Promise.allSettled([file.fill(whole, { signal: first.signal }), file.fill(whole)]);
+  await until(() => node.swarm.wanted.length === 2);
+  for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
+    if (piece === pieces) first.abort();
+    await settle();
+    await node.swarm.deliver(pack, piece);
+  }
+  await fills;
+  expect(file.progress().peer).toBe(disk.length);
+});
+
 describe('urgent reads', () => {
   test('fetch only their own chunks if they are scattered', async () => {
     const node = watched(createFetchNode(seeder, [seeder]));

@@ -35,14 +35,20 @@ export function createFileFetches(
   // The file references its packs, so it need not fetch the chunks of those that were discarded.
   const planningStore = { ...store, present: (pack: PackId) => store.readable(pack) };
   const running = new Set<Fetch>();
+  /** The swarm reports an arriving chunk to each fetch that wants it, and only one of them may add it here. */
   let total = NO_BYTES;
 
   const run = async (fetch: Fetch, { onCounts, ...options }: Abortable & FetchListener): Promise<ChunkCounts> => {
     const { ranges, priority } = fetch;
-    const isCounted = !running.values().some((other) => countsFor(other, fetch));
+    const isPartOfOther = running.values().some((other) => isShortPartOf(fetch, other));
     running.add(fetch);
     const descriptorOf = await packs.prepare(ranges, options);
-    const plan = await planFetch({ store: planningStore }, await rangeNeeds(manifest, descriptorOf, ranges), descriptorOf, options);
+    const plan = await planFetch(
+      { store: planningStore },
+      await rangeNeeds(manifest, descriptorOf, ranges),
+      descriptorOf,
+      options,
+    );
     let counted = NO_BYTES;
     return await runFetch(deps, plan, descriptorOf, {
       ...options,
@@ -51,7 +57,8 @@ export function createFileFetches(
       origin: origin && originPieceSource(origin.reader, origin.image, manifest, descriptorOf),
       onNoSource: () => deps.swarm.reportNoSource(record),
       onCounts(counts) {
-        if (isCounted) total = addBytes(addBytes(total, counts.bytesBySource), counted, -1);
+        if (!isPartOfOther && !isCoveredByEarlier(fetch, running))
+          total = addBytes(addBytes(total, counts.bytesBySource), counted, -1);
         counted = counts.bytesBySource;
         onCounts?.(counts);
       },
@@ -67,9 +74,23 @@ export function createFileFetches(
   };
 }
 
-/** Each fetch is credited with all its chunks. So a short one counts only if no longer one has the same chunks. */
-function countsFor(longer: Fetch, { ranges, priority }: Fetch): boolean {
-  const isShort = priority === 'urgent' || priority === 'readAhead';
-  const overlaps = ({ from, to }: ImageRange): boolean => ranges.some((range) => range.from < to && from < range.to);
-  return isShort && longer.priority !== 'urgent' && longer.ranges.some(overlaps);
+function isShort({ priority }: Fetch): boolean {
+  return priority === 'urgent' || priority === 'readAhead';
+}
+
+/** Whether a short fetch overlaps a fill, a long read or reading ahead. */
+function isShortPartOf(fetch: Fetch, other: Fetch): boolean {
+  const overlaps = ({ from, to }: ImageRange): boolean => other.ranges.some((its) => its.from < to && from < its.to);
+  return isShort(fetch) && other.priority !== 'urgent' && fetch.ranges.some(overlaps);
+}
+
+/** Whether a long fetch that began earlier still runs, and has all ranges of this one. `running` is oldest first. */
+function isCoveredByEarlier(fetch: Fetch, running: Iterable<Fetch>): boolean {
+  for (const other of running) {
+    if (other === fetch) break;
+    const isInside = ({ from, to }: ImageRange): boolean =>
+      other.ranges.some((its) => its.from <= from && to <= its.to);
+    if (!isShort(other) && fetch.ranges.every(isInside)) return true;
+  }
+  return false;
 }
