@@ -27,5 +27,5 @@ export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
 export { getDescriptors, listImage } from './resolving/descriptors.ts';
-export { findImage, fits, type FoundManifest } from './resolving/find-image.ts';
+export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';

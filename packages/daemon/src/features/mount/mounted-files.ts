@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import { digestHex, digestOf, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/download';
-import type { FoundManifest } from '@quarry/download';
+import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
 import { lazySocketPath } from '@quarry/files/protocol';
 import type { MountedFile } from '@quarry/files/protocol';
 import { createSemaphore, makeDirectory, replaceFile } from '@quarry/runtime';
@@ -45,7 +45,7 @@ export function createMountedFiles(node: MountNode): MountedFiles {
         throw explained(error, node.peerOfKey);
       });
       await makeDirectory(directory, { mode: 0o700 });
-      const view = guestView ?? (await findRawImage(node, image, { directory, signal }));
+      const view = guestView ?? (await findRawImage(node, image, { signal }));
       if (!view)
         throw new DaemonError(
           'DAEMON_IMAGE_NOT_FOUND',
@@ -68,15 +68,15 @@ export function createMountedFiles(node: MountNode): MountedFiles {
 }
 
 /** A raw disk or an ISO needs no conversion, so it can stand in for a missing guest view. */
-async function findRawImage(
-  node: MountNode,
+export async function findRawImage(
+  node: FindImageDeps & ImageFileDeps,
   ref: ImageRef,
-  { directory, signal }: Abortable & { readonly directory: string },
+  { signal }: Abortable,
 ): Promise<FoundManifest | undefined> {
   const isRaw = (format = 'raw'): boolean => format === 'raw' || format === 'iso';
   const found = await findSignedImage(node, ref, { signal });
   if (!found || !isRaw(found.format) || found.manifest.imageBytes === 0) return undefined;
-  await using file = openImageFile(node, found, { storeFile: { directory } });
+  await using file = openImageFile(node, found);
   const range = { from: 0, to: Math.min(found.manifest.imageBytes, SIGNATURE_BYTES) };
   const head = Buffer.concat(await Array.fromAsync(file.read([range], { signal })));
   return findFormats(head).every(isRaw) ? found : undefined;
