@@ -106,8 +106,11 @@ export interface PublicImage {
   /** Since when the image has this version, in Unix milliseconds. No two versions have the same second. */
   readonly modifiedAtMs: number;
   /** Like `ImageService.open`, for exactly this version. The caller aborts the signal when it is done. */
-  open(range: ByteRange, options: { readonly signal: AbortSignal }): Promise<OpenedImage>;
+  open(range: ByteRange, options: { readonly signal: AbortSignal }): Promise<OpenedPublicImage>;
 }
+
+/** Blocks are not recycled: that would use shared memory, and each cut download would leave some of it behind. */
+export type OpenedPublicImage = Omit<OpenedImage, 'recycle'>;
 
 /** Prepares base files and the disks of unshelved instances, so that Nova need not download their images. */
 export interface PreparedDisks {

@@ -1,8 +1,8 @@
 /** Opens public images for clients without a token. They come from the cluster: this host reads no origin for them. */
-import type { ByteRange, BytesBySource, ImageRecord, OpenedImage } from '@quarry/content';
+import type { ByteRange, BytesBySource, ImageRecord } from '@quarry/content';
 import { findImage, listImage, openImageFile, withFirstBlock } from '@quarry/download';
 import type { FoundManifest, ImageFile } from '@quarry/download';
-import type { PublicImage, PublicImages } from '@quarry/gateway';
+import type { OpenedPublicImage, PublicImage, PublicImages } from '@quarry/gateway';
 import { createSingleFlight, type Abortable, type Lifecycle } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { PublicEntry } from '../images/public-list.ts';
@@ -79,7 +79,7 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
     );
   };
 
-  const open = async (record: ImageRecord, range: ByteRange, { signal }: Abortable): Promise<OpenedImage> => {
+  const open = async (record: ImageRecord, range: ByteRange, { signal }: Abortable): Promise<OpenedPublicImage> => {
     const shared = await enter(record, { signal });
     const { file } = shared;
     const wanted = { from: range.offset, to: range.offset + range.length };
@@ -92,7 +92,6 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
       isFromCluster: true,
       isSigned: true,
       bytesBySource: sources.bytesBySource,
-      recycle: (bytes) => file.recycle(bytes),
     };
   };
 

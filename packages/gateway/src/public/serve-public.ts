@@ -1,8 +1,8 @@
-import { digestHex, publicDomain, type ByteRange, type OpenedImage } from '@quarry/content';
+import { digestHex, publicDomain, type ByteRange } from '@quarry/content';
 import { createSemaphore, errorCode, messageOf, setRecent, type ClientConnections } from '@quarry/runtime';
 import type { Exchange, GatewayDeps, Handler } from '../exchange.ts';
 import type { GatewayNumbers } from '../options.ts';
-import type { PublicImage, PublicImages, ServedDownload } from '../ports.ts';
+import type { OpenedPublicImage, PublicImage, PublicImages, ServedDownload } from '../ports.ts';
 import { decideAnswer, type RangeAnswer } from '../ranges/decide-answer.ts';
 import { sendAnswer, type RangeFile } from '../ranges/serve-ranges.ts';
 import { answerError } from '../ranges/write-body.ts';
@@ -42,7 +42,7 @@ export function createPublicHandler(
     const { request, response, client, caller } = exchange;
     const { range } = answer;
     const elapsedMs = (): number => clock.now() - exchange.startedAtMs;
-    let opened: OpenedImage | undefined;
+    let opened: OpenedPublicImage | undefined;
     let failure: Pick<ServedDownload, 'reason' | 'message'> | undefined;
     const sent = { sentBytes: 0, readerMs: 0, firstByteMs: undefined as number | undefined };
     const onSent = (bytes: number): void => {
@@ -70,7 +70,6 @@ export function createPublicHandler(
     const report = reports.begin(`${addressOf(exchange)} ${image.ref}`);
     const open: RangeFile['open'] = async (wanted, options) => {
       opened = await image.open(wanted, options);
-      // Blocks are not recycled: that would use shared memory, and each cut download would leave some of it behind.
       return { bytes: opened.bytes };
     };
     try {

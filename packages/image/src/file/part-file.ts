@@ -8,8 +8,6 @@ import { checkRoom, destinationExists, destinationFailure, findDestination } fro
 
 /** A file that takes its name only when it is whole. */
 export interface PartFile {
-  /** For writes on other threads. They must end before `publish` or `discard`. */
-  readonly fd: number;
   /** Positional; calls may overlap. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
   /** Syncs the file and gives it its name. */
@@ -81,7 +79,6 @@ export async function createPartFile(
     });
   }
   return {
-    fd: opened.fd,
     async write(bytes, offset) {
       try {
         for (let at = 0; at < bytes.length; ) {
