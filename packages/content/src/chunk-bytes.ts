@@ -22,8 +22,8 @@ export function isZero(bytes: Uint8Array): boolean {
 
 /**
  * Frees the memory of a buffer immediately. The garbage collector counts only the small object, and would leave
- * hundreds of megabytes allocated. Only for buffers that no other code uses. Does nothing if the bytes are part of a
- * larger buffer.
+ * hundreds of megabytes allocated. Frees the whole buffer even if the bytes are only a part of it, so no other code
+ * may use any of it. Ignores shared memory and small buffers.
  */
 export function freeBytes({ buffer }: Uint8Array): void {
   if (buffer instanceof ArrayBuffer && buffer.byteLength > LARGEST_POOL_BYTES) buffer.transfer(0);

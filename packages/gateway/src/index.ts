@@ -2,7 +2,7 @@
  * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads come from
  * the node, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
  *   create-gateway      routes each request. `forward.ts` passes it on, `exchange.ts` has what handlers receive
- *   client-connections  the HTTP server, and its limit on connections
+ *   create-server       the HTTP server, and its timeouts
  *   read/               answers downloads. Start at `serve-file.ts`
  *   public/             answers `GET /images/NAME` without a token. Start at `serve-public.ts`
  *   ranges/             the HTTP handler for a file with ranges. Start at `serve-ranges.ts`

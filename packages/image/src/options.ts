@@ -13,7 +13,7 @@ export const imageDefaults = {
   maxReadAheadBytes: (4 * MIB) as number,
   /** How much an ingest may have handed to the store that is not written yet. */
   maxUnwrittenBytes: (12 * MIB) as number,
-  /** Threads that hash and copy, at most, however many cores there are: four keep up with any disk. */
+  /** Threads that hash and write, at most, however many cores there are: four keep up with any disk. */
   maxThreads: 4,
   /**
    * Work that the calling thread does before it starts another thread. Starting one takes as long as hashing 100 MB.

@@ -106,7 +106,7 @@ export interface PackTable {
   all(): Iterable<KnownPack>;
   /** Packs with chunks in this file, including hidden ones. */
   inFile(path: string): KnownPack[];
-  /** All files with chunks of several packs. */
+  /** The sources of all packs, including hidden ones. */
   sourcePaths(): Set<string>;
   /**
    * Assigns a number to a pack, or its earlier one. The index can name it from now on, but `find` ignores it until

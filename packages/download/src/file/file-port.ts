@@ -8,7 +8,8 @@ import type { ChunkCounts } from './run-fetch.ts';
 
 /**
  * An image, or its guest view, as a file that is filled on demand. Laws:
- * - A read returns bytes of the signed manifest, or fails. It returns each chunk as soon as that chunk is verified.
+ * - A read returns bytes of the signed manifest, or fails. It gets a verified chunk when the store announces it: within
+ *   20 ms if the read is urgent, and otherwise within 500 ms.
  * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.
  * - Calls may overlap, also on several files of one image. They share the streams of this host.
  * - No pack of the file is evicted before `close`.
@@ -19,7 +20,10 @@ import type { ChunkCounts } from './run-fetch.ts';
  * the signal's reason. The file can be used after an error.
  */
 export interface ImageFile extends FoundManifest {
-  /** Yields the ranges in their order, in buffers of at most 1 MiB. The caller must not change them. */
+  /**
+   * Yields the ranges in their order, in buffers of at most 1 MiB. If the store fails, an urgent read yields the rest
+   * of a range in one buffer. The caller must not change the buffers.
+   */
   read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
   /** Resolves when each chunk of the ranges was in the store once. Default: the whole file. */
   fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<ChunkCounts>;
@@ -28,7 +32,10 @@ export interface ImageFile extends FoundManifest {
    * within a minute, and never writes to the file. Needs the option `storeFile`.
    */
   link(options?: AbortOptions): Promise<string>;
-  /** Gets and stores the descriptors of the packs in the ranges. The other calls do that too. Default: all packs. */
+  /**
+   * Gets and stores the descriptors of the packs in the ranges. The other calls do that too. Default: all packs. With
+   * the option `storeFile` it always gets all of them, and begins the store's file.
+   */
   describe(ranges?: readonly ImageRange[], options?: AbortOptions): Promise<(pack: PackId) => PackDescriptor>;
   /** Whether the store has the range. May be false for a part of a pack that was not described yet. */
   has(range: ImageRange): boolean;

@@ -132,6 +132,7 @@ class OpenFile implements ImageFile {
           yield block;
         }
       } catch (error) {
+        // The store fails with many codes, also inside a fetch. A needless retry is better than a failed guest.
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
         if (from === range.to) continue;
         this.#deps.logger.debug('a read passes the store by', { image: this.record.ref, error });

@@ -43,7 +43,7 @@ export interface FetchPlan {
 /**
  * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
  * fetched. Copies come only from public packs, and from private packs that the author of the pack may read too. Changes
- * nothing. Call it before the packs are added to the store: a chunk that the index lacks is cheaper to look up.
+ * nothing. The packs need not be in the store yet.
  * `sameImage`: the packs of another manifest of the same image. Their readers may read these chunks, too.
  */
 export async function planFetch(

@@ -193,7 +193,7 @@ export class ChunkPlacer implements ChunkSink {
 
   /**
    * The next chunk of the same pack, if it has this digest. Many chunks lie in more than one pack. Staying in one pack
-   * keeps the extents of a manifest long, and later the reads of a rebuild.
+   * keeps the extents of a manifest long, and with them the reads of the image.
    */
   #follow(digest: Uint8Array): ChunkLocation | undefined {
     if (!this.#previous?.descriptor) return undefined;
