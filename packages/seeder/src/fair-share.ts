@@ -2,7 +2,7 @@
 import type { WatchedImage } from './watch-state.ts';
 
 /** The project whose share an image uses. Undefined for public images, which only operators can create. */
-export function projectOf({ visibility, owner }: Pick<WatchedImage, 'visibility' | 'owner'>): string | undefined {
+export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibility' | 'owner'>): string | undefined {
   return visibility === 'public' ? undefined : owner;
 }
 
@@ -13,10 +13,10 @@ export function projectOf({ visibility, owner }: Pick<WatchedImage, 'visibility'
  */
 export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxReads: number): boolean {
   if (reading.length < maxReads) return true;
-  const project = projectOf(image);
+  const project = shareOwnerOf(image);
   const isAsUrgent = (other: WatchedImage): boolean => other.isAwaited === true || image.isAwaited !== true;
   const rivals = reading.filter(isAsUrgent);
-  const own = rivals.filter((other) => projectOf(other) === project);
+  const own = rivals.filter((other) => shareOwnerOf(other) === project);
   if (project === undefined) return own.length < maxReads;
   return own.length === 0 && rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
 }
@@ -29,7 +29,7 @@ const MAX_AWAITED_OFFER_WAIT_MS = 5000;
 /** Whether a queued image may wait for the offer that a host has promised. The operator's images wait for no host. */
 export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
   const maxMs = image.isAwaited ? MAX_AWAITED_OFFER_WAIT_MS : MAX_OFFER_WAIT_MS;
-  return projectOf(image) !== undefined && wallMs - image.queuedAtMs < maxMs;
+  return shareOwnerOf(image) !== undefined && wallMs - image.queuedAtMs < maxMs;
 }
 
 /** The reads of each project so far. The operator's images are under `undefined`. */
@@ -45,9 +45,9 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
   const ranksOf = (image: WatchedImage): readonly number[] => [
     Number(image.attempts > 1),
     Number(image.isAwaited !== true),
-    running.get(projectOf(image)) ?? 0,
+    running.get(shareOwnerOf(image)) ?? 0,
     -image.priority,
-    lastTurn.get(projectOf(image)) ?? 0,
+    lastTurn.get(shareOwnerOf(image)) ?? 0,
     image.queuedAtMs,
     image.imageBytes,
   ];
@@ -68,14 +68,14 @@ export function displacedBy(
 ): readonly WatchedImage[] {
   const shares = new Map<string | undefined, { bytes: number; readonly images: WatchedImage[] }>();
   for (const image of images) {
-    const project = projectOf(image);
+    const project = shareOwnerOf(image);
     if (image.stage !== 'seeded' || project === undefined) continue;
     const share = shares.get(project) ?? { bytes: 0, images: [] };
     share.bytes += image.imageBytes;
     share.images.push(image);
     shares.set(project, share);
   }
-  const project = projectOf(wanted);
+  const project = shareOwnerOf(wanted);
   const ownBytes = project === undefined ? 0 : (shares.get(project)?.bytes ?? 0) + wanted.imageBytes;
   const displaced: WatchedImage[] = [];
   for (let freedBytes = 0; freedBytes < missingBytes; ) {

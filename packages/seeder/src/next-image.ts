@@ -1,6 +1,6 @@
 /** Applies the rules of `fair-share.ts` to the queued images. */
 import type { ImageRef } from '@quarry/content';
-import { isBefore, mayStart, projectOf, type Shares } from './fair-share.ts';
+import { isBefore, mayStart, shareOwnerOf, type Shares } from './fair-share.ts';
 import type { WatchedImage } from './watch-state.ts';
 
 export interface ReadSlots {
@@ -20,7 +20,7 @@ export function firstOf(
   slots: ReadSlots,
   { wallMs, lastTurn }: Pick<Shares, 'lastTurn'> & { readonly wallMs: number },
 ): WatchedImage | undefined {
-  const byProject = Map.groupBy(readingOf(images, slots), projectOf);
+  const byProject = Map.groupBy(readingOf(images, slots), shareOwnerOf);
   const shares = {
     running: new Map(Array.from(byProject, ([project, { length }]) => [project, length])),
     lastTurn,

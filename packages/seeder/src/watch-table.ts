@@ -6,7 +6,7 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
-import { displacedBy, projectOf } from './fair-share.ts';
+import { displacedBy, shareOwnerOf } from './fair-share.ts';
 import { afterFailure, evaluated, MAX_ATTEMPTS, queuedWith, type ReadFailure } from './image-stage.ts';
 import { firstOf, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
@@ -132,7 +132,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     next(wallMs, slots) {
       const best = firstOf(images, slots, { wallMs, lastTurn });
       turns += 1;
-      if (best) lastTurn.set(projectOf(best), turns);
+      if (best) lastTurn.set(shareOwnerOf(best), turns);
       return best;
     },
 

@@ -2,7 +2,6 @@ import type { AbortOptions } from '@quarry/runtime';
 import type { ImageRef, ManifestId } from '../ids.ts';
 import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
-import type {} from './pack-store.ts';
 
 /**
  * The images that this host knows. Rules for every implementation:

@@ -73,18 +73,22 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
 
 /** Resolves to false if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
 async function adopt(deps: SigningDeps, job: Job, signed: DescribedManifest): Promise<boolean> {
-  const { image, file } = job;
-  const isTaken =
-    image.hash && (file ? isComplete(deps, signed.manifest) : await takeFromHosts(deps, image, signed, job));
   try {
-    if (!isTaken) await mapOntoOrigin(deps, job, signed, undefined);
+    if (!(await takeWithoutOrigin(deps, job, signed))) await mapOntoOrigin(deps, job, signed, undefined);
   } catch (error) {
     if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS') return false;
     throw error;
   }
   await job.confirm?.();
-  await signManifest(deps, image, signed.manifest, job);
+  await signManifest(deps, job.image, signed.manifest, job);
   return true;
+}
+
+/** Resolves to whether the store has all chunks of a signed manifest, without a read of the origin. */
+async function takeWithoutOrigin(deps: SigningDeps, job: Job, signed: DescribedManifest): Promise<boolean> {
+  if (!job.image.hash) return false;
+  if (job.file) return isComplete(deps, signed.manifest);
+  return await takeFromHosts(deps, job.image, signed, job);
 }
 
 /** Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. */

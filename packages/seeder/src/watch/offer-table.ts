@@ -1,7 +1,7 @@
 import type { ImageRef } from '@quarry/content';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { mayAwaitOffer, projectOf } from '../fair-share.ts';
+import { mayAwaitOffer, shareOwnerOf } from '../fair-share.ts';
 import type { Offer } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
 
@@ -48,7 +48,7 @@ export function createOfferTable(
     isExpected(image) {
       if (offers.has(image.ref)) return false;
       if (uploads.get(image.ref) && mayAwaitOffer(image, clock.wallMs())) return true;
-      return clock.now() < repeatedAtMs && projectOf(image) !== undefined && image.isAwaited !== true;
+      return clock.now() < repeatedAtMs && shareOwnerOf(image) !== undefined && image.isAwaited !== true;
     },
     find: (ref) => offers.get(ref) ?? [],
     remove(which) {

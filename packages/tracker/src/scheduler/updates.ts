@@ -29,17 +29,16 @@ export function applyUpdate(parts: Parts, host: Host, update: SegmentUpdate, now
     for (const { need, from } of host.receiving)
       if (need.segment.pack.id === pack && whole.includes(need.segment.index))
         applyEnd(parts, host, { pack, segment: need.segment.index, source: from, outcome: 'whole' }, nowMs);
-    const mask = mrequestOf(whole);
+    const mask = maskOf(whole);
     const seen = (host.holdings.get(pack) ?? 0n) & (mask << BigInt(SEEN));
-    table.setHolding(host, pack, mask | ((mrequestOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
+    table.setHolding(host, pack, mask | ((maskOf(partial) & ~mask) << BigInt(PARTIAL)) | seen);
   }
   for (const need of update.needs) table.setNeed(host, need);
   if (update.needs.length > 0) refill(table, host);
   for (const progress of update.progress) applyProgress(parts, host, progress, nowMs);
 }
 
-const mrequestOf = (segments: readonly number[]): bigint =>
-  segments.reduce((sum, each) => sum | bitOf(WHOLE, each), 0n);
+const maskOf = (segments: readonly number[]): bigint => segments.reduce((sum, each) => sum | bitOf(WHOLE, each), 0n);
 
 function needOf({ packs }: StreamTable, host: Host, { pack, segment }: SegmentId): Need | undefined {
   const found = packs.get(pack)?.segments.get(segment);
