@@ -79,7 +79,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (table.find(ref)?.stage === 'seeded' && !(await seedService.keep(ref))) table.lost(ref, clock.wallMs());
 
     const image = table.find(ref);
-    if (!image || !isOfImage(key)(image)) return GONE;
+    // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after `ANSWER_MS`.
+    if (!image || !isOfImage(key)(image)) return WORKING;
     if (image.stage === 'skipped') return { state: 'refused', reason: image.reason };
     // The other seeder adopts the guest view, too.
     if (image.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? WORKING : SIGNED;

@@ -41,6 +41,8 @@ export interface Watch {
   readonly closing: AbortController;
   readonly running: Set<Promise<void>>;
   readonly listed: Map<ImageRef, OriginImage>;
+  /** The records that hosts have asked for during the running list. Its pages may be older. */
+  shown: Map<ImageRef, ListedEntry> | undefined;
   wholeAtMs: number;
   wholeTookMs: number;
   nextPassAtMs: number | undefined;
@@ -97,14 +99,19 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };
     metrics.count('quarry_watch_passes_total', 1, { result: error === undefined ? 'ok' : 'failed' });
   };
-  const entries: ListedEntry[] = [];
+  let entries: readonly ListedEntry[];
+  const shown = new Map<ImageRef, ListedEntry>();
+  watch.shown = shown;
   try {
-    for await (const entry of lister.list({ signal, changedSinceMs })) entries.push(entry);
+    const pages = await Array.fromAsync(lister.list({ signal, changedSinceMs }));
+    entries = pages.map((entry) => shown.get(entry.listed.ref) ?? entry);
   } catch (error) {
     if (signal.aborted) return;
     finish({ listed: 0, added: 0, changed: 0, dropped: 0 }, messageOf(error));
     logger.warn('cannot list the images of the origin. Quarry keeps all images, and tries again later', { error });
     return;
+  } finally {
+    watch.shown = undefined;
   }
   if (isWhole) {
     watch.listed.clear();

@@ -62,7 +62,10 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
     (await deps.hasPeers(abortOptions)) && isSignedEarlier({ swarm, self: self.peer }, key, abortOptions);
   const queue = createSeedQueue({ ...deps, save, findListed, isComing }, { ...options, signal });
-  const onShown = (entry: ListedEntry): void => noteListed(watch, entry);
+  const onShown = (entry: ListedEntry): void => {
+    watch.shown?.set(entry.listed.ref, entry);
+    noteListed(watch, entry);
+  };
   const answer = glance && createSignRequests({ ...deps, glance, queue, onShown }, { signal });
   const watch: Watch = {
     deps,
@@ -71,6 +74,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     closing,
     running,
     listed,
+    shown: undefined,
     wholeAtMs: -Infinity,
     wholeTookMs: 0,
     nextPassAtMs: undefined,

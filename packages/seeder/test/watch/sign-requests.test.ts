@@ -259,3 +259,36 @@ test('a seeder that has lost chunks reads the image again when a host asks', asy
   expect((await manifestOf(key.ref)).id).toBe(id);
   expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
 });
+
+test('a list with an older record of a snapshot does not undo its offer', async () => {
+  const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  await ask(awaiting(glance.add(bytesOf(1)))); // this read has the only place
+  const key = glance.add(bytesOf(2), SNAPSHOT);
+  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  const offer = () => ask({ kind: 'offer', key, offer: record }, peer);
+  glance.change(key.ref, { status: 'saving', size: null });
+  glance.faults.duringList = () => {
+    glance.change(key.ref, { status: 'active', size: key.imageBytes });
+    return offer();
+  };
+  await watcher.passNow();
+  gate.resolve();
+  await idle(watcher);
+  expect(await offer()).toMatchObject({ state: 'signed' });
+  expect((await manifestOf(key.ref)).id).toBe(record.manifest);
+});
+
+test('an image is gone only if Glance reports that when it is asked for the image', async () => {
+  const { glance, watcher, ask, clock } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  await ask(awaiting(key));
+  await idle(watcher);
+  glance.change(key.ref, { status: 'saving', size: null }); // from a replica of the database that is late
+  await watcher.passNow();
+  glance.change(key.ref, { status: 'active', size: key.imageBytes });
+  expect(await ask(awaiting(key))).toMatchObject({ state: 'working' });
+  await clock.advance(ANSWER_MS);
+  expect(await ask(awaiting(key))).toMatchObject({ state: 'signed' });
+});
