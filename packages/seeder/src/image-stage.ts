@@ -5,6 +5,10 @@ import type { ListedImage, WatchedImage } from './watch-state.ts';
 
 /** Failed reads after which an image is skipped. */
 export const MAX_ATTEMPTS = 8;
+/** After this many failed reads of an awaited image, hosts wait only while it is being read. */
+export const AWAITED_ATTEMPTS = 2;
+/** The pause while hosts still wait. A shorter fault of the origin does not send them there. */
+const AWAITED_BACK_OFF_MS = 3000;
 /** Doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
@@ -20,7 +24,8 @@ export function afterFailure(image: WatchedImage, { message, isItsOwn, wallMs }:
   const attempts = Math.min(isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1, image.attempts + 1);
   if (attempts >= MAX_ATTEMPTS)
     return { ...image, attempts, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
-  const delayMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
+  const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
+  const delayMs = image.isAwaited && attempts < AWAITED_ATTEMPTS ? AWAITED_BACK_OFF_MS : usualMs;
   return { ...image, attempts, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
 }
 

@@ -63,7 +63,7 @@ export interface WatchedImage {
   readonly isRequested?: boolean | undefined;
   /** Whether a download waits for the image. It ends when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
-  /** Failed reads since it was queued. */
+  /** Failed reads since it was queued, or since a download began to wait for it. */
   readonly attempts: number;
   /** Unix time before which it is not read again. */
   readonly notBeforeMs: number;

@@ -44,7 +44,7 @@ export interface WatchTable {
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
    * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for
-   * another seeder. Returns whether that changes the queue.
+   * another seeder, or after a failure. Only the first wait counts. Returns whether the queue may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Takes the next image to read. See `fair-share.ts`. */
@@ -80,8 +80,6 @@ export interface WatchTable {
   state(): WatchState;
 }
 
-/** After this many failed reads, hosts do not wait for an image any more. */
-export const AWAITED_ATTEMPTS = 2;
 /** Limits of the pause before another seeder is asked again. It grows with the time in the queue. */
 const MIN_DEFER_MS = 500;
 const MAX_DEFER_MS = 60_000;
@@ -123,10 +121,9 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     request(ref, demand) {
       const known = images.get(ref);
       if (known?.stage !== 'queued') return false;
-      const isAwaited = known.isAwaited === true || demand === 'await';
-      const notBeforeMs = demand === 'offer' || known.attempts < AWAITED_ATTEMPTS ? 0 : known.notBeforeMs;
-      put({ ...known, isRequested: true, isAwaited, notBeforeMs });
-      return isAwaited !== known.isAwaited || notBeforeMs !== known.notBeforeMs;
+      if (demand === 'await' && known.isAwaited) return false;
+      put({ ...known, isRequested: true, notBeforeMs: 0, ...(demand === 'await' && { isAwaited: true, attempts: 0 }) });
+      return true;
     },
 
     next(wallMs, slots) {

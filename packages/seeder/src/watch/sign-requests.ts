@@ -9,9 +9,10 @@ import { isGlanceId, type GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
 import { isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
+import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { ViewMaker } from '../views/view-maker.ts';
-import { AWAITED_ATTEMPTS, type WatchTable } from '../watch-table.ts';
+import type { WatchTable } from '../watch-table.ts';
 import { entryOf, type ListedEntry } from './image-lister.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { SeedService } from './seed-service.ts';
@@ -88,7 +89,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (isNewOffer) table.request(ref, 'offer');
     const isNewWait = kind === 'await' && table.request(ref, 'await');
     if (isNewOffer || isNewWait || !isQueued) queue.start();
-    return image.attempts < AWAITED_ATTEMPTS ? WORKING : { state: 'refused', reason: image.reason };
+    if (isNewWait || queue.isReading(ref) || image.attempts < AWAITED_ATTEMPTS) return WORKING;
+    return { state: 'refused', reason: image.reason };
   };
 
   return async (request, from) => ({ ...(await decide(request, from)), workedBytes: deps.signing.workedBytes() });

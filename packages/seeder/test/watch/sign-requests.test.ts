@@ -9,6 +9,7 @@ import { RED, trueOffer } from '../signing/offering.ts';
 import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
 
 const ANSWER_MS = 5000;
+const RETRY_MS = 3000;
 const KINDS = ['await', 'offer', 'follow', 'deleted'] as const satisfies readonly SignRequest['kind'][];
 const PUBLIC = { visibility: 'public', owner: 'admin' };
 const SNAPSHOT = { image_type: 'snapshot' };
@@ -178,7 +179,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
 
 test('a refusal has its reason', async () => {
   const policy = parsePolicy({ rule: [{ name: 'no tests', action: 'skip', names: ['test'] }, { name: 'all' }] }, '');
-  const { glance, watcher, ask, foundHidden } = await startGlanceSeeder(() => ({ policy }));
+  const { glance, watcher, ask, foundHidden, clock } = await startGlanceSeeder(() => ({ policy }));
   const expectRefusal = async (key: ImageKey, reason: string): Promise<void> =>
     expect(await ask(awaiting(key))).toMatchObject({ state: 'refused', reason: expect.stringContaining(reason) });
   await expectRefusal(glance.add(bytesOf(1), { name: 'test' }), 'rule "no tests" skips it');
@@ -191,6 +192,7 @@ test('a refusal has its reason', async () => {
   const broken = glance.add(bytesOf(4));
   glance.faults.read = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
   for (const _ of [1, 2]) {
+    await clock.advance(RETRY_MS);
     await ask(awaiting(broken));
     await idle(watcher);
   }
