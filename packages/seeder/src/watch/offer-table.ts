@@ -7,7 +7,7 @@ import type { WatchedImage } from '../watch-state.ts';
 
 /** The offers for queued images, and those that are still to come. */
 export interface OfferTable {
-  /** Keeps an offer for the next read of its image. Returns false if its host has one already, or there are enough. */
+  /** Keeps an offer while its image is queued. Returns false if its host has one already, or there are enough. */
   readonly add: (offer: Offer) => boolean;
   /** Reports that a host is cutting the image, and will offer it. */
   readonly noteUpload: (ref: ImageRef) => void;

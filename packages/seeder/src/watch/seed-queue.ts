@@ -93,8 +93,7 @@ export function createSeedQueue(
           metrics.count('quarry_watch_read_bytes_total', bytes);
         };
         const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-        const seeding = seedService.seed(described, { signal, onRead, isAwaited, offers: offers.find(ref) });
-        const way = await seeding.finally(() => offers.remove((other) => other === ref));
+        const way = await seedService.seed(described, { signal, onRead, isAwaited, offers: offers.find(ref) });
         metrics.count('quarry_watch_signed_images_total', 1, { way });
         logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
       }

@@ -1,6 +1,8 @@
 // What waiting hosts and their offers experience when a read of the seeder fails, or its store is full.
+import { publicDomain } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { RED, trueOffer } from '../signing/offering.ts';
 import { idle, startGlanceSeeder } from './watching-seeder.ts';
 
 const IMAGE_BYTES = 256 * 1024;
@@ -42,4 +44,29 @@ test('hosts wait for a read that runs, however many have failed before', async (
   const answer = await ask({ kind: 'await', key });
   gate.resolve();
   expect(answer).toMatchObject({ state: 'working' });
+});
+
+test('an offer is still used after other images have made room for it', async () => {
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ storeMaxBytes: IMAGE_BYTES }));
+  const ofUser = glance.add(bytesOf(1));
+  await ask({ kind: 'await', key: ofUser });
+  await idle(watcher);
+  const key = glance.add(bytesOf(2), PUBLIC);
+  const { peer, record } = await trueOffer(addHost(), { ...key, domain: publicDomain }, bytesOf(2));
+  await ask({ kind: 'offer', key, offer: record }, peer);
+  await idle(watcher);
+  expect(watcher.view({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: key.ref }]);
+  expect(glance.use.opened).toEqual([ofUser.ref]);
+});
+
+test('a host that repeats its offer does not shorten the pause after a failure', async () => {
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder();
+  const key = glance.add(bytesOf(1));
+  glance.faults.read = UNAVAILABLE;
+  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, bytesOf(2));
+  for (let i = 0; i < 5; i += 1) {
+    await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer);
+    await idle(watcher);
+  }
+  expect(glance.use.opened).toEqual([key.ref]);
 });

@@ -18,6 +18,7 @@ interface WatchSettings {
   readonly hours?: readonly HourSpan[];
   /** The state that an earlier process has saved. */
   readonly saved?: WatchState;
+  readonly storeMaxBytes?: number;
 }
 
 export function seedServiceOf(
@@ -135,11 +136,12 @@ function createGlance() {
 export async function startGlanceSeeder(settingsOf: (clock: Clock) => WatchSettings = () => ({})) {
   const seeder = createTestSeeder();
   const glance = createGlance();
-  const { seedService, tombstoned } = seedServiceOf(seeder, glance.api, Infinity, glance.api);
+  const settings = settingsOf(seeder.clock);
+  const { seedService, tombstoned } = seedServiceOf(seeder, glance.api, settings.storeMaxBytes ?? Infinity, glance.api);
   const lister = listGlance(glance.api, { isReadHere: true }, { during: (_, list) => list(() => {}) });
   const foundHidden: ImageRef[] = [];
   const onHidden = (ref: ImageRef): void => void foundHidden.push(ref);
-  const watcher = watcherOf({ ...seeder, lister, seedService, glance: glance.api, onHidden }, settingsOf(seeder.clock));
+  const watcher = watcherOf({ ...seeder, lister, seedService, glance: glance.api, onHidden }, settings);
   onTestFinished(() => watcher.close());
   await watcher.start();
   const { answer } = watcher;
