@@ -119,7 +119,7 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
 /** Deletes what the offer has brought. An error of the origin is passed on, because no other way can succeed then. */
 async function rejectOffer(deps: SigningDeps, job: Job, { peer }: Offer, error: unknown): Promise<undefined> {
   job.signal.throwIfAborted();
-  await removeUnnamedPacks(deps, job);
+  if (!deps.hasLostRecords()) await removeUnnamedPacks(deps, job);
   if (codesOf(error).some((code) => /^(ORIGIN_|SEEDER_WITHDRAWN)/.test(code))) throw error;
   deps.logger.warn('offer rejected', { image: job.image.ref, peer, code: errorCode(error), reason: messageOf(error) });
   return undefined;

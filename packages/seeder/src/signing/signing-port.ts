@@ -77,6 +77,8 @@ export interface SigningDeps extends AdoptDeps {
   readonly domain: Domain;
   /** Whether images are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
+  /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
+  readonly hasLostRecords: () => boolean;
   readonly originReads: RunningOriginReads;
   readonly seededImages: SeededImages;
   readonly viewMaker?: ViewMaker | undefined;

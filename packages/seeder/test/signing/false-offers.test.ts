@@ -145,3 +145,16 @@ test.for([BLUE, RED])('offered chunks are never taken from another private image
   expect(seeder.traffic.wants.map((want) => countChunks(want.chunks))).toEqual([chunks.length]);
   expect(signed).toMatchObject({ way: 'cut', newBytes: chunks.length * CHUNK_BYTES });
 });
+
+test('a false offer deletes no pack while the catalog has lost records', async () => {
+  const seeder = await openDiskSeeder({ hasLostRecords: () => true });
+  onTestFinished(seeder.close);
+  const earlier = await putImage(seeder, 'earlier', Buffer.concat(diskChunks(2, 1)));
+  const { packs } = (await seeder.signing.signImage(seeder.origin, earlier, {})).manifest;
+  await seeder.catalog.removeRecords(earlier.ref);
+  const image = await putImage(seeder, 'snapshot', Buffer.concat(diskChunks(2, 2)));
+  const offers = [await trueOffer(seeder.addHost(), image, FOREIGN)];
+  await seeder.signing.signImage(seeder.origin, image, { offers });
+  expect(seeder.logged('offer rejected')).toHaveLength(1);
+  expect(await strayPacks(seeder)).toEqual(packs);
+});
