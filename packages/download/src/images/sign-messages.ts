@@ -25,7 +25,7 @@ export interface SignAnswer {
   readonly state: 'signed' | 'working' | 'refused' | 'gone';
   /** For operators, with `refused` and `gone`. */
   readonly reason: string;
-  /** Bytes that the seeder has read or hashed since its start, of all images. */
+  /** Bytes that the seeder has read or hashed since its start, of all images. Also grows while a read must wait. */
   readonly workedBytes: number;
 }
 

@@ -1,6 +1,6 @@
 import { limits } from '@quarry/content';
 import type { Origin, OriginImage, ZeroRun } from '@quarry/content';
-import type { BufferPool } from '@quarry/runtime';
+import type { AbortOptions, BufferPool } from '@quarry/runtime';
 
 /** Zeros that are left out of a stream. */
 export interface SkippedZeros {
@@ -15,6 +15,13 @@ export interface SparseSource {
   readonly skipped: readonly SkippedZeros[];
 }
 
+/** They are passed on to `Origin.open`. Only an origin with a limit uses `onQueued` and `caller`. */
+interface SparseOptions extends AbortOptions {
+  readonly pool?: BufferPool | undefined;
+  readonly onQueued?: ((isQueued: boolean) => void) | undefined;
+  readonly caller?: string | undefined;
+}
+
 /**
  * Bytes that are read at the start of each hole. After two chunks of the maximum size, the cutter cuts zeros evenly, so
  * whole chunks can be skipped without changing other chunks. The rest is a margin for the block size of the stream.
@@ -26,7 +33,7 @@ const SETTLED_BYTES = 2 * limits.maxChunkBytes;
 export async function openSparse(
   origin: Origin,
   image: OriginImage,
-  options: { readonly signal?: AbortSignal | undefined; readonly pool?: BufferPool | undefined },
+  options: SparseOptions,
 ): Promise<SparseSource> {
   // an image that cannot be read fails when it is opened
   const holes = (await origin.holesOf?.(image, options).catch(() => [])) ?? [];

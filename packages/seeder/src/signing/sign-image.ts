@@ -19,6 +19,8 @@ interface Job extends Omit<SignOptions, 'signal'> {
   readonly signal: AbortSignal;
   /** Counts further bytes for `workedBytes`. */
   readonly onBytes: (bytes: number) => void;
+  /** Called when the job begins to wait for the origin's limit or for a guest view, and when it stops waiting. */
+  readonly onQueued: (isQueued: boolean) => void;
 }
 
 export function createSigning(deps: SigningDeps): Signing {
@@ -26,6 +28,8 @@ export function createSigning(deps: SigningDeps): Signing {
   const inTurn = createKeyedSemaphore(1);
   let workedBytes = 0;
   const onBytes = (bytes: number): void => void (workedBytes += bytes);
+  let queuedJobs = 0;
+  const onQueued = (isQueued: boolean): void => void (queuedJobs += isQueued ? 1 : -1);
 
   return {
     async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
@@ -38,6 +42,7 @@ export function createSigning(deps: SigningDeps): Signing {
         slack: { leftMs: MAX_SLACK_MS, isAwaited: options.isAwaited ?? (() => false) },
         signal,
         onBytes,
+        onQueued,
       };
       const signed = await inTurn(image.ref, () => sign(deps, job), { signal });
       metrics.count('quarry_ingested_images_total', 1, { result: 'ok' });
@@ -55,7 +60,10 @@ export function createSigning(deps: SigningDeps): Signing {
         },
       };
     },
-    workedBytes: () => workedBytes,
+    workedBytes() {
+      if (queuedJobs > 0) workedBytes += 1;
+      return workedBytes;
+    },
   };
 }
 
@@ -128,7 +136,12 @@ async function rejectOffer(deps: SigningDeps, job: Job, { peer }: Offer, error: 
 async function cut(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, file, signal, confirm, discardOnFailure } = job;
   const { ref, domain, imageBytes, hash: expectedHash } = image;
-  await deps.viewMaker?.awaitOriginal(image, { signal });
+  job.onQueued(true);
+  try {
+    await deps.viewMaker?.awaitOriginal(image, { signal });
+  } finally {
+    job.onQueued(false);
+  }
   const options = { signal, discardOnFailure, ...(confirm && { confirm }) };
   const { manifest, report } = await readOrigin(deps, job, (source, pool) =>
     ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options),
@@ -146,11 +159,11 @@ function mapOntoOrigin(deps: SigningDeps, job: Job, image: DescribedManifest, ex
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
 async function readOrigin<T>(
   { originReads, compute }: SigningDeps,
-  { origin, image, signal, pace, onProgress, onBytes }: Job,
+  { origin, image, signal, pace, onProgress, onBytes, onQueued }: Job,
   use: (source: SparseSource, pool: BufferPool) => Promise<T>,
 ): Promise<T> {
   const pool = compute.blocks.openPool();
-  const { bytes, skipped } = await openSparse(origin, image, { signal, pool });
+  const { bytes, skipped } = await openSparse(origin, image, { signal, pool, onQueued });
   const holeBytes = skipped.reduce((sum, { length }) => sum + length, 0);
   const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
   async function* paced(): AsyncGenerator<Uint8Array, void, undefined> {

@@ -1,0 +1,42 @@
+// Hosts that wait for an image see progress while the seeder must wait, and their image does not wait behind others.
+import { imageRef } from '@quarry/content';
+import { createMemoryOrigin } from '@quarry/content/memory';
+import { limitedOrigin } from '@quarry/download';
+import { createSeededRandom } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import type { ViewMaker } from '../../src/views/index.ts';
+import { createTestSeeder } from '../test-seeder.ts';
+
+function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
+  origin.put(imageRef(name), createSeededRandom(name.length).bytes(70_000));
+  return origin.describe(imageRef(name));
+}
+
+test.for(['a slot', 'bytes', 'the view of its original', 'a silent origin'])(
+  'an image that waits counts as progress, unless the origin is silent: %s',
+  async (cause) => {
+    const reached = Promise.withResolvers<void>();
+    const gate = Promise.withResolvers<void>();
+    const waitFor = async (what: string): Promise<void> => {
+      if (what !== cause) return;
+      reached.resolve();
+      await gate.promise;
+    };
+    const viewMaker: Partial<ViewMaker> = { awaitOriginal: () => waitFor('the view of its original') };
+    const { signing } = createTestSeeder({ viewMaker: viewMaker as ViewMaker });
+    const files = createMemoryOrigin();
+    const open: typeof files.open = async function* open(image, options) {
+      await waitFor('a silent origin');
+      yield* files.open(image, options);
+    };
+    const read = { take: () => waitFor('bytes'), release() {} };
+    const origin = limitedOrigin({ ...files, open }, { openOriginRead: () => waitFor('a slot').then(() => read) });
+    const signed = signing.signImage(origin, await putImage(files, 'disk'), {});
+    const isMoving = (): boolean => signing.workedBytes() < signing.workedBytes();
+    await reached.promise;
+    expect(isMoving()).toBe(cause !== 'a silent origin');
+    gate.resolve();
+    await signed;
+    expect(isMoving()).toBe(false);
+  },
+);
