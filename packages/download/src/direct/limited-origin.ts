@@ -26,7 +26,7 @@ export function limitedOrigin<Opened extends OriginReader & Partial<Pick<Origin,
 ): LimitedOrigin & Opened {
   if ('isLimited' in origin) return origin as LimitedOrigin & Opened;
   const open: LimitedOrigin['open'] = (image, options = {}) =>
-    limitedBytes(reads, { ...options, caller: origin.caller }, (take) => {
+    limitedBytes(reads, { caller: origin.caller, ...options }, (take) => {
       const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
       return origin.open(image, { ...options, onSkip });
     });

@@ -159,11 +159,13 @@ function mapOntoOrigin(deps: SigningDeps, job: Job, image: DescribedManifest, ex
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
 async function readOrigin<T>(
   { originReads, compute }: SigningDeps,
-  { origin, image, signal, pace, onProgress, onBytes, onQueued }: Job,
+  { origin, image, signal, pace, onProgress, onBytes, onQueued, slack }: Job,
   use: (source: SparseSource, pool: BufferPool) => Promise<T>,
 ): Promise<T> {
   const pool = compute.blocks.openPool();
-  const { bytes, skipped } = await openSparse(origin, image, { signal, pool, onQueued });
+  // A caller has one read in the queue of the limit. So an awaited image waits behind one other image at most.
+  const caller = slack.isAwaited() ? undefined : 'background';
+  const { bytes, skipped } = await openSparse(origin, image, { signal, pool, onQueued, caller });
   const holeBytes = skipped.reduce((sum, { length }) => sum + length, 0);
   const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
   async function* paced(): AsyncGenerator<Uint8Array, void, undefined> {

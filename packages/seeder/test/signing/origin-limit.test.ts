@@ -4,6 +4,8 @@ import { createMemoryOrigin } from '@quarry/content/memory';
 import { limitedOrigin } from '@quarry/download';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
+import { createReadOpener } from '../../../tracker/src/quota/origin-reads.ts';
+import type { Demand, Read } from '../../../tracker/src/quota/quota-requests.ts';
 import type { ViewMaker } from '../../src/views/index.ts';
 import { createTestSeeder } from '../test-seeder.ts';
 
@@ -40,3 +42,27 @@ test.for(['a slot', 'bytes', 'the view of its original', 'a silent origin'])(
     expect(isMoving()).toBe(false);
   },
 );
+
+test('an awaited image waits for a slot behind one other image at most', async () => {
+  const { signing, clock } = createTestSeeder();
+  const demand = { reads: new Set<Read>() } as Demand;
+  const gate = Promise.withResolvers<void>();
+  const openRead = createReadOpener(clock, demand, { take: () => gate.promise, refresh() {} });
+  const files = createMemoryOrigin();
+  let opened = 0;
+  const origin = limitedOrigin(files, {
+    openOriginRead(options) {
+      opened += 1;
+      return openRead(options);
+    },
+  });
+  const signed: Promise<unknown>[] = [];
+  for (const name of ['a', 'b', 'c', 'd', 'awaited']) {
+    signed.push(signing.signImage(origin, await putImage(files, name), { isAwaited: () => name === 'awaited' }));
+    await expect.poll(() => opened, { interval: 1 }).toBe(signed.length);
+  }
+  const queued = demand.reads.size;
+  gate.resolve();
+  await Promise.all(signed);
+  expect(queued).toBe(2);
+});
