@@ -27,7 +27,6 @@ export function createSigning(deps: SigningDeps): Signing {
   const { store, viewMaker, seededImages, metrics } = deps;
   const inTurn = createKeyedSemaphore(1);
   let workedBytes = 0;
-  const onBytes = (bytes: number): void => void (workedBytes += bytes);
   let queuedJobs = 0;
   const onQueued = (isQueued: boolean): void => void (queuedJobs += isQueued ? 1 : -1);
 
@@ -41,7 +40,10 @@ export function createSigning(deps: SigningDeps): Signing {
         file: deps.isInPlace ? origin.fileOf?.(image) : undefined,
         slack: { leftMs: MAX_SLACK_MS, isAwaited: options.isAwaited ?? (() => false) },
         signal,
-        onBytes,
+        onBytes(bytes) {
+          workedBytes += bytes;
+          options.onBytes?.(bytes);
+        },
         onQueued,
       };
       const signed = await inTurn(image.ref, () => sign(deps, job), { signal });
@@ -70,6 +72,7 @@ export function createSigning(deps: SigningDeps): Signing {
 async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   for await (const signed of signedManifests(deps, job.image, job)) {
     const newBytes = missingBytesOf(deps, signed);
+    await job.makeRoom?.(newBytes);
     if (await adopt(deps, job, signed)) return { manifest: signed.manifest, way: 'adopted', newBytes };
   }
   for (const offer of job.offers ?? []) {
@@ -111,6 +114,7 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
   const reference = store.reference(manifest.packs);
   try {
     const newBytes = missingBytesOf(deps, offered);
+    await job.makeRoom?.(newBytes);
     if (file) await mapOntoOrigin(deps, job, offered, key.hash);
     else {
       await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, label: image.ref }));
@@ -124,11 +128,11 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
   }
 }
 
-/** Deletes what the offer has brought. An error of the origin is passed on, because no other way can succeed then. */
+/** Deletes what the offer has brought. Passes on the errors after which no other way can succeed. */
 async function rejectOffer(deps: SigningDeps, job: Job, { peer }: Offer, error: unknown): Promise<undefined> {
   job.signal.throwIfAborted();
   if (!deps.hasLostRecords()) await removeUnnamedPacks(deps, job);
-  if (codesOf(error).some((code) => /^(ORIGIN_|SEEDER_WITHDRAWN)/.test(code))) throw error;
+  if (codesOf(error).some((code) => /^(ORIGIN_|SEEDER_WITHDRAWN|SEEDER_NO_ROOM)/.test(code))) throw error;
   deps.logger.warn('offer rejected', { image: job.image.ref, peer, code: errorCode(error), reason: messageOf(error) });
   return undefined;
 }
@@ -136,6 +140,7 @@ async function rejectOffer(deps: SigningDeps, job: Job, { peer }: Offer, error: 
 async function cut(deps: SigningDeps, job: Job): Promise<SignedImage> {
   const { image, file, signal, confirm, discardOnFailure } = job;
   const { ref, domain, imageBytes, hash: expectedHash } = image;
+  await job.makeRoom?.(imageBytes);
   job.onQueued(true);
   try {
     await deps.viewMaker?.awaitOriginal(image, { signal });

@@ -29,6 +29,10 @@ export interface SignOptions extends AbortOptions {
   readonly offers?: readonly Offer[] | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
+  /** Called before at most this many bytes are added to the store. If it rejects, the image is not signed. */
+  readonly makeRoom?: ((bytes: number) => Promise<void>) | undefined;
+  /** Called with the number of further bytes that were read, received or hashed. */
+  readonly onBytes?: ((bytes: number) => void) | undefined;
   /** Called before a buffer from the origin is used. Delays the read until it resolves. */
   readonly pace?: ((bytes: number) => Promise<void>) | undefined;
   /** Called with the position in the origin's image. */

@@ -9,6 +9,7 @@ import { SeederError } from '../seeder-error.ts';
 import { isComplete } from '../signing/adopt-manifest.ts';
 import type { Offer, SignedImage, Signing, SigningDeps } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
+import { createRoomClaims } from './room-claims.ts';
 
 export interface SeedServiceDeps
   extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'viewMaker'> {
@@ -78,6 +79,7 @@ interface KeptImage {
 export function createSeedService(deps: SeedServiceDeps): SeedService {
   const { store, catalog, signer, origin, images, rate, signing } = deps;
   const kept = new Map<ImageRef, KeptImage>();
+  const claimRoom = createRoomClaims(deps);
   const retain = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
     const earlier = kept.get(ref);
     const reference = signing.retain(ref, manifest, image);
@@ -151,9 +153,11 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     async seed(image, { onRead, ...options }) {
       refuseTombstoned(deps, image);
       await dropOther(image);
-      if (!deps.isInPlace || !origin.fileOf?.(image)) await makeRoom(deps, image);
+      using room = claimRoom(image);
       const { manifest, way } = await signing.signImage(origin, image, {
         ...options,
+        makeRoom: deps.isInPlace && origin.fileOf?.(image) ? undefined : room.reserve,
+        onBytes: room.use,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);
@@ -210,21 +214,4 @@ function refuseTombstoned({ swarm, domain }: SeedServiceDeps, image: OriginImage
   if ((image.domain ?? domain) === publicDomain || !key || !swarm.hasTombstone(key)) return;
   const message = 'the image was deactivated or withdrawn. The seeder reads it again within a day';
   throw new SeederError('SEEDER_WITHDRAWN', message, { details: { image: image.ref } });
-}
-
-/** Evicts data until the image fits. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
-async function makeRoom(deps: SeedServiceDeps, image: OriginImage): Promise<void> {
-  const { store, storeMaxBytes: maxBytes } = deps;
-  const viewBytes = (await deps.viewMaker?.giveWay(image.imageBytes, image)) ?? 0;
-  if (store.usage().storedBytes + image.imageBytes <= maxBytes) return;
-  const { heldBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
-  if (heldBytes + image.imageBytes <= maxBytes) {
-    const { keptBytes } = await store.evict(maxBytes - image.imageBytes);
-    if (keptBytes + image.imageBytes <= maxBytes) return;
-  }
-  const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
-  const missingBytes = heldBytes - viewBytes + image.imageBytes - maxBytes;
-  throw new SeederError('SEEDER_NO_ROOM', message, {
-    details: { image: image.ref, heldBytes, maxBytes, missingBytes },
-  });
 }

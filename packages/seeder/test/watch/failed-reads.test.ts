@@ -2,7 +2,7 @@
 import { publicDomain } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { RED, trueOffer } from '../signing/offering.ts';
+import { CHUNK_BYTES, diskChunks, RED, trueOffer } from '../signing/offering.ts';
 import { idle, startGlanceSeeder } from './watching-seeder.ts';
 
 const IMAGE_BYTES = 256 * 1024;
@@ -69,4 +69,33 @@ test('a host that repeats its offer does not shorten the pause after a failure',
     await idle(watcher);
   }
   expect(glance.use.opened).toEqual([key.ref]);
+});
+
+test('reads that run at the same time do not overfill the store', async () => {
+  const { glance, watcher, ask, store } = await startGlanceSeeder(() => ({ storeMaxBytes: 1.5 * IMAGE_BYTES }));
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  await ask({ kind: 'await', key: glance.add(bytesOf(1), PUBLIC) });
+  glance.add(bytesOf(2), { image_type: 'snapshot' });
+  await watcher.passNow();
+  await expect.poll(() => glance.use.opened.length + watcher.view().counts.skipped).toBe(2);
+  gate.resolve();
+  await idle(watcher);
+  expect(store.usage().presentBytes).toBe(IMAGE_BYTES);
+});
+
+test('an offer needs room only for its new chunks', async () => {
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ storeMaxBytes: 8 * CHUNK_BYTES }));
+  const host = addHost();
+  const disk = Buffer.concat(diskChunks(6, 1));
+  const original = glance.add(disk, PUBLIC);
+  await trueOffer(host, { ...original, domain: publicDomain }, disk);
+  await ask({ kind: 'await', key: original });
+  await idle(watcher);
+  const changed = Buffer.concat([disk, ...diskChunks(1, 2)]);
+  const key = glance.add(changed);
+  const { peer, record } = await trueOffer(host, { ...key, domain: RED }, changed);
+  await ask({ kind: 'offer', key, offer: record }, peer);
+  await idle(watcher);
+  expect(await ask({ kind: 'offer', key, offer: record }, peer)).toMatchObject({ state: 'signed' });
 });
