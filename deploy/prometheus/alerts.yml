@@ -105,9 +105,9 @@ groups:
           description: "{{ $value | humanize }} images came from Glance within 15 minutes."
           runbook: |
             1. The label `reason` of quarry_gateway_troubles_total{served="passed"} names the cause.
-            2. no-hash: Glance has no os_hash_value for these images.
-            3. SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.
-            4. No reason: the images are new to the cluster. Use `quarry prefetch` for base images. Snapshots must be uploaded through a gateway.
+            2. SWARM_NOT_SIGNED: no seeder has signed the image. `quarry status` on the node shows why.
+            3. no-hash: Glance has no os_hash_value for these images.
+            4. Other SWARM_... or IMAGE_...: no reachable host has the image. See QuarryNodeWithoutPeers and QuarrySegmentsMissing.
 
       - alert: QuarryDownloadsCut
         expr: sum by (job, instance) (increase(quarry_fetches_total{via="gateway",result="failed"}[15m])) > 0
@@ -205,7 +205,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: The seeder {{ $labels.instance }} does not follow Glance
+          summary: The seeder on {{ $labels.instance }} does not follow Glance
           description: It cannot list the images, or it keeps many images that Glance no longer lists.
           runbook: |
             1. `quarry watch` on the seeder shows the error, or the number of images that are held.

@@ -17,7 +17,7 @@ export type ImageErrorCode =
   | 'IMAGE_THREAD_FAILED'
   /** No host and no origin has the image. */
   | 'IMAGE_NOT_FOUND'
-  /** No trusted host has described the image, and its hash is unknown. */
+  /** Only untrusted hosts have signed the image. */
   | 'IMAGE_UNTRUSTED'
   /** No host can tell which chunks the image consists of. */
   | 'IMAGE_UNKNOWN_PARTS'

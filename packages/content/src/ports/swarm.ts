@@ -28,8 +28,8 @@ export interface Swarm {
    * Returns records for `ref` with valid signatures, latest first. The tracker names the hosts to ask. The caller
    * decides whether to trust the publishers.
    * `imageBytes` and `hash` are known only to callers that may read the image in the origin. With them, private images
-   * are found too, and the key is kept for one minute for `findManifest`. Images
-   * that their owner has tombstoned are not found.
+   * are found too, and the key is kept for one minute for `findManifest`. Images for which a trusted seeder has signed
+   * a tombstone are not found.
    * With `domain`, only records of that domain are requested, so peers do not learn the reference of a private image.
    */
   findRecords(

@@ -9,7 +9,7 @@ type DaemonErrorCode =
   | 'DAEMON_SEED_NOT_FOUND'
   /** The file has a name that Glance, Nova or Cinder give their files. It may be private, so it is not seeded. */
   | 'DAEMON_OPENSTACK_FILE'
-  /** No trusted seeder has described the image, and its hash is unknown. */
+  /** The seeder that has signed the image is not in `trust.publishers`. */
   | 'DAEMON_PUBLISHER_UNTRUSTED'
   /** A request has a wrong value, such as a hash or a path. */
   | 'DAEMON_BAD_REQUEST'
@@ -29,7 +29,7 @@ type DaemonErrorCode =
   | 'DAEMON_PLAN_NOT_FOUND'
   /** This daemon runs a rehearsal already. */
   | 'DAEMON_REHEARSAL_EXISTS'
-  /** The store has no space for the image to seed. */
+  /** The store has no room for a requested public image. */
   | 'DAEMON_NO_ROOM'
   /** The data directory cannot be created or used. */
   | 'DAEMON_DIRECTORY_UNUSABLE'

@@ -15,7 +15,7 @@ export interface ForeignPacksDeps {
   readonly logger: Logger;
 }
 
-/** Shorter than a host waits for its answer. Without a promise it writes a whole base file. */
+/** Shorter than the timeout of a `keep-view` request. A host that gets no answer writes a whole base file. */
 const WAIT_MS = 3000;
 
 /**

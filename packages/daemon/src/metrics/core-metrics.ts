@@ -141,8 +141,8 @@ export const coreMetrics = {
   quarry_origin_egress_bytes_total: counter(
     'Bytes that this host read from the origin or, on a seeder, sent to nodes. The sum over all hosts is the load on the link of the image store. Seeders count after compression.',
   ),
-  quarry_ingested_images_total: counter('Images that were read from the origin to serve them, by result.', 'result'),
-  quarry_ingested_bytes_total: counter('Bytes of these images.'),
+  quarry_ingested_images_total: counter('Images that this seeder tried to sign, by result.', 'result'),
+  quarry_ingested_bytes_total: counter('Size of the signed images.'),
   quarry_gateway_requests_total: counter(
     'Requests to the Glance API for Nova, by route (show, file-get, file-put, delete, public, other) and status.',
     'route',

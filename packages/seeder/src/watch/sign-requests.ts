@@ -1,6 +1,7 @@
 /**
  * Answers the hosts that wait for an image, offer one, or have seen one deleted. A request only chooses the image about
- * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id.
+ * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
+ * that an image which Glance hides from the seeder is refused for any key.
  */
 import { imageLocator, isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
