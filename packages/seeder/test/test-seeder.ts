@@ -24,7 +24,9 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'hasLostRecords' | 'viewMaker'>>;
+type Settings = Partial<
+  Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'hasLostRecords' | 'viewMaker'>
+>;
 
 const SECOND_MS = 1000;
 /** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
@@ -32,7 +34,13 @@ const LONGEST_SILENCE_SECONDS = 600;
 
 /** A seeder in memory, with hosts instead of a network. Its virtual clock runs only while a host is late. */
 export function createTestSeeder(settings: Settings = {}) {
-  const node = { ...createTestNode(), domain: publicDomain, isInPlace: false, hasLostRecords: () => false, ...settings };
+  const node = {
+    ...createTestNode(),
+    domain: publicDomain,
+    isInPlace: false,
+    hasLostRecords: () => false,
+    ...settings,
+  };
   const { store, catalog, clock } = node;
   const hosts: Host[] = [];
   const lines: { readonly message: string; readonly fields: LogFields | undefined }[] = [];

@@ -30,11 +30,7 @@ const READ_BYTES = 16 * 2 ** 20;
 const SETTLED_BYTES = 2 * limits.maxChunkBytes;
 
 /** Reads an image without the inside of its large holes, where the origin knows them. */
-export async function openSparse(
-  origin: Origin,
-  image: OriginImage,
-  options: SparseOptions,
-): Promise<SparseSource> {
+export async function openSparse(origin: Origin, image: OriginImage, options: SparseOptions): Promise<SparseSource> {
   // an image that cannot be read fails when it is opened
   const holes = (await origin.holesOf?.(image, options).catch(() => [])) ?? [];
   const { ranges, skipped } = planSparse(image.imageBytes, holes);

@@ -80,7 +80,8 @@ function createGlance() {
   const records = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
   const use = { questions: 0, opened: [] as ImageRef[] };
-  const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } = {};
+  const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
+    {};
   const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
   const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
     if (!isShown(ref)) throw new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404');
