@@ -16,7 +16,7 @@ export interface SeederRefs {
 }
 
 export interface SeederRef {
-  /** Resolves to true as soon as a seeder keeps the whole view, and to false if none did at the first request. */
+  /** Resolves to true as soon as a seeder keeps the whole view. False: all have said no, or do not answer in time. */
   isKept(options?: AbortOptions): Promise<boolean>;
   /** This host needs no more chunks. Has no effect while the daemon stops. */
   release(): void;
@@ -42,6 +42,8 @@ const RENEW_MS = 15_000;
 /** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a release up to `MAX_RELEASE_PAUSE_MS`. */
 const MIN_PAUSE_MS = 500;
 const MAX_RELEASE_PAUSE_MS = 600_000;
+/** A failed request is no answer for this long. A seeder refuses a host until the tracker has told it of that host. */
+const FIRST_ANSWER_MS = 1500;
 
 export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): SeederRefs {
   const { clock, logger } = deps;
@@ -72,6 +74,7 @@ export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): Se
   /** One loop for each view, so that a release never overtakes a later request. */
   const run = async (record: ImageRecord, wanted: Wanted): Promise<void> => {
     const claim = claimOf(record);
+    const answerByMs = clock.now() + FIRST_ANSWER_MS;
     for (let pauseMs = MIN_PAUSE_MS; ; ) {
       wanted.waking = new AbortController();
       const isRelease = wanted.users === 0;
@@ -80,7 +83,8 @@ export function createSeederRefs(deps: SeederRefsDeps, lifecycle: Lifecycle): Se
       const isDone = isAnswered && (isRelease ? wanted.requested.size === 0 : isKept);
       // A seeder with another manifest of the view can keep this one only after it has copied the chunks.
       if (!isRelease && !isKept) deps.reportNoSource(record);
-      if (!wanted.waking.signal.aborted) wanted.firstAnswer.resolve();
+      const isFinal = isAnswered || clock.now() >= answerByMs;
+      if (isFinal && !wanted.waking.signal.aborted) wanted.firstAnswer.resolve();
       const maxPauseMs = isRelease ? MAX_RELEASE_PAUSE_MS : RENEW_MS;
       // The reference expires on a seeder that stays away.
       const isOver = isRelease && wanted.users === 0 && (isDone || pauseMs === maxPauseMs);

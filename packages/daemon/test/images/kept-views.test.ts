@@ -119,9 +119,10 @@ test('a host learns that no seeder keeps its view, and asks again', async () => 
   const world = await start();
   await world.stopSeeder();
   const ref = world.startHost('a').keep();
+  await world.clock.advance(2000);
   expect(await ref.isKept()).toBe(false);
   await world.restartSeeder();
-  await world.clock.advance(1000);
+  await world.clock.advance(2000);
   expect(await ref.isKept()).toBe(true);
 });
 
@@ -189,3 +190,27 @@ test('a host reports its view while no seeder keeps it, and a seeder that has lo
   expect(seeder.hasReference).toBe(true);
   await lifecycle.close();
 });
+
+test.for([
+  [1, true],
+  [2, true],
+  [Infinity, false],
+] as const)(
+  'a host whose first %d requests fail learns within 2 s that its view is kept: %s',
+  async ([count, isKept]) => {
+    const { view, clock } = await start();
+    let requests = 0;
+    const keepView = async (): Promise<boolean> => {
+      requests += 1;
+      if (requests <= count) throw new Error('only members can ask for guest views');
+      return true;
+    };
+    const lifecycle = createLifecycle();
+    const answer = createSeederRefs({ clock, logger, seeders, keepView, reportNoSource() {} }, lifecycle)
+      .keep(view)
+      .isKept();
+    await clock.advance(2000);
+    expect(await answer).toBe(isKept);
+    await lifecycle.close();
+  },
+);
