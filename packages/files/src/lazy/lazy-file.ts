@@ -1,6 +1,7 @@
 /**
  * The life of one lazy file. Each round looks at the directory and does what is missing: the complete file, then the
- * owners' links, then the removal. So a round after a crash or an error is like any other.
+ * owners' links, then the removal. While all owners are idle, it only checks their links.
+ * So a round after a crash or an error is like any other.
  */
 import { link, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,8 +13,8 @@ import type { Abortable } from '@quarry/runtime';
 import { lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
-import type { LinkService } from './lazy-port.ts';
-import { progressOf } from './lazy-progress.ts';
+import type { IdleOptions, LinkService } from './lazy-port.ts';
+import { isHere, progressOf } from './lazy-progress.ts';
 import { lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 
@@ -22,6 +23,12 @@ export interface LazyFileDeps extends LazyFilesDeps {
   readonly linkServiceOf: (directory: string) => LinkService | undefined;
   /** Called when the owner needs the file no more. */
   readonly onDone: (file: LazyFile, label: string, openedAtMs: number) => void;
+}
+
+interface NewOwner {
+  readonly label: string;
+  readonly timeoutMs: number;
+  readonly idle: IdleOptions | undefined;
 }
 
 /** An owner may still be making its link for this time after `open`. */
@@ -47,6 +54,9 @@ export class LazyFile {
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
   #imageFile: ImageFile | undefined;
+  /** Serves the few reads of an idle file. It has no file in the store, and only the descriptors that they need. */
+  #idleFile: ImageFile | undefined;
+  #hasBegun = false;
   #keptView: KeptView | undefined;
   /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
   #wasListed: boolean;
@@ -74,14 +84,22 @@ export class LazyFile {
     }
   };
 
-  /** Resolves to whether a seeder keeps the view. Afterwards the owner survives a crash. */
-  async add(label: string, timeoutMs: number, options: Abortable): Promise<boolean> {
-    const { view, directory } = this.state;
+  /** Whether no owner needs the complete file. */
+  get isIdle(): boolean {
+    const { owners, idleOwners } = this.state;
+    return owners.keys().every((label) => idleOwners.includes(label));
+  }
+
+  /** Resolves to whether the chunks outlast a deletion of the image. Afterwards the owner survives a crash. */
+  async add({ label, timeoutMs, idle }: NewOwner, options: Abortable): Promise<boolean> {
+    const { view, directory, owners } = this.state;
+    const others = this.state.idleOwners.filter((other) => other !== label);
+    const idleOwners = idle ? [...others, label] : others;
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
-    await this.#save({ owners: new Map(this.state.owners).set(label, this.#deps.clock.wallMs()) });
+    await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
     const writing = replaceFile(lazyInfoPath(directory, this.#name), JSON.stringify(info), { mode: 0o644 });
-    const beginning = this.isComplete || this.#begin(options).then((ref) => ref.isKept(options));
+    const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
     await Promise.allSettled([writing, beginning]);
     await writing;
     return await beginning;
@@ -105,7 +123,7 @@ export class LazyFile {
   async stop(): Promise<void> {
     this.#stop.abort(new Error('the lazy file is closed'));
     await this.#running;
-    await this.#imageFile?.close();
+    await Promise.all([this.#imageFile?.close(), this.#idleFile?.close()]);
   }
 
   async remove(): Promise<void> {
@@ -145,6 +163,8 @@ export class LazyFile {
     const wasComplete = this.isComplete;
     this.isComplete = await exists(raw);
     if (!this.isComplete) {
+      if (this.isIdle) await this.#checkLinks(options);
+      if (this.isIdle) return; // no link is in use
       await this.#begin(options);
       await this.#fill(options);
       await rename(await this.#open().link(options), raw);
@@ -172,23 +192,44 @@ export class LazyFile {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
+  /** An idle owner begins to need the file when its link is used, and ends when its link is gone. */
+  async #checkLinks(options: Abortable): Promise<void> {
+    const { clock, host } = this.#deps;
+    const { directory, owners } = this.state;
+    if (!this.#hasBegun) await this.#begin(options);
+    await this.#noteDeletion();
+    const mayRemove = this.state.isDeleted || host.isDraining();
+    for (const [label, openedAtMs] of owners) {
+      const link = { name: this.#name, directory, label, mayRemove };
+      const found = (await this.#deps.linkServiceOf(directory)?.checkLink?.(link, options)) ?? 'used';
+      if (found === 'used') await this.#save({ idleOwners: this.state.idleOwners.filter((other) => other !== label) });
+      const isGone = found === 'removed' || (found === 'missing' && clock.wallMs() - openedAtMs >= LINK_WITHIN_MS);
+      if (isGone) this.#deps.onDone(this, label, openedAtMs);
+    }
+  }
+
   #open(): ImageFile {
     const { view, directory } = this.state;
     this.#stop.signal.throwIfAborted();
+    if (this.isIdle) return (this.#idleFile ??= openImageFile(this.#deps, view, { isListed: false }));
     // After a restart, a missing record shows that the image was deleted. So the file must not write it again.
-    this.#imageFile ??= openImageFile(this.#deps, view, { storeFile: { directory }, isListed: this.#isNew });
+    this.#imageFile ??= openImageFile(this.#deps, view, { storeFile: { directory }, isListed: !this.#wasListed });
     return this.#imageFile;
   }
 
   /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
-  async #begin(options: Abortable): Promise<KeptView> {
+  async #begin(options: Abortable, owner?: IdleOptions): Promise<KeptView | undefined> {
     const { store, images } = this.#deps;
     const { view } = this.state;
-    const keptView = (this.#keptView ??= images.keep(view));
+    // A seeder that serves Glance's files in place would copy each snapshot in order to keep it.
+    const needsSeeder = !this.isIdle || !(owner?.bringsRest === true || isHere(store, view.manifest));
+    if (needsSeeder) this.#keptView ??= images.keep(view);
     await store.pin(view.manifest.packs, this.#pinReason());
-    await this.#open().describe(undefined, options);
+    await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;
+    await (idle ?? this.#open()).describe(undefined, options);
     this.#wasListed = true;
-    return keptView;
+    this.#hasBegun = true;
+    return this.#keptView;
   }
 
   /** Shows the file as a running download, and counts its data when it is complete. */
@@ -215,9 +256,10 @@ export class LazyFile {
   async #release(): Promise<void> {
     const { store, images } = this.#deps;
     const { view } = this.state;
-    const file = this.#imageFile;
+    const files = [this.#imageFile, this.#idleFile];
     this.#imageFile = undefined;
-    await file?.close();
+    this.#idleFile = undefined;
+    for (const file of files) await file?.close();
     await this.#noteDeletion();
     await store.unpin(this.#pinReason());
     this.#keptView?.release();

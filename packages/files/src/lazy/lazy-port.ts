@@ -19,6 +19,13 @@ interface OpenOptions extends LazyOwner, AbortOptions {
   readonly timeoutMs: number;
   /** Called instead of a refusal if no seeder keeps the chunks. A deletion of the image can then take them away. */
   readonly onUnkept?: () => void;
+  /** No guest is expected to read the file. So it is not filled unless `LinkService.checkLink` finds a use. */
+  readonly idle?: IdleOptions | undefined;
+}
+
+export interface IdleOptions {
+  /** The caller brings all missing chunks into the store before it makes its link. So no seeder has to keep them. */
+  readonly bringsRest: boolean;
 }
 
 export interface CompleteFile extends LazyOwner {
@@ -42,6 +49,13 @@ export interface LazyFileView {
   readonly problem: string | null;
 }
 
+export interface IdleLink extends LazyOwner {
+  readonly name: string;
+  readonly mayRemove: boolean;
+}
+
+export type LinkState = 'used' | 'unused' | 'removed' | 'missing';
+
 /** Acts for all owners in one directory, and knows their symbolic links. */
 export interface LinkService {
   /**
@@ -49,26 +63,31 @@ export interface LinkService {
    * also after a restart: after an error until it succeeds, and after false until ten minutes after `open`.
    */
   replaceLink(file: CompleteFile, abortOptions: Abortable): Promise<boolean>;
+  /**
+   * Examines the link of an idle owner. With `mayRemove`, it removes a link that is not in use. The call is repeated
+   * while the link is `unused`, and while it is `missing` until ten minutes after `open`.
+   */
+  checkLink?(link: IdleLink, abortOptions: Abortable): Promise<LinkState>;
   /** Returns the ids of the instances that read the file through this owner's link. */
   findInstances?(file: LazyOwner & { readonly name: string }, abortOptions: AbortOptions): Promise<readonly string[]>;
 }
 
 /**
  * Files that can be read before their chunks are on this host. Laws:
- * - A read returns verified bytes of the view, or nothing.
- * - A file becomes complete by itself, also after a restart and after its image was deleted.
- * - A file remains while it has an owner. An owner ends with `release`, or when its link was replaced.
+ * - A read of an incomplete file returns verified bytes of the view, or nothing.
+ * - A file becomes complete by itself, also after a restart and after its image was deleted. If all its owners
+ *   are idle, it only stays able to do that.
+ * - A file remains while it has an owner. An owner ends with `release`, or when its link was replaced or removed.
  */
 export interface LazyFiles {
   /**
    * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
-   * @throws LazyError; the errors
-   * of `ImageFile.describe`
+   * @throws LazyError; the errors of `ImageFile.describe`
    */
   open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
   /** Registers the link service of a directory. Without one, an owner remains until `release`. */
   onComplete(directory: string, linkService: LinkService): void;
   release(name: string, owner: LazyOwner): Promise<void>;
-  /** The files that are not complete. */
+  /** The files that are being filled. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileView[]>;
 }

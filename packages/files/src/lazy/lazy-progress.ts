@@ -17,3 +17,9 @@ export function progressOf(
   const totalBytes = dataBytesOf(manifest);
   return { doneBytes: Math.min(totalBytes, chunks * fixed64k.maxBytes), totalBytes };
 }
+
+/** Whether the store has all chunks of the file. */
+export function isHere(store: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
+  const { doneBytes, totalBytes } = progressOf(store, manifest);
+  return doneBytes === totalBytes;
+}

@@ -12,7 +12,7 @@ import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
 import type { GuestView, LazyFiles, LazyFileView, LinkService } from './lazy-port.ts';
-import { progressOf } from './lazy-progress.ts';
+import { isHere, progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
 
@@ -22,7 +22,7 @@ export interface OpenLazyFiles extends LazyFiles {
   countIncomplete(): number;
 }
 
-const MAX_FILES = 64;
+const MAX_FILES = 256;
 const MAX_OWNERS = 64;
 /** `status` does not wait longer for the names of instances. */
 const INSTANCES_MS = 2000;
@@ -34,7 +34,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   const linkServices = new Map<string, LinkService>();
   const exclusively = createKeyedSemaphore(1);
   const idOf = ({ state }: LazyFile): string => lazyId(state.view.manifest.id, state.directory);
-  const incomplete = (): LazyFile[] => [...files.values()].filter(({ isComplete }) => !isComplete);
+  const incomplete = (): LazyFile[] => [...files.values()].filter(({ isComplete, isIdle }) => !isComplete && !isIdle);
   const drop = async (file: LazyFile, label: string): Promise<void> => {
     if ((await file.drop(label)) > 0) return;
     await file.remove().finally(() => files.delete(idOf(file)));
@@ -67,7 +67,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   return {
     start: () => files.forEach((file) => file.wake()),
     countIncomplete: () => incomplete().length,
-    async open(view, { directory, label, timeoutMs, signal, onUnkept }) {
+    async open(view, { directory, label, timeoutMs, signal, onUnkept, idle }) {
       const name = view.manifest.id;
       const id = lazyId(name, directory);
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
@@ -75,12 +75,13 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         const known = files.get(id);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
-        const file = known ?? new LazyFile(fileDeps, { view, directory, owners: new Map(), isDeleted: false });
+        const file =
+          known ?? new LazyFile(fileDeps, { view, directory, owners: new Map(), idleOwners: [], isDeleted: false });
         files.set(id, file);
         try {
-          if (!known) await checkRoom(deps, directory, incomplete());
+          if (file.isIdle && !idle) await checkRoom(deps, directory, [...incomplete(), file]);
           await listen();
-          const isKept = await file.add(label, timeoutMs, options);
+          const isKept = await file.add({ label, timeoutMs, idle }, options);
           if (!isKept && onUnkept) onUnkept();
           else if (!isKept && !known) checkIsHere(deps, view);
         } catch (error) {
@@ -142,8 +143,7 @@ async function checkRoom({ store, host }: LazyFilesDeps, directory: string, file
 
 /** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
 function checkIsHere({ store }: LazyFilesDeps, { record, manifest }: GuestView): void {
-  const { doneBytes, totalBytes } = progressOf(store, manifest);
-  if (doneBytes === totalBytes) return;
+  if (isHere(store, manifest)) return;
   const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
   throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
 }

@@ -126,7 +126,9 @@ async function readWithRetries(
         reason = messageOf(error);
       }
       await clock.sleep(RETRY_MS, options);
+      const isReleased = !fs.existsSync(lazyInfoPath(directory, name));
       if (openRaw() !== undefined) return await readRaw();
+      if (isReleased) throw new Error('the lazy file was released before it was complete');
     }
   };
   const openRaw = (): number | undefined => (file.raw ??= openIfThere(lazyRawPath(directory, name)));

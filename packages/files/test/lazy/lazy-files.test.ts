@@ -83,6 +83,50 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 });
 
+test.for([false, true])('an idle file is filled only if its link is used: %s', async (isLinkUsed) => {
+  await using host = await createLazyHost(seeder);
+  const { world, directory } = host;
+  Object.assign(world, { mayFill: true, freeBytes: 0 });
+  const { name } = await host.daemon.files.open(view, {
+    directory,
+    label: 'base',
+    timeoutMs: 1000,
+    idle: { bringsRest: false },
+  });
+  expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
+  await host.restart();
+  world.linkChecks = 0;
+  await until(async () => expect(world.linkChecks).toBeGreaterThan(2));
+  expect([world.fetches, world.references, await host.daemon.files.list()]).toEqual([[], 1, []]);
+
+  world.isLinkUsed = isLinkUsed;
+  await removeImage(host.daemon, view.record.ref);
+  await untilGone(host);
+  await expectNothingHeld(host);
+  if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  else expect([world.fetches, host.daemon.store.usage().presentBytes]).toEqual([[], 0]);
+});
+
+test('an idle file whose owner brings the chunks needs no seeder, also if it is used after a deletion', async () => {
+  await using host = await createLazyHost(seeder);
+  const { world, directory } = host;
+  Object.assign(world, { mayFill: true, isKept: false });
+  const options = { directory, label: 'base', timeoutMs: 1000 };
+  await expect(host.daemon.files.open(view, { ...options, idle: { bringsRest: false } })).rejects.toThrow('no seeder');
+  const { name } = await host.daemon.files.open(view, { ...options, idle: { bringsRest: true } });
+  for (let at = 0; at < view.bytes.length; at += CHUNK) await host.read(name, at, CHUNK);
+  expect(world.references).toBe(0);
+  await host.restart();
+  world.linkChecks = 0;
+  await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
+  expect(world.references).toBe(0);
+
+  Object.assign(world, { isSeederAway: true, isLinkUsed: true });
+  await removeImage(host.daemon, view.record.ref);
+  await untilGone(host);
+  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+});
+
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, view);

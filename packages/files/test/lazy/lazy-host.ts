@@ -35,6 +35,9 @@ export async function createLazyHost(seeder: TestNode) {
     isPlacerAway: false,
     isKept: true,
     isDraining: false,
+    /** Whether a disk names the link of an idle owner. */
+    isLinkUsed: false,
+    linkChecks: 0,
     freeBytes: Infinity,
     /** Whether this run of the daemon has asked for the rest of a file. */
     isFilling: false,
@@ -102,6 +105,11 @@ export async function createLazyHost(seeder: TestNode) {
         if (world.isPlacerAway) throw new Error('the placer does not answer');
         await rename(path, join(root, label));
         return true;
+      },
+      async checkLink({ mayRemove }) {
+        world.linkChecks += 1;
+        if (world.isLinkUsed) return 'used';
+        return mayRemove ? 'removed' : 'unused';
       },
       findInstances: async ({ label }) => [`instance of ${label}`],
     });
