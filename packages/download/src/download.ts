@@ -138,22 +138,21 @@ export async function findManifest(
   return (await findImage(deps, ref, { signal, searchMs, described, domain })).found;
 }
 
-/** Asks the seeders to sign the image, and finds its manifest then. Undefined if no seeder signs it. */
-export async function findWhenSigned(
+/** Asks the seeders to sign the image and to make its guest view, and finds the view then. Undefined: there is none. */
+export async function findViewWhenSigned(
   deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
-  image: Pick<OriginImage, 'ref' | 'imageBytes' | 'hash' | 'domain'>,
+  image: ImageKey & { readonly domain: Domain | undefined },
   { signal }: AbortOptions,
 ): Promise<FoundManifest | undefined> {
-  const key = imageKeyOf(image);
-  if (!key) return undefined;
+  const { ref, imageBytes, hash } = image;
   const { originStallMs: stallMs, searchMs } = downloadDefaults;
   try {
-    await deps.swarm.awaitSignature(key, { signal, stallMs });
+    await deps.swarm.awaitSignature({ ref, imageBytes, hash }, { signal, stallMs, awaitsView: true });
   } catch (error) {
     if (errorCode(error) === 'SWARM_NOT_SIGNED') return undefined;
     throw error;
   }
-  return await findManifest(deps, { ...key, domain: image.domain }, { signal, searchMs });
+  return await findGuestView(deps, image, { signal, searchMs });
 }
 
 /**

@@ -15,14 +15,20 @@ export {
   findManifest,
   findPublicView,
   findSignedImage,
-  findWhenSigned,
+  findViewWhenSigned,
   withFirstBlock,
 } from './download.ts';
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 export { openImageFile } from './file/image-file.ts';
 export type { ChunkCounts } from './file/run-fetch.ts';
-export { fillFromBlocks, fillFromManifest, fillFromSwarm, type DescribedManifest } from './fill-manifest.ts';
+export {
+  fillFromBlocks,
+  fillFromCopy,
+  fillFromManifest,
+  fillFromSwarm,
+  type DescribedManifest,
+} from './fill-manifest.ts';
 export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';

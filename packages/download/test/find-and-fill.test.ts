@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { createManifestBuilder, domain, imageRef, signImageRecord } from '@quarry/content';
-import type { ImageHash, ImageRecord, PackId } from '@quarry/content';
+import { createManifestBuilder, domain, guestViewRef, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import type { ImageHash, ImageRecord, PackId, Swarm } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { ingestImage } from '@quarry/image';
-import { findWhenSigned, type ChunkCounts } from '../src/index.ts';
+import { findViewWhenSigned, type ChunkCounts } from '../src/index.ts';
 import { fillImage } from './support/fill-image.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
@@ -133,15 +133,17 @@ describe('whose word counts', () => {
 });
 
 describe('where an image comes from', () => {
-  test('the seeder, when it signs the image on request', async () => {
+  test('the seeder, when it makes the guest view on request', async () => {
     const seeder = createTestNode();
-    const origin = originWith(image);
     const node = createFetchNode(seeder, [seeder]);
-    const awaitSignature = async (): Promise<void> => void (await ingestBytes(seeder, image, { hash: 'sha512' }));
-    const deps = { ...node, origin, swarm: { ...node.swarm, awaitSignature } };
-    const found = await findWhenSigned(deps, await origin.describe(anyRef), {});
-    const { report } = await fillImage(deps, found?.record ?? anyRef);
-    expect([found?.record.ref, report.bytesBySource.peer, origin.sentBytes]).toEqual([anyRef, image.length, 0]);
+    const key = { ref: anyRef, imageBytes: 1, hash: { algorithm: 'sha512', value: 'ab'.repeat(64) } } as const;
+    const source = { ref: guestViewRef(anyRef), domain: publicDomain, bytes: streamOf(image), viewOf: key };
+    const awaitSignature: Swarm['awaitSignature'] = async (_, { awaitsView }) => {
+      if (awaitsView) await ingestImage(seeder, source);
+    };
+    const deps = { ...node, swarm: { ...node.swarm, awaitSignature } };
+    const found = await findViewWhenSigned(deps, { ...key, domain: publicDomain }, {});
+    expect([found?.record.ref, found?.manifest.imageBytes]).toEqual([source.ref, image.length]);
   });
 
   test('nowhere, when no seeder has signed it', async () => {

@@ -86,9 +86,12 @@ export interface Swarm {
   /**
    * Asks the seeders to read an image and sign its manifest, and waits while a seeder makes progress. Resolves when
    * the record can be found. Rejects with SWARM_NOT_SIGNED, whose message has the reason of each seeder.
-   * `stallMs`: how long a seeder may make no progress.
+   * `stallMs`: how long a seeder may make no progress. `awaitsView`: also waits while it makes the guest view.
    */
-  awaitSignature(image: ImageKey, options: AbortOptions & { readonly stallMs: number }): Promise<void>;
+  awaitSignature(
+    image: ImageKey,
+    options: AbortOptions & { readonly stallMs: number; readonly awaitsView?: boolean },
+  ): Promise<void>;
   /**
    * Reports that no host has some chunks of a signed manifest. A seeder that has the same image with another manifest
    * then serves both. May be called often.

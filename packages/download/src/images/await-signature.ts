@@ -37,14 +37,19 @@ async function awaitSeeder(
   { clock, seedersFor, askSeeder }: AwaitSignatureDeps,
   seeder: PeerId,
   key: ImageKey,
-  { signal, stallMs, untilMs }: WaitOptions & { readonly untilMs: number },
+  { signal, stallMs, untilMs, awaitsView = false }: WaitOptions & { readonly untilMs: number },
 ): Promise<string | undefined> {
   let workedBytes: number | undefined;
   let movedAtMs = clock.now();
+  let kind: 'await' | 'follow' = 'await';
   for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
     let problem = `it has made no progress for ${formatDuration(stallMs)}`;
     try {
-      const answer = await askSeeder(seeder, { kind: 'await', key }, { signal });
+      const answer = await askSeeder(seeder, { kind, key }, { signal });
+      if (answer.state === 'signed' && awaitsView && kind === 'await') {
+        kind = 'follow';
+        continue;
+      }
       if (answer.state === 'signed') return undefined;
       if (answer.state !== 'working') return answer.reason;
       if (answer.workedBytes !== workedBytes) movedAtMs = clock.now();

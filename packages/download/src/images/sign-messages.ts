@@ -13,7 +13,8 @@ export const MAX_REASON_LENGTH = 500;
 export interface SignRequest {
   /**
    * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
-   * `follow`: another seeder asks whether this one signs the image. `deleted`: the host has seen the image deleted.
+   * `follow`: a peer asks whether the seeder is still signing the image or making its guest view.
+   * `deleted`: the host has seen the image deleted.
    */
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted';
   readonly key: ImageKey;

@@ -84,7 +84,6 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after `ANSWER_MS`.
     if (!image || !isOfImage(key)(image)) return WORKING;
     if (image.stage === 'skipped') return { state: 'refused', reason: image.reason };
-    // The other seeder adopts the guest view, too.
     if (image.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? WORKING : SIGNED;
     const isNewOffer = kind === 'offer' && offer?.ref === ref && queue.addOffer({ peer: from.peer, record: offer });
     if (isNewOffer) table.request(ref, 'offer');
