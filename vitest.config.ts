@@ -39,7 +39,7 @@ const slow = [
   'packages/seeder/test/signing/{false-offers,sign-image}.test.ts',
   'packages/tracker/test/priorities/urgent-reads.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full}.test.ts',
-  'packages/daemon/test/features/unshelve/{base-digests,killed-placer,send-snapshot}.test.ts',
+  'packages/nova/test/killed-placer.test.ts',
   'packages/daemon/test/{commands/read-only,scan/scan-images}.test.ts',
   'test/dedup/*.test.ts',
 ];

@@ -110,7 +110,7 @@ test('every npm script that a page names exists', () => {
 
 test('every setting that a page names exists', () => {
   const sections = new Set(configKeys.map((key) => key.split('.')[0]));
-  const known = new Set<string>(configKeys);
+  const known = new Set<string>([...configKeys, 'nova.conf']); // a file
   const wrong = forOperators.flatMap(([page, text]) =>
     [...text.matchAll(/`([a-z]+)[.]([a-z][A-Za-z]+)(?: = [^`]*)?`/g)]
       .filter(([, section = '', key = '']) => sections.has(section) && !known.has(`${section}.${key}`))

@@ -26,8 +26,6 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
   // started by packages/transfer/src/transfer-thread.ts
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
-  // started by packages/daemon/src/features/unshelve/placer/write-snapshot.ts
-  'snapshot-worker': 'packages/daemon/src/features/unshelve/placer/snapshot-worker.ts',
 };
 
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];

@@ -7,7 +7,7 @@ import { runToEnd, startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, pinImage, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
+import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -186,7 +186,7 @@ describeWithOpenStack('a base file', () => {
 
     test.for([
       ['lazy', 'lazy'],
-      ['late', 'off'],
+      ['late', 'auto'],
     ] as const)('is right at once, and becomes a plain file: %s, with the setting then %s', async ([name, mode]) => {
       await startNode('lazy', '--download-rate', '1MiB/s');
       const disk = await spawn(name);

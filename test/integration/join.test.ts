@@ -1,6 +1,9 @@
 // A cluster as an operator makes it: one command on the storage host, and one on each compute host.
+import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
@@ -88,6 +91,24 @@ describe('quarry join', () => {
     expect({ code, out }).toEqual({ code: 0, out: expect.stringContaining('This host has joined') });
     expect(await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8')).toBe(written);
     await host.process.stop();
+  });
+
+  test('turns fast unshelves on with the Nova API beside Glance, and changes nothing if it finds none', async () => {
+    await using server = createServer(({ url }, response) =>
+      response.end(url === '/compute/v2.1/' ? JSON.stringify({ version: { id: 'v2.1' } }) : '{}'),
+    );
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const words = ['join', token, '--config', await configure('fast'), '--no-start', '--fast-unshelve'];
+    expect(await runQuarry(words)).toMatchObject({ code: 2, err: expect.stringContaining('--glance') });
+    const refused = await runQuarry([...words, '--glance', 'http://127.0.0.1:1']);
+    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--unshelve-nova') });
+    expect(existsSync(at('fast', 'quarry.d'))).toBe(false);
+    const written = (): Promise<string> => readFile(at('fast', 'quarry.d', 'join.toml'), 'utf8');
+    await runQuarry([...words, '--glance', `${origin}/image`]);
+    expect(await written()).toContain(`[nova]\nurl = "${origin}/compute/v2.1"`);
+    await runQuarry([...words, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
+    expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
   });
 
   test('refuses a host of another cluster, unless it shall leave that', async () => {

@@ -47,7 +47,7 @@ describeIf(missingForFuse, 'quarry files', () => {
     directory = join(root, 'instances/_base/quarry');
     for (const made of ['instances', 'data']) await fs.mkdir(join(root, made));
     await fs.chown(join(root, 'data'), NOBODY, NOBODY);
-    const settings = `[node]\ndataDirectory = "${root}/data"\n[unshelve]\ninstancesPath = "${root}/instances"\n`;
+    const settings = `[node]\ndataDirectory = "${root}/data"\n[nova]\ninstancesPath = "${root}/instances"\n`;
     await fs.writeFile(join(root, 'quarry.toml'), settings);
     [answer, requests] = [(response, bytes) => response.end(bytes), 0];
     daemon = createServer((request, response) => {
@@ -128,6 +128,14 @@ describeIf(missingForFuse, 'quarry files', () => {
     while (outcome === undefined) await service.restart('SIGKILL').then(() => systemClock.sleep(500));
     expect(outcome).toMatchObject({ code: 'EIO' });
     expect(systemClock.now() - startMs).toBeGreaterThan(2400);
+  });
+
+  test('a read of a file that was released before it was complete fails without waiting for the timeout', async () => {
+    await announce();
+    await using handle = await fs.open(file);
+    answer = (response) => response.writeHead(404).end();
+    await fs.rm(lazyInfoPath(directory, name));
+    await expect(expectRead(handle, 0, 4096)).rejects.toMatchObject({ code: 'EIO' });
   });
 
   test('a complete file that is too short gives an error, and no zeros', async () => {

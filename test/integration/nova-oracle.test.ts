@@ -2,7 +2,7 @@
 //
 //   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 QUARRY_ORACLE_MODE=lazy npm test -- nova-oracle
 //
-// The modes are the values of `unshelve.baseFiles`. Without QUARRY_ORACLE_MODE, each of them plays its sequences.
+// start-hosts.ts explains the modes. Without QUARRY_ORACLE_MODE, each of them plays its sequences.
 // Each sequence has its own seed: the first one has QUARRY_ORACLE_SEED, and the others count up from there.
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
@@ -27,7 +27,7 @@ import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 /** The seeds of a run without variables. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { off: [2, 3, 4, 5], whole: [1, 11], lazy: [6, 22] };
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 6, 15], lazy: [6, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
@@ -42,7 +42,7 @@ const MIN_FOR_TWO_SITES = 12;
 
 const newTally = (): Tally => {
   const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0 };
-  return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0 };
+  return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0 };
 };
 
 /** Returns the first difference from the model and the steps that led to it. Undefined if there is no difference. */
@@ -88,7 +88,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
   beforeAll(async () => {
     const cluster = started(await createCluster());
-    fuse = modes.includes('lazy') && missingForFuse.length === 0 ? await createFuseHost() : undefined;
+    fuse = modes.some((mode) => mode !== 'whole') && missingForFuse.length === 0 ? await createFuseHost() : undefined;
     started({ stop: async () => await fuse?.close() });
     const mounts = fuse ?? { prefix: [], path: (inside: string) => inside };
     const nova = started(startNovaCompute(cluster.root, mounts));
@@ -131,12 +131,12 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
 function describeMode(mode: Mode, suite: () => void): void {
   describe(`mode ${mode}`, { concurrent: false }, () =>
-    describeIf(mode === 'lazy' ? missingForFuse : [], 'with Quarry', suite),
+    describeIf(mode === 'whole' ? [] : missingForFuse, 'with Quarry', suite),
   );
 }
 
 describeWithOpenStack('random actions and faults', () => {
-  const tallies = { off: newTally(), whole: newTally(), lazy: newTally() };
+  const tallies = { whole: newTally(), joined: newTally(), lazy: newTally() };
   const sites = Number(count ?? 0) < MIN_FOR_TWO_SITES ? [0] : [0, 1];
 
   for (const site of sites)
@@ -144,7 +144,7 @@ describeWithOpenStack('random actions and faults', () => {
       playSequences((index) => index % sites.length === site, tallies),
     );
 
-  // Quarry may decline a disk, for example if the original image was deleted. So a single sequence may prepare none.
+  // Quarry may decline a disk, for example after a fault. So a single sequence may prepare none.
   for (const mode of modes)
     describeMode(mode, () => {
       test('the sequences include faults, and disks and base files that Quarry has placed', () => {
@@ -152,11 +152,11 @@ describeWithOpenStack('random actions and faults', () => {
         process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
-        if (mode !== 'off') expect(tally.refused).toBeGreaterThan(0);
-        expect(tally.prepared).toBeGreaterThan(tally.unshelves / 4);
-        if (mode === 'off') expect(tally.whole).toBe(0);
-        else expect(tally[mode]).toBeGreaterThan(tally.needed / 2);
-        if (mode !== 'lazy') expect(tally.lazy + tally.links).toBe(0);
+        expect(tally.refused).toBeGreaterThan(0);
+        expect(tally.prepared).toBeGreaterThan(tally.unshelves / 2);
+        expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);
+        if (mode !== 'lazy') expect([tally.lazy, tally.damaged > 0]).toEqual([0, true]);
+        expect(tally.links > 0).toBe(mode !== 'whole');
       });
     });
 });

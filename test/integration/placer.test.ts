@@ -5,21 +5,14 @@ import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
-import type { Placer } from '../../packages/daemon/src/features/unshelve/placer/placer.ts';
-import {
-  bytesOf,
-  createNovaHost,
-  instance,
-  placementOf,
-  qcow2Of,
-  snapshot,
-} from '../../packages/daemon/test/features/unshelve/nova-host.ts';
-import type { NovaHost } from '../../packages/daemon/test/features/unshelve/nova-host.ts';
+import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import type { Placer } from '../../packages/nova/src/placer/placer.ts';
+import { createNovaHost, instance, placementOf, snapshot } from '../../packages/nova/test/support/nova-host.ts';
+import type { NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { until } from './support/until.ts';
 
-describeWith(['systemd', 'qemu-utils'], 'quarry placer', () => {
+describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
   let host: NovaHost;
   let placer: Placer;
   let child: ChildProcess;
@@ -47,10 +40,10 @@ describeWith(['systemd', 'qemu-utils'], 'quarry placer', () => {
 
   test('starts with the first request, places a disk, and leaves it to Nova when it stops', async () => {
     await host.spawn();
-    expect(await placer.look({ snapshot, instance })).toEqual({ isSpawning: true, disks: [] });
+    expect(await placer.lookAtDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, disks: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');
-    const file = qcow2Of(raw);
-    await placer.place(placementOf(file), bytesOf(file), { onBuilt: () => void host.download() });
+    await host.lock(snapshot);
+    await placer.place(await placementOf(host.nova, raw), { onBuilt: () => void host.download() });
     child.kill('SIGTERM');
     expect(await once(child, 'close')).toEqual([0, null]);
     expect((await readFile(`${host.base(snapshot)}.part`)).equals(raw)).toBe(true);

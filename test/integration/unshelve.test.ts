@@ -3,6 +3,7 @@ import { createHash, randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, readFile, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
 import { runToEnd, startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
@@ -10,7 +11,8 @@ import { makeGuestDisks } from '../../benchmarks/files.ts';
 import type { GuestDisks } from '../../benchmarks/files.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { createPlacerClient } from '../../packages/daemon/src/features/unshelve/placer-client.ts';
+import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -130,7 +132,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       startNovaClient(cluster.root),
       makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedPart: 0.25, signal }),
     ]);
-    const account = { token: cloud.nova.token, flags: ['--guest-views', 'false'] };
+    const account = { token: cloud.nova.token };
     const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
     first = await startGatewayNode(cluster, 'first', cloud.glance.url, joining);
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket()];
@@ -272,12 +274,14 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   test('leaves nothing behind if Nova dies, and Nova gets the snapshot the next time', async () => {
     const { instance, snapshot } = await shelve();
     const directory = await beginSpawn(instance);
+    const lock = await acquireLock(join(instances, '_base', nameInBase(snapshot)), { clock: systemClock, signal });
     const url = `${hosts()[1].url}/v2/images/${snapshot}`;
     const headers = { 'x-auth-token': cloud.alice.token, 'x-openstack-request-id': 'req-1' };
     expect(await (await fetch(url, { headers })).json()).not.toHaveProperty('os_hash_value');
     const dying = new AbortController();
     await fetch(`${url}/file`, { headers, signal: dying.signal });
     dying.abort();
+    await lock[Symbol.asyncDispose]();
     await expect.poll(() => readdir(directory)).toEqual(['disk.info']);
     const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
     await isSame(path, disks.snapshot);

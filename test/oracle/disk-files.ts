@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, rm, writeFile, copyFile, mkdir } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
 import { bytesOf, bytesOfExtent } from './model.ts';
 import type { Content, Extent, Format, Image } from './model.ts';
@@ -88,6 +88,21 @@ export async function writeAsGuest(disk: string, extent: Extent, { scratch, moun
   await runToEnd([...mounts.prefix, 'qemu-io', '-f', 'qcow2', '-t', 'unsafe', '-c', write, disk]);
 }
 
+/** Changes a byte of a base file until the result is disposed. Undefined if the file is missing or lazy. */
+export async function damageFile(path: string): Promise<AsyncDisposable | undefined> {
+  if ((await kindOf(path)) !== 'file') return undefined;
+  const flip = async (): Promise<void> => {
+    await using file = await open(path, 'r+');
+    const { buffer } = await file.read(Buffer.alloc(1), { position: DAMAGED_AT });
+    await file.write(Buffer.of(~buffer.readUInt8()), { position: DAMAGED_AT });
+  };
+  await flip();
+  return { [Symbol.asyncDispose]: flip };
+}
+
+/** Each image has data there, and no format has a signature. */
+const DAMAGED_AT = 1_500_000;
+
 /**
  * Copies a disk to another host without its backing file. Real hosts have the same `instances_path`. These hosts do
  * not, so the copy gets the same name in the `_base` of its new host.
@@ -138,8 +153,11 @@ export async function checkBase(
     if (image.isRefused) throw new Error(`there is ${what}, although Nova refuses it`);
     const isLink = (await kindOf(path)) === 'link';
     if ((isLink && staysLazy) || (await isChecked([path], image.content))) continue;
-    const bytes = await readFile(mounts.path(path)).catch(ignoreMissing); // Quarry may remove its own files at any time
-    if (!bytes && (await kindOf(path)) === 'link') throw new Error(`${what} is a link to nothing`);
+    // Quarry may remove the unused link of a deleted snapshot at any time, also during a read.
+    const bytes = await readFile(mounts.path(path)).catch(async (error: unknown) => {
+      if ((await kindOf(path)) !== undefined) throw new Error(`${what} cannot be read: ${messageOf(error)}`);
+      if (errorCode(error) !== 'ENOENT' && !image.isDeleted) throw error;
+    });
     if (bytes) checkBytes(what, bytes, image.content);
     if (isLink) links += 1;
   }

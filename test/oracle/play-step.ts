@@ -3,7 +3,16 @@ import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { copyDisk, diskFormatOf, encodeImage, kindOf, pathInBase, writeAsGuest } from './disk-files.ts';
+import {
+  checkQcow2,
+  copyDisk,
+  damageFile,
+  diskFormatOf,
+  encodeImage,
+  kindOf,
+  pathInBase,
+  writeAsGuest,
+} from './disk-files.ts';
 import { applyStep, itemOf } from './model.ts';
 import type { Claims, Fault, HostIndex, Model, Step, StepOf } from './model.ts';
 import { runWithFault } from './run-with-fault.ts';
@@ -28,6 +37,8 @@ export interface Tally {
   links: number;
   /** Instances that got no disk, because Nova refuses the format of their image. */
   refused: number;
+  /** Unshelves that found a wrong byte in the base file of their original image. */
+  damaged: number;
 }
 
 /** One try of a step. `next` is the model after the step. */
@@ -187,10 +198,18 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const shelved = itemOf(world.model.instances, instance);
   const image = itemOf(world.imageIds, shelved.snapshot);
   const server = world.save(instance, world.model, { image, taskState: 'spawning' });
-  const isCached = (await kindOf(pathInBase(host.instancesPath, server.original))) !== undefined;
+  const original = pathInBase(host.instancesPath, server.original);
+  const isCached = (await kindOf(original)) !== undefined;
   const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
+  // Nova's rebase reads the original image, so the disk is right even if that is damaged. About half of the steps try it.
+  await using damage = step.host === step.retryHost ? await damageFile(original) : undefined;
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
+  if (damage) {
+    const disk = join(world.directoryOf(instance, index), 'disk');
+    await checkQcow2('the disk on a damaged base file', disk, shelved.content, world.site);
+    tally.damaged += 1;
+  }
   if (!attempt.fault) tally.unshelves += 1;
   world.lastHosts.set(instance, index);
   world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.original });

@@ -13,8 +13,8 @@ import type { GatewayNode } from '../integration/support/gateway-node.ts';
 import type { Seeder } from '../integration/support/glance-seeder.ts';
 import { until } from '../integration/support/until.ts';
 
-export const MODES = ['off', 'whole', 'lazy'] as const;
-/** The setting `unshelve.baseFiles`. */
+export const MODES = ['whole', 'joined', 'lazy'] as const;
+/** `whole`: the host has no FUSE. `joined`: only the base files of shelved snapshots are lazy, as after `quarry join`. */
 export type Mode = (typeof MODES)[number];
 
 /** A compute host, with or without Quarry. */
@@ -61,11 +61,11 @@ interface QuarryHostOptions {
   readonly glanceUrl: string;
   readonly novaUrl: string;
   readonly seeder: Seeder;
-  /** The mount namespace of Nova. Only the mode `lazy` needs it. */
+  /** The mount namespace of Nova. The mode `whole` does not need it. */
   readonly fuse: FuseHost | undefined;
 }
 
-/** A host with a daemon and a placer, and with `quarry files` if its base files are lazy. The caller starts it. */
+/** A host with a daemon and a placer, and with `quarry files` unless its mode is `whole`. The caller starts it. */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
   const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
   const instancesPath = await makeInstancesPath(cluster, name);
@@ -88,13 +88,13 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       'unshelve-nova': novaUrl,
       'unshelve-instances': instancesPath,
       'unshelve-placer': socket,
-      'unshelve-base-files': mode,
+      'unshelve-base-files': mode === 'lazy' ? 'lazy' : 'auto',
     });
     node = await startGatewayNode(cluster, name, glanceUrl, [...seeder.joining, ...flags]);
   };
   const startFiles = async (): Promise<void> => {
     const config = join(cluster.root, `${name}.toml`);
-    const settings = `[node]\ndataDirectory = "${daemon().directory}"\n[unshelve]\ninstancesPath = "${instancesPath}"\n`;
+    const settings = `[node]\ndataDirectory = "${daemon().directory}"\n[nova]\ninstancesPath = "${instancesPath}"\n`;
     await writeFile(config, settings);
     files = await fuse?.startService('files', '--config', config);
   };
@@ -109,7 +109,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     },
     async start() {
       await Promise.all([placer ?? startPlacer(), node ?? startDaemon()]);
-      if (mode === 'lazy' && !files) await startFiles();
+      if (mode !== 'whole' && !files) await startFiles();
     },
     stored: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
     async countPlaced() {

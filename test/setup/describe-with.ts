@@ -15,6 +15,7 @@ const PACKAGES = {
   'nginx-light': 'nginx',
   openssl: 'openssl',
   prometheus: 'promtool',
+  python3: '/usr/bin/python3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
   'python3-setuptools': '/usr/lib/python3/dist-packages/setuptools',
   'qemu-block-extra': '/usr/share/doc/qemu-block-extra',

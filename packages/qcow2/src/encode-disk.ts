@@ -3,18 +3,16 @@ import { CLUSTER_BITS, CLUSTER_BYTES, ENTRIES_PER_TABLE, ENTRY_BYTES, MAGIC, REA
 /** A disk that differs from its backing file in some clusters of 64 KiB. Without one, all other clusters are zeros. */
 export interface OverlayDisk {
   readonly virtualBytes: number;
-  /** Path of the backing file, 1 to 1,023 bytes. */
-  readonly backingFile?: string;
-  /** Default: raw. */
-  readonly backingFormat?: 'raw' | 'qcow2';
+  /** Path of the raw backing file, 1 to 1,023 bytes. */
+  readonly backingFile?: string | undefined;
   /** Guest clusters with data of their own, in ascending order. */
   readonly data: Uint32Array;
-  /** Whether a guest cluster without data reads as zeros although the backing file has data there. Default: none. */
-  readonly isZeroed?: (guestCluster: number) => boolean;
+  /** Guest clusters that read as zeros although the backing file has data there, in ascending order. */
+  readonly zeroed?: Uint32Array | undefined;
 }
 
 export interface EncodedDisk {
-  /** The begin of the file: header and tables, each made when it is read. The clusters of `data` follow in order. */
+  /** The start of the file: header and tables, each made when it is read. The clusters of `data` follow in order. */
   readonly head: Iterable<Uint8Array<ArrayBuffer>>;
   readonly fileBytes: number;
 }
@@ -22,6 +20,7 @@ export interface EncodedDisk {
 const VERSION = 3;
 const HEADER_BYTES = 104;
 const BACKING_FORMAT_EXTENSION = 0xe2792aca;
+const BACKING_FORMAT = 'raw';
 const EXTENSION_HEAD_BYTES = 8;
 /** A refcount of 2 bytes for each cluster: 2 to the power of 4 bits. */
 const REFCOUNT_ORDER = 4;
@@ -41,6 +40,7 @@ interface Layout {
   readonly end: number;
 }
 
+const NO_CLUSTERS = new Uint32Array();
 const REFCOUNT_TABLE = 1;
 const FIRST_REFCOUNT_BLOCK = 2;
 
@@ -60,31 +60,29 @@ function* encodeHead(disk: OverlayDisk, layout: Layout): Generator<Uint8Array<Ar
   for (const [i, table] of layout.l2.entries()) if (table !== 0) writeEntry(view, layout.l1, i, table, IS_ONLY_USER);
   yield head;
 
-  const dataOf = Map.groupBy(disk.data.entries(), ([, guest]) => Math.floor(guest / ENTRIES_PER_TABLE));
-  for (const [i, isUsed] of layout.l2.entries()) {
-    if (isUsed === 0) continue;
+  const { data, zeroed = NO_CLUSTERS } = disk;
+  let nextData = 0;
+  let nextZeroed = 0;
+  for (const [i, place] of layout.l2.entries()) {
+    if (place === 0) continue;
     const table = new DataView(new ArrayBuffer(CLUSTER_BYTES));
-    for (let entry = 0; entry < ENTRIES_PER_TABLE; entry += 1)
-      if (isZeroedAt(disk, i, entry)) table.setUint32(entry * ENTRY_BYTES + 4, READS_AS_ZEROS);
-    for (const [index, guest] of dataOf.get(i) ?? [])
-      writeEntry(table, 0, guest % ENTRIES_PER_TABLE, layout.data + index, IS_ONLY_USER);
+    for (; tableOf(zeroed[nextZeroed]) === i; nextZeroed += 1)
+      table.setUint32(entryOf(zeroed[nextZeroed]) * ENTRY_BYTES + 4, READS_AS_ZEROS);
+    for (; tableOf(data[nextData]) === i; nextData += 1)
+      writeEntry(table, 0, entryOf(data[nextData]), layout.data + nextData, IS_ONLY_USER);
     yield new Uint8Array(table.buffer);
   }
 }
 
-function isZeroedAt({ virtualBytes, isZeroed }: OverlayDisk, table: number, entry: number): boolean {
-  const guest = table * ENTRIES_PER_TABLE + entry;
-  return guest * CLUSTER_BYTES < virtualBytes && isZeroed?.(guest) === true;
-}
+/** The L2 table of a guest cluster, and its entry there. After the end of a list, the table is -1. */
+const tableOf = (guest = -1): number => Math.floor(guest / ENTRIES_PER_TABLE);
+const entryOf = (guest = 0): number => guest % ENTRIES_PER_TABLE;
 
-function layOut(disk: OverlayDisk): Layout {
-  const { virtualBytes, data } = disk;
+function layOut({ virtualBytes, data, zeroed = NO_CLUSTERS }: OverlayDisk): Layout {
   const l1Entries = Math.ceil(virtualBytes / CLUSTER_BYTES / ENTRIES_PER_TABLE);
   const l1Clusters = Math.ceil((l1Entries * ENTRY_BYTES) / CLUSTER_BYTES);
   const l2 = new Uint32Array(l1Entries);
-  for (const cluster of data) l2[Math.floor(cluster / ENTRIES_PER_TABLE)] = 1;
-  for (const i of l2.keys())
-    for (let entry = 0; entry < ENTRIES_PER_TABLE && l2[i] === 0; entry += 1) if (isZeroedAt(disk, i, entry)) l2[i] = 1;
+  for (const clusters of [data, zeroed]) for (const cluster of clusters) l2[tableOf(cluster)] = 1;
   const l2Tables = l2.reduce((sum, isUsed) => sum + isUsed, 0);
   // The refcount blocks count themselves, too.
   const counted = FIRST_REFCOUNT_BLOCK + l1Clusters + l2Tables + data.length;
@@ -107,16 +105,16 @@ function writeHeader(head: Uint8Array, disk: OverlayDisk, layout: Layout): void 
   header.writeUInt32BE(1, 56); // clusters of the refcount table
   header.writeUInt32BE(REFCOUNT_ORDER, 96);
   header.writeUInt32BE(HEADER_BYTES, 100);
-  if (disk.backingFile !== undefined) writeBackingFile(header, disk.backingFile, disk.backingFormat ?? 'raw');
+  if (disk.backingFile !== undefined) writeBackingFile(header, disk.backingFile);
 }
 
-function writeBackingFile(header: Buffer, path: string, format: string): void {
+function writeBackingFile(header: Buffer, path: string): void {
   const backingFile = Buffer.from(path);
   if (backingFile.length === 0 || backingFile.length > MAX_BACKING_FILE_BYTES)
     throw new TypeError(`the path of a backing file has 1 to ${MAX_BACKING_FILE_BYTES} bytes: ${path}`);
   header.writeUInt32BE(BACKING_FORMAT_EXTENSION, HEADER_BYTES);
-  header.writeUInt32BE(format.length, HEADER_BYTES + 4);
-  header.write(format, HEADER_BYTES + EXTENSION_HEAD_BYTES, 'latin1');
+  header.writeUInt32BE(BACKING_FORMAT.length, HEADER_BYTES + 4);
+  header.write(BACKING_FORMAT, HEADER_BYTES + EXTENSION_HEAD_BYTES, 'latin1');
   // The format name takes 8 bytes. An empty extension ends the list.
   const pathOffset = HEADER_BYTES + 3 * EXTENSION_HEAD_BYTES;
   header.writeBigUInt64BE(BigInt(pathOffset), 8);

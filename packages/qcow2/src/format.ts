@@ -3,7 +3,7 @@ import { CodedError } from '@quarry/runtime';
 // The format: https://www.qemu.org/docs/master/interop/qcow2.html. All numbers are big-endian.
 // The L1 table names L2 tables, and each L2 table names 8,192 clusters. All of them are clusters of the file.
 export const MAGIC = 0x514649fb;
-/** QEMU's default. Only `readGuestRuns` supports other sizes. */
+/** QEMU's default. `readGuestRuns` also supports other sizes. */
 export const CLUSTER_BITS = 16;
 export const CLUSTER_BYTES = 65536;
 /** Size of an entry of the L1 table, the L2 tables and the refcount table. */

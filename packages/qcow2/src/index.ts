@@ -1,10 +1,7 @@
 /**
- * qcow2: `createClusterMapper` finds the guest's data while an uncompressed image is read from front to back, and
- * `readGuestRuns` finds it from the tables alone. `encodeDisk` makes a disk that holds only the clusters that differ
- * from its backing file.
+ * qcow2: `readGuestRuns` finds the guest's data from the tables of an uncompressed image. `encodeDisk` makes a disk
+ * that holds only the clusters that differ from its backing file.
  */
-export { createClusterMapper, MAX_FILE_BYTES } from './cluster-mapper.ts';
-export type { ClusterMapper } from './cluster-mapper.ts';
 export { encodeDisk } from './encode-disk.ts';
 export type { EncodedDisk, OverlayDisk } from './encode-disk.ts';
 export { CLUSTER_BYTES, Qcow2Error } from './format.ts';

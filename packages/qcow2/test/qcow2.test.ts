@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
-import { CLUSTER_BYTES, createClusterMapper, encodeDisk, Qcow2Error } from '../src/index.ts';
+import { CLUSTER_BYTES, encodeDisk, Qcow2Error, readGuestRuns } from '../src/index.ts';
 
 const MIB = 2 ** 20;
 
@@ -20,13 +20,14 @@ function clustersOf(file: Buffer, clusters: readonly number[]): Buffer {
 
 /** `clusters` has for each guest cluster the cluster of the file with its data, or 0. */
 async function mapOf(file: Buffer): Promise<{ readonly virtualBytes: number; readonly clusters: Uint32Array }> {
-  const mapper = createClusterMapper(file.length);
-  const guests = Array.from({ length: Math.ceil(file.length / CLUSTER_BYTES) }, (_, at) =>
-    mapper.next(clustersOf(file, [at])),
-  );
-  const clusters = new Uint32Array(Math.ceil(mapper.virtualBytes / CLUSTER_BYTES));
-  for (const [at, guest] of guests.entries()) if (guest !== undefined) clusters[guest] = at;
-  return { virtualBytes: mapper.virtualBytes, clusters };
+  const read = async (offset: number, length: number) =>
+    Buffer.concat([file.subarray(offset, offset + length)], length);
+  const { virtualBytes, tables } = await readGuestRuns({ fileBytes: file.length, read });
+  const clusters = new Uint32Array(Math.ceil(virtualBytes / CLUSTER_BYTES));
+  for (const { guestOffset, fileOffset, length } of (await Array.fromAsync(tables)).flat())
+    for (let at = 0; at < length; at += CLUSTER_BYTES)
+      clusters[(guestOffset + at) / CLUSTER_BYTES] = (fileOffset + at) / CLUSTER_BYTES;
+  return { virtualBytes, clusters };
 }
 
 describeWith(['qemu-utils'], 'qcow2', () => {
@@ -59,9 +60,8 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     const { head, fileBytes } = encodeDisk({
       virtualBytes,
       backingFile: 'base.raw',
-      backingFormat: 'raw',
       data,
-      isZeroed: (guest) => clusters[guest] === 0,
+      zeroed: Uint32Array.from(clusters.keys().filter((guest) => clusters[guest] === 0)),
     });
     const bytes = clustersOf(
       image,
@@ -86,13 +86,12 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     const { head } = encodeDisk({
       virtualBytes: base.length,
       backingFile: 'base.raw',
-      backingFormat: 'raw',
-      data: Uint32Array.of(20, 3),
-      isZeroed: (guest) => guest === 39,
+      data: Uint32Array.of(3, 20),
+      zeroed: Uint32Array.of(39),
     });
     writeFileSync(
       join(cwd, 'disk.qcow2'),
-      Buffer.concat([...head, Buffer.alloc(CLUSTER_BYTES, 'a'), Buffer.alloc(CLUSTER_BYTES, 'b')]),
+      Buffer.concat([...head, Buffer.alloc(CLUSTER_BYTES, 'b'), Buffer.alloc(CLUSTER_BYTES, 'a')]),
     );
     run('qemu-img', 'convert', '-O', 'raw', 'disk.qcow2', 'disk.raw');
     base.fill('a', 20 * CLUSTER_BYTES, 21 * CLUSTER_BYTES);
@@ -102,7 +101,7 @@ describeWith(['qemu-utils'], 'qcow2', () => {
   });
 
   test.for([
-    ['larger clusters', ['-o', 'cluster_size=128k'], 'its clusters do not have 64 KiB'],
+    ['smaller clusters', ['-o', 'cluster_size=32k'], 'its clusters do not have 64 KiB'],
     ['subclusters', ['-o', 'extended_l2=on'], 'it has subclusters'],
     ['a backing file', ['-b', 'plain.qcow2', '-F', 'qcow2'], 'it has a backing file'],
     ['its data elsewhere', ['-o', 'data_file=data.raw'], 'its data is in another file'],
@@ -129,15 +128,14 @@ describeWith(['qemu-utils'], 'qcow2', () => {
     const l2 = Number(image.readBigUInt64BE(l1) & 0xffffffffffffffn);
     for (const [at, value, reason] of [
       [0, 1n, 'it is not a qcow2 image'],
-      [24, 2n ** 60n, 'its disk is larger than 1 TiB'],
       [24, 2n ** 40n, 'its L1 table is too short'],
-      [40, 2n ** 50n, 'outside of the file'],
+      [40, 2n ** 50n, 'invalid place or size'],
       [l1, 2n ** 63n + 2n ** 50n, 'outside of the file'],
       [l2, 2n ** 63n + 512n, 'outside of the file'],
       [24, 1000n, 'no whole sectors'],
       [l1, BigInt(l2) + 1n, 'outside of the file'],
       [l2, 2n ** 56n + BigInt(l2 + CLUSTER_BYTES), 'unknown flags'],
-      [l2, BigInt(l1), 'a table comes after a cluster that it names'],
+      [l2, BigInt(l1), 'it uses one cluster twice'],
       [l2 + 8, image.readBigUInt64BE(l2), 'it uses one cluster twice'],
     ] as const) {
       const damaged = Buffer.from(image);

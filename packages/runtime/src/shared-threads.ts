@@ -15,8 +15,6 @@ export interface SharedThreads<Setup, Task, Reply> {
 export interface ThreadJob<Task, Reply> {
   /** Tasks run in the order of the calls. After a failure, all later tasks reject with the same error. */
   run(task: Task, transfer?: readonly Transferable[]): Promise<Reply>;
-  /** Whether all earlier jobs of its thread are closed. */
-  readonly isOldest: boolean;
   /** Resolves when no task of this job runs or will run, so that its files can be closed. Never rejects. */
   close(): Promise<void>;
 }
@@ -69,9 +67,6 @@ export function createSharedThreads<Setup, Task, Reply>(
       };
       return {
         run: (task, transfer) => send({ job, task }, transfer).catch(throwError) as Promise<Reply>,
-        get isOldest() {
-          return jobs.keys().next().value === job;
-        },
         close: () => (closed ??= close()),
       };
     },

@@ -27,7 +27,7 @@ export async function startWithGateway(
 ): Promise<RunningDaemon> {
   const { logger } = options;
   await refusePlantedLinks(config.node.dataDirectory);
-  const { openGateway } = await import('../nova/open-gateway.ts');
+  const { openGateway } = await import('../gateway/open-gateway.ts');
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);

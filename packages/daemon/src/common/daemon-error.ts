@@ -17,8 +17,6 @@ type DaemonErrorCode =
   | 'DAEMON_READ_REFUSED'
   /** The host takes no new images because an operator drains it. */
   | 'DAEMON_DRAINING'
-  /** A failed unshelve has left a disk on this host, which Nova would start instead of the snapshot. */
-  | 'DAEMON_STALE_DISK'
   /** The destination file exists. */
   | 'DAEMON_DESTINATION_EXISTS'
   /** This host does not have the image, and no connected host could have it. */

@@ -11,7 +11,7 @@ import { createDiskStore, type DiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { collect, streamOf } from '../../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
-import { downloadBaseFile } from '../../src/features/unshelve/whole-base-file.ts';
+import { downloadBaseFile } from '../../../nova/src/prepare/whole-base-file.ts';
 
 export const CHUNK = 65536;
 

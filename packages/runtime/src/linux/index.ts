@@ -3,3 +3,4 @@ export type { TypeObject } from 'koffi';
 export { callLibc, native } from './libc.ts';
 export { punchHole } from './punch-hole.ts';
 export { shareBlocks } from './share-blocks.ts';
+export { tryLock } from './try-lock.ts';

@@ -82,13 +82,13 @@
     state: started
     daemon_reload: true
   vars:
-    quarry_unshelve: "{{ quarry_settings.unshelve | default({}) }}"
-    quarry_base_files: "{{ quarry_unshelve.baseFiles | default('off') }}"
+    quarry_nova: "{{ quarry_settings.nova | default({}) }}"
+    quarry_base_files: "{{ quarry_nova.baseFiles | default('auto') }}"
   loop:
     - unit: quarry-placer.socket
-      needed: "{{ quarry_base_files != 'off' or quarry_unshelve.nova | default('') != '' }}"
+      needed: "{{ quarry_base_files != 'auto' or quarry_nova.url | default('') != '' }}"
     - unit: quarry-files.service
-      needed: "{{ quarry_base_files == 'lazy' }}"
+      needed: "{{ quarry_base_files == 'lazy' or quarry_nova.url | default('') != '' }}"
   when: quarry_role == 'node' and quarry_start and not ansible_check_mode and item.needed | bool
 
 - name: Start the daemon

@@ -4,6 +4,7 @@ import { parseDuration } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
+import { novaKeyOf } from '../../config/nova-section.ts';
 import { view, work } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature, Node } from '../../node/node.ts';
@@ -91,11 +92,18 @@ function addCommands(cli: Cli): void {
         'expires',
       ]),
     )
+    .option(
+      '--fast-unshelve',
+      'Let Quarry write the base files and disks of Nova. Finds the Nova API, and starts the services',
+    )
     .option('--force', 'Leave the cluster to which this host belongs')
     .option('--no-start', 'Only get the cluster key and write the configuration')
     .addHelpText(
       'after',
-      examples('quarry join --show --expires 1h', 'quarry join --token-file token --glance http://controller:9292'),
+      examples(
+        'quarry join --show --expires 1h',
+        'quarry join --token-file token --glance http://controller:9292 --fast-unshelve',
+      ),
     )
     .addHelpText(
       'after',
@@ -120,6 +128,16 @@ So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`
       const { joinCluster } = await import('./join-cluster.ts');
       await joinCluster(session, token, options);
     },
-    { settings: ['node.zone', 'network.listen', 'gateway.glance', 'gateway.listen', 'gateway.publicImages'] },
+    {
+      settings: [
+        'node.zone',
+        'network.listen',
+        'gateway.glance',
+        'gateway.listen',
+        'gateway.publicImages',
+        novaKeyOf('url'),
+        novaKeyOf('baseFiles'),
+      ],
+    },
   );
 }

@@ -5,7 +5,8 @@ import { dirname, join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
-import { codesOf, errorCode, makeDirectory, replaceFile } from '@quarry/runtime';
+import { findNovaUrl } from '@quarry/nova/host';
+import { codesOf, errorCode, makeDirectory, replaceFile, trustHostAuthorities, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
@@ -16,17 +17,20 @@ import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
 import { DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
+import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 
 export interface JoinOptions {
   readonly config?: string;
   readonly tokenFile?: string;
   readonly force?: boolean;
+  readonly fastUnshelve?: boolean;
   readonly start: boolean;
 }
 
 /** Maximum time for a new daemon to connect to a seeder that this command has reached already. */
 const CONNECTED_WITHIN_MS = 15_000;
+const FIND_NOVA_MS = 10_000;
 
 /** Checks that this host can join the cluster of the token, and changes nothing if it cannot. Rejects with CliError. */
 export async function joinCluster(session: Session, word: string | undefined, options: JoinOptions): Promise<void> {
@@ -40,6 +44,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
       `a seeder runs on this host and uses ${before.node.dataDirectory}. For a node beside it, give the seeder its own node.dataDirectory and network.listen in ${packagedConfig.seeder}`,
     );
 
+  const found = options.fastUnshelve === true ? await findNova(session, before) : {};
   const key = options.force === true ? undefined : await findClusterKey(before);
   const failed = (error: unknown): never => {
     signal.throwIfAborted();
@@ -62,7 +67,7 @@ export async function joinCluster(session: Session, word: string | undefined, op
   const settings = joinedSettings(
     token,
     known,
-    chosenSettings(session.flags(), before),
+    { ...chosenSettings(session.flags(), before), ...found },
     await readJoinedSettings(file),
   );
   const isChanged = await writeNodeConfig(file, before, { clusterKey, settings });
@@ -73,7 +78,28 @@ export async function joinCluster(session: Session, word: string | undefined, op
       const command = file === packagedConfig.node ? `systemctl restart ${NODE_SERVICE}` : `quarry node -c ${file}`;
       return `To use it, start the daemon, or restart it if it runs: ${command}`;
     });
-  await start(session, { file, isChanged });
+  const needsPlacer = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
+  await start(session, { file, isChanged, needsPlacer });
+}
+
+/** The setting that turns fast unshelves on, unless this host has it already. */
+async function findNova({ clock, signal, terminal }: Session, config: Config): Promise<GivenSettings> {
+  const { glance } = config.gateway;
+  if (glance === '')
+    throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve needs the address of Glance: add --glance URL');
+  if (novaSectionOf(config).url !== '') return {};
+  if (glance.startsWith('https:')) trustHostAuthorities();
+  const url = await within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(glance, options)).catch(
+    () => undefined,
+  );
+  signal.throwIfAborted();
+  if (url === undefined)
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      `the Nova API is not on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1". Nothing was changed on this host`,
+    );
+  terminal.note(`The Nova API is at ${url}.`);
+  return { [novaKeyOf('url')]: url };
 }
 
 /** The settings from the command line. Paths become absolute, because the daemon has another working directory. */
@@ -90,13 +116,18 @@ function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config
 /** Starts the daemon: as a service if systemd runs, else in this process until it is stopped. */
 async function start(
   session: Session,
-  { file, isChanged }: { readonly file: string; readonly isChanged: boolean },
+  {
+    file,
+    isChanged,
+    needsPlacer,
+  }: { readonly file: string; readonly isChanged: boolean; readonly needsPlacer: boolean },
 ): Promise<void> {
   const { terminal } = session;
   const isRunning = (await findStatus(session)) !== undefined;
   if (file === packagedConfig.node && (await hasService())) {
     terminal.note(`Starting the service ${NODE_SERVICE} ...`);
     await startService({ isRestart: isRunning && isChanged });
+    if (needsPlacer) await startNovaServices(session);
   } else if (isRunning && isChanged) {
     throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
   } else if (!isRunning) {
@@ -186,6 +217,20 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
       { cause },
     );
   }
+}
+
+/** Starts the services for base files and disks, now and at each boot. The node has created their directory. */
+async function startNovaServices({ terminal }: Session): Promise<void> {
+  terminal.note('Starting quarry-placer.socket and quarry-files ...');
+  await run('systemctl', ['enable', '--now', 'quarry-placer.socket']).catch((cause: unknown) => {
+    const message = 'this host has joined, but the placer did not start. Run "systemctl status quarry-placer.socket"';
+    throw new CliError('CLI_INCOMPLETE', message, { cause });
+  });
+  await run('systemctl', ['enable', '--now', 'quarry-files']).catch(() =>
+    terminal.note(
+      'quarry-files did not start, so all base files are whole. The log is in "journalctl -u quarry-files".',
+    ),
+  );
 }
 
 type Settings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;

@@ -6,15 +6,20 @@ import type { FilesSettings } from '@quarry/files/run-files';
 import { formatBytes } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
-import type { Config } from '../../config/config.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
 import { openMounted, releaseMounted } from './api.ts';
 
 const LOG = { level: 'info', format: 'auto' } as const;
 
 export async function serveFiles({ clock, signal, config }: Session): Promise<void> {
   const readSettings = (): FilesSettings => {
-    const { node, control, unshelve } = config() as Config & { readonly unshelve: { readonly instancesPath: string } };
-    return { instancesPath: unshelve.instancesPath, controlSocket: control.socket, dataDirectory: node.dataDirectory };
+    const all = config();
+    const { node, control } = all;
+    return {
+      instancesPath: novaSectionOf(all).instancesPath,
+      controlSocket: control.socket,
+      dataDirectory: node.dataDirectory,
+    };
   };
   await runFiles({ clock, logger: createLog(LOG), readSettings }, { signal });
 }

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { FindingView } from '@quarry/console';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
-import { parseNovaSettings, readNovaFiles } from '../../../common/nova-settings.ts';
+import { parseNovaSettings, readNovaFiles } from '@quarry/nova/host';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';

@@ -1,0 +1,84 @@
+/** Gives the package `nova` the settings, images and metrics of this daemon. */
+import { join, resolve } from 'node:path';
+import process from 'node:process';
+import type { ImageRef, Manifest } from '@quarry/content';
+import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { isAllPresent } from '@quarry/image';
+import { checkBaseFiles, checkDisks, createLinkService, createPlacerClient, createPreparer } from '@quarry/nova';
+import { planMsFor, refuseStaleDisk, type PreparerObserver } from '@quarry/nova';
+import { createNovaApi } from '@quarry/nova/host';
+import { trustHostAuthorities } from '@quarry/runtime';
+import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
+import { writesNovaFiles } from '../../config/nova-section.ts';
+import { findLocalManifest } from '../../images/list-images.ts';
+import { isPinned } from '../../images/store-budget.ts';
+import type { NovaNode } from './index.ts';
+
+export async function connectNova(node: NovaNode): Promise<void> {
+  const { url, baseFiles, readTimeoutMs } = node.settings;
+  const instancesPath = resolve(node.settings.instancesPath);
+  const placer = createPlacerClient({ socketPath: node.settings.placer });
+  // The lazy files of an earlier run need this, whatever the settings are now.
+  node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
+  if (!writesNovaFiles(node.settings))
+    return node.prepareDisks({ plan: (image) => refuseStaleDisk(image, instancesPath) });
+
+  const baseDirectory = join(instancesPath, '_base');
+  // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
+  await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
+  // The first instance need not wait until systemd has started the placer. The doctor reports a failure.
+  node.onStart(() => void placer.status().catch(() => {}));
+  const isLazy = baseFiles === 'lazy';
+  const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
+  node.addCheck('base files', (options) => checkBaseFiles(placer, { isLazy, baseDirectory, hasSeeder }, options));
+  if (url.startsWith('https:')) trustHostAuthorities();
+  const nova = url === '' ? undefined : createNovaApi({ url });
+  if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
+  const preparer = createPreparer({
+    ...node,
+    ...unlessCutOff(node.swarm),
+    placer,
+    nova,
+    isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
+    observer: observerOf(node),
+    settings: { instancesPath, isLazy, readTimeoutMs },
+    planMs: planMsFor(node.config.gateway),
+  });
+  node.prepareDisks(preparer);
+}
+
+/** An operator brings an image to a host so that its first boot needs no network. */
+async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifest): Promise<boolean> {
+  const { store, catalog, peerReplicas } = node;
+  const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
+  const manifest = await findLocalManifest(catalog, ref);
+  if (!manifest || !isHere(manifest) || isHere(view)) return false;
+  return peerReplicas.state(manifest.id) !== undefined || isPinned(await store.pins(), ref);
+}
+
+function observerOf({ labels, noteRequested, fetchLog, metrics, logger }: NovaNode): PreparerObserver {
+  return {
+    placedBase(described, { isLazy, durationMs, bytesBySource }) {
+      const { ref: image } = described;
+      const kind = isLazy ? 'lazy' : 'whole';
+      const fetchedBytes = bytesBySource.peer + bytesBySource.seeder;
+      labels.note(image, described);
+      noteRequested(image); // otherwise the view of a private image could expire at once
+      logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });
+      fetchLog.fetchEnded({ image, via: 'base', durationMs, isOk: true, bytesBySource });
+      metrics.count('quarry_base_files_total', 1, { result: kind });
+      metrics.observe('quarry_base_file_seconds', durationMs / 1000, { result: kind });
+    },
+    preparedDisk({ ref: image, instance }, { durationMs, bytesBySource }) {
+      const fetchedBytes = bytesBySource.peer + bytesBySource.seeder;
+      logger.info('prepared the disk of an instance', { audit: true, image, instance, fetchedBytes, durationMs });
+      fetchLog.fetchEnded({ image, via: 'unshelve', durationMs, isOk: true, bytesBySource });
+      metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
+      metrics.observe('quarry_unshelve_seconds', durationMs / 1000);
+    },
+    declined(what) {
+      const metric = what === 'disk' ? 'quarry_unshelve_disks_total' : 'quarry_base_files_total';
+      metrics.count(metric, 1, { result: 'downloaded' });
+    },
+  };
+}

@@ -1,0 +1,45 @@
+import process from 'node:process';
+import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig } from '@quarry/nova/placer';
+import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runtime';
+import type { Session } from '../../cli/feature-cli.ts';
+import { createLog } from '../../cli/log.ts';
+import { claimSocket, closeServer, listenOn } from '../../control/sockets.ts';
+
+/** `FileDescriptorName=` of the socket's systemd unit. */
+const SOCKET_NAME = 'placer';
+
+export interface PlacerOptions {
+  /** Path of a socket, if systemd provides none. */
+  readonly listen?: string;
+  readonly novaConfig?: readonly string[];
+  readonly novaSet?: readonly string[];
+}
+
+/** Serves the daemon of this host until the signal aborts. */
+export async function runPlacer(
+  { listen, novaConfig: files, novaSet: overrides }: PlacerOptions,
+  { clock, signal, stopLater }: Session,
+): Promise<void> {
+  const logger = createLog({ level: 'info', format: 'auto' });
+  const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
+  if (!inherited && listen === undefined)
+    throw new Error('there is no socket: start quarry-placer.socket, or name one with --listen');
+  const nova = await readNovaConfig({ files, overrides });
+  const placer = openPlacer(nova, { clock, logger });
+  await placer.recover().catch((error: unknown) => logger.error('cannot clean up', { ...nova, error }));
+
+  const server = createPlacerServer(placer, logger);
+  if (inherited) await new Promise<void>((resolve) => server.listen({ fd: inherited.fd }, resolve));
+  else if (listen !== undefined) {
+    await claimSocket(listen);
+    await listenOn(server, listen);
+  }
+  logger.info('ready', { instancesPath: nova.instancesPath });
+  await untilAborted(signal);
+  if (inherited) {
+    // An interrupted request can fail Nova's action. New requests wait in the socket of systemd for the next placer.
+    stopLater(PREPARE_MS);
+    await new Promise((resolve) => server.close(resolve));
+  } else await closeServer(server);
+  await placer.close();
+}

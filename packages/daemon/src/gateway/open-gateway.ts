@@ -1,0 +1,258 @@
+import { join } from 'node:path';
+import process from 'node:process';
+import { createGateway, openSpool } from '@quarry/gateway';
+import type {
+  ServedDownload,
+  GatewayObserver,
+  ImageService,
+  PreparedDisks,
+  PublicImages,
+  Spool,
+} from '@quarry/gateway';
+import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
+import type { Config } from '../config/config.ts';
+import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
+import { parseHostAndPort } from '../config/value-kind.ts';
+import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
+import type { Metrics } from '../metrics/metrics.ts';
+
+/** The parts of the node that the gateway uses when the node is up. */
+interface GatewayParts {
+  readonly images: ImageService;
+  readonly publicImages: PublicImages;
+  readonly metrics: Metrics;
+  readonly fetchLog: FetchLog | undefined;
+  readonly preparedDisks?: PreparedDisks | undefined;
+}
+
+/**
+ * A gateway that already answers. Until `begin` it passes requests on to Glance, and downloads wait for the node;
+ * after `START_MS` they are read from Glance.
+ */
+export interface StartingGateway {
+  /** The node is up. From now on the gateway closes with the node, after downloads and uploads under way have ended. */
+  begin(parts: GatewayParts, lifecycle: Lifecycle): void;
+  /** The node will not be up soon, so downloads are read from Glance at once. */
+  stopWaiting(): void;
+  /** Ends the gateway of a node that could not start. No effect after `begin`. */
+  giveUp(): Promise<void>;
+}
+
+/** `FileDescriptorName=` of the socket's systemd unit. */
+const SOCKET_NAME = 'gateway';
+/** Disk space that saved uploads leave free for the host. */
+const SPOOL_RESERVE_BYTES = 2 ** 30;
+/** Time after the start of the gateway for which downloads wait for the node. */
+const START_MS = 10_000;
+
+/**
+ * Opens the gateway, if the configuration has one. Call this before anything that takes time: Nova gives up when
+ * nothing listens for three seconds. Rejects with GatewayError.
+ */
+export async function openGateway(
+  config: Config,
+  base: { readonly clock: Clock; readonly random: Random; readonly logger: Logger },
+): Promise<StartingGateway | undefined> {
+  const { clock, logger } = base;
+  const { listen, glance, stallMs, drainMs, spool, spoolMaxBytes, publicImages } = config.gateway;
+  const caFile = config.gateway.caFile || config.origin.caFile;
+  const { dataDirectory } = config.node;
+  const hasBaseFiles = writesNovaFiles(novaSectionOf(config));
+  const fd = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME)?.fd;
+  const hasWork = glance !== '' || publicImages;
+  if (fd !== undefined && !hasWork)
+    logger.error(
+      'quarry-gateway.socket listens for Nova, but gateway.glance is not set. Set it, or disable the socket',
+    );
+  if (!hasWork || (listen === '' && fd === undefined)) return undefined;
+
+  const node = Promise.withResolvers<GatewayParts & { readonly observer: GatewayObserver }>();
+  node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
+  const late = Promise.withResolvers<never>();
+  late.promise.catch(() => {}); // no request may wait
+  let [hasBegun, isLate] = [false, false];
+  const whenStarted = async (abortOptions: AbortOptions): Promise<GatewayParts> => {
+    if (hasBegun) return await node.promise;
+    if (isLate) return await late.promise;
+    return await unlessAborted(Promise.race([node.promise, late.promise]), abortOptions);
+  };
+  const stopWaiting = (): void => {
+    isLate = !hasBegun;
+    late.reject(new Error('Quarry has not started yet'));
+  };
+  const cancelWait = clock.after(START_MS, stopWaiting);
+  const observe = (notify: (observer: GatewayObserver) => void): void =>
+    void (isLate || node.promise.then(({ observer }) => notify(observer)).catch(() => {}));
+  const ownLimit = createRateLimit(clock, config.limits.originBytesPerSecond);
+  const spoolOptions = {
+    directory: join(dataDirectory, 'spool'),
+    maxBytes: spoolMaxBytes,
+    reserveBytes: SPOOL_RESERVE_BYTES,
+  };
+  // Opened with its first use, and again after a failure: the gateway must listen whatever the disk does.
+  let spoolOpening: Promise<Spool> | undefined;
+  const overflow: Spool = {
+    async create(expectedBytes) {
+      spoolOpening ??= openSpool(base, spoolOptions);
+      spoolOpening.catch(() => (spoolOpening = undefined));
+      return await (await spoolOpening).create(expectedBytes);
+    },
+  };
+  const gateway = createGateway(
+    {
+      ...base,
+      images: {
+        open: async (image, options) => (await whenStarted(options)).images.open(image, options),
+        ingest: async (image, bytes, options) => (await whenStarted(options)).images.ingest(image, bytes, options),
+        forget: async (image) => (await whenStarted({})).images.forget(image),
+        async *limit(bytes, abortOptions) {
+          const parts = await whenStarted(abortOptions).catch(() => undefined);
+          if (parts) return yield* parts.images.limit(bytes, abortOptions);
+          // A node that does not start cannot ask the tracker for its share, and Nova cannot wait for it.
+          for await (const block of bytes) {
+            await ownLimit.take(block.length, abortOptions);
+            yield block;
+          }
+        },
+      },
+      publicImages: publicImages
+        ? { find: async (name, options) => (await whenStarted(options)).publicImages.find(name, options) }
+        : undefined,
+      observer: laterObserver(observe),
+      overflow,
+      spool: spool ? overflow : undefined,
+      preparedDisks: {
+        async plan(image, options) {
+          // A snapshot waits for the node, which has to look for a disk that an earlier unshelve has left.
+          // With base files every image waits: the previous daemon may have replaced Nova's download.
+          const mayWait = hasBegun || image.instance !== undefined || hasBaseFiles;
+          const parts = mayWait ? await whenStarted(options).catch(() => undefined) : undefined;
+          return await parts?.preparedDisks?.plan(image, options);
+        },
+      },
+    },
+    { glance: glance === '' ? undefined : { url: glance, ...(caFile === '' ? {} : { caFile }) }, stallMs },
+  );
+  const configured = parseHostAndPort(listen) ?? { host: '', port: 0 };
+  const at = await gateway.listen(fd === undefined ? configured : { fd });
+  logger.info('the gateway listens', { ...at, glance, isInherited: fd !== undefined });
+  if (fd !== undefined && listen !== '' && (at.host !== configured.host || at.port !== configured.port))
+    await gateway.listen(configured).then(
+      () => logger.info('the gateway listens', { ...configured, glance, isInherited: false }),
+      (error: unknown) =>
+        logger.warn('cannot listen on gateway.listen. The gateway listens only on the socket that systemd provides', {
+          error,
+        }),
+    );
+  return {
+    stopWaiting,
+    begin(parts, lifecycle) {
+      cancelWait();
+      [hasBegun, isLate] = [true, false];
+      lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
+      node.resolve({ ...parts, observer: createGatewayObserver({ ...parts, logger }) });
+    },
+    async giveUp() {
+      if (hasBegun) return;
+      cancelWait();
+      node.reject(new Error('Quarry did not start'));
+      await gateway.close({ graceMs: 0 });
+    },
+  };
+}
+
+/** Maximum number of error codes in a label. Each is a time series. */
+const MAX_REASONS = 40;
+
+/** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
+export function createGatewayObserver({
+  metrics,
+  logger,
+  fetchLog,
+}: {
+  readonly metrics: Metrics;
+  readonly logger: Logger;
+  readonly fetchLog?: FetchLog | undefined;
+}): GatewayObserver {
+  const reasonOf = createBoundedLabel(MAX_REASONS);
+  return {
+    answered(route, status, durationMs) {
+      metrics.count('quarry_gateway_requests_total', 1, { route, status: String(status) });
+      metrics.observe('quarry_gateway_request_seconds', durationMs / 1000, { route });
+    },
+    began: (progress) => fetchLog?.fetchBegan?.({ via: 'gateway', progress }),
+    served(entry, traceparent) {
+      logger.info('image served', { audit: true, ...entry });
+      metrics.count('quarry_gateway_served_images_total', 1, { served: entry.served });
+      for (const [source, bytes] of Object.entries(entry.bytesBySource))
+        metrics.count('quarry_gateway_served_bytes_total', bytes, { source });
+      if (entry.firstByteMs !== undefined)
+        metrics.observe('quarry_gateway_first_byte_seconds', entry.firstByteMs / 1000, { served: entry.served });
+      const { image, durationMs, served, reason, bytesBySource, readerMs } = entry;
+      const ended = { via: 'gateway', result: resultOf(entry) };
+      metrics.count('quarry_fetches_total', 1, ended);
+      metrics.observe('quarry_fetch_seconds', durationMs / 1000, ended);
+      if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
+      if (served === 'prepared') return; // the preparer records this download: it knows the sources
+      fetchLog?.fetchEnded({
+        image,
+        via: 'gateway',
+        durationMs,
+        isOk: served !== 'cut',
+        reason,
+        message: entry.message,
+        bytesBySource,
+        readerMs,
+        traceparent,
+      });
+    },
+    failedEarly: (entry, traceparent) => fetchLog?.fetchEnded({ ...entry, via: 'gateway', isOk: false, traceparent }),
+    uploaded(entry) {
+      logger.info('image uploaded', { audit: true, ...entry });
+      metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });
+      metrics.count('quarry_gateway_uploaded_bytes_total', entry.receivedBytes);
+    },
+  };
+}
+
+function resultOf({ served, reason }: ServedDownload): string {
+  if (served === 'quarry' || served === 'prepared') return 'ok';
+  if (served === 'passed') return 'passed';
+  return reason === 'GATEWAY_CLIENT_GONE' ? 'cancelled' : 'failed';
+}
+
+/** Matches error codes and the daemon's own labels. Other text comes from outside and must not become a label. */
+const WORD = /^[A-Za-z][A-Za-z0-9_-]{0,47}$/;
+
+/** Limits a label to its first `maxValues` values. Later values and free text become `other`. */
+export function createBoundedLabel(maxValues: number): (value: string) => string {
+  const seen = new Set<string>();
+  return (value) => {
+    if (seen.has(value)) return value;
+    if (seen.size >= maxValues || !WORD.test(value)) return 'other';
+    seen.add(value);
+    return value;
+  };
+}
+
+/** Passes each event to the observer of the node, which may not have started yet. */
+function laterObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
+  return {
+    answered: (...answer) => observe((observer) => observer.answered(...answer)),
+    began(progress) {
+      let running: Disposable | undefined;
+      let isOver = false;
+      observe((observer) => void (running = isOver ? undefined : observer.began?.(progress)));
+      return {
+        [Symbol.dispose]() {
+          isOver = true;
+          running?.[Symbol.dispose]();
+        },
+      };
+    },
+    served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
+    failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
+    uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
+  };
+}

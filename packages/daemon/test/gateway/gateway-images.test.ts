@@ -1,0 +1,122 @@
+import { createHash } from 'node:crypto';
+import { domain, imageRef, signImageRecord } from '@quarry/content';
+import type { ImageCatalog, ImageReads, PackStore, Swarm } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import type { GlanceImage, ImageService } from '@quarry/gateway';
+import { createCompute, ingestImage } from '@quarry/image';
+import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { createGatewayImages } from '../../src/gateway/gateway-images.ts';
+import { createSigner } from '../support/signer.ts';
+
+const bytes = createSeededRandom(1).bytes(3 * 2 ** 20);
+const image: GlanceImage = {
+  ref: imageRef('private'),
+  domain: domain('project:p1'),
+  baseImage: undefined,
+  instance: undefined,
+  name: 'private',
+  tags: [],
+  imageBytes: bytes.length,
+  hash: { algorithm: 'sha256', value: createHash('sha256').update(bytes).digest('hex') },
+};
+const { signal } = new AbortController();
+
+/** A service in a cluster in which no seeder signs an image. */
+function service(
+  publishers: readonly Uint8Array[] = [],
+  reads: Partial<ImageReads> = {},
+): {
+  readonly images: ImageService;
+  readonly disk: { readonly store: PackStore; readonly catalog: ImageCatalog };
+  /** Another node describes different bytes under the name and hash of `image`. */
+  readonly lie: () => Promise<void>;
+} {
+  const swarm: Swarm & ImageReads = {
+    findRecords: async () => [],
+    findManifest: async () => undefined,
+    findDescriptor: async () => undefined,
+    fetch: () => Promise.reject(new Error('nothing is to be fetched')),
+    openOriginRead: async () => ({ take: async () => {}, release: () => {} }),
+    awaitSignature: () => Promise.reject(new CodedError('SWARM_NOT_SIGNED', 'no seeder runs')),
+    reportNoSource() {},
+  };
+  const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
+  const base = { clock: createVirtualClock(), random: createSeededRandom(2), logger: silentLogger };
+  const images = createGatewayImages(
+    {
+      ...disk,
+      ...base,
+      swarm,
+      reads: { ...swarm, ...reads },
+      compute: createCompute({ maxThreads: 0 }),
+      signer: createSigner(),
+      trust: { publishers },
+      onRequested: () => {},
+      forget: async () => {},
+      stayWithinBudget: async () => {},
+      isLonely: () => false,
+      hasSeeder: () => false,
+      growHeap: () => {},
+      reportUpload: () => {},
+    },
+    { stallMs: 30_000 },
+  );
+  const lie = async (): Promise<void> => {
+    const signer = createSigner();
+    const other = base.random.bytes(bytes.length);
+    const { ref, hash, domain: whose } = image;
+    const wrong = { ref: imageRef('other'), domain: whose, bytes: inBlocks(other) };
+    const { record } = await ingestImage({ ...disk, ...base, signer }, wrong);
+    const { signature: _, publisher: __, ...fields } = record;
+    await disk.catalog.putRecord(await signImageRecord({ ...fields, ref, hash }, signer));
+  };
+  return { images, disk, lie };
+}
+
+async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < of.length; at += 65_536) yield of.slice(at, at + 65_536);
+}
+
+const origin = { kind: 'glance', canRange: () => true, open: () => inBlocks() };
+const opening = { origin, offset: 0, length: bytes.length, signal, awaitsSeeder: true, onTrouble: () => {} };
+const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
+  Buffer.concat(await Array.fromAsync(opened.bytes));
+const ingesting = { algorithm: 'sha256' as const, signal, confirm: async () => {} };
+
+test('an image that no seeder signs comes from Glance, and is not stored', async () => {
+  const { images, disk } = service([createSigner().publicKey]);
+  const opened = await images.open(image, opening);
+  expect((await collect(opened)).equals(bytes)).toBe(true);
+  expect(opened.isSigned).toBe(false);
+  expect([...disk.store.inventory()]).toEqual([]);
+});
+
+test('the error of Glance before the first byte is passed on', async () => {
+  const open = (): never => {
+    throw new Error('Glance is down');
+  };
+  await expect(service().images.open(image, { ...opening, origin: { ...origin, open } })).rejects.toThrow('is down');
+});
+
+test('an upload becomes an offer with its hash, which its own host does not believe', async () => {
+  const { images, disk } = service([createSigner().publicKey]);
+  const pending = { ...image, hash: undefined, imageBytes: undefined };
+  await images.ingest(pending, inBlocks(), ingesting);
+  expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
+  const opened = await images.open(image, opening);
+  expect((await collect(opened)).equals(bytes)).toBe(true);
+  expect(opened).toMatchObject({ isSigned: false, isFromCluster: false });
+});
+
+test('Nova gets its image from Glance if the limit itself fails', async () => {
+  const { images } = service([], { openOriginRead: () => Promise.reject(new Error('the limit is broken')) });
+  expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
+  expect((await collect({ bytes: images.limit(inBlocks(), { signal }) })).equals(bytes)).toBe(true);
+});
+
+test.for([0, 1])('a false record of a node gives Nova no wrong byte (%i trusted seeders)', async (length) => {
+  const { images, lie } = service(Array.from({ length }, () => createSigner().publicKey));
+  await lie();
+  expect((await collect(await images.open(image, opening))).equals(bytes)).toBe(true);
+});

@@ -1,0 +1,114 @@
+import { createHash, randomBytes } from 'node:crypto';
+import { mkdtemp, rm } from 'node:fs/promises';
+import http from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { ImageService } from '@quarry/gateway';
+import { createLifecycle, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import type { LogFields } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { loadConfig } from '../../src/load-config.ts';
+import { createMetrics } from '../../src/metrics/metrics.ts';
+import { openGateway } from '../../src/gateway/open-gateway.ts';
+import type { StartingGateway } from '../../src/gateway/open-gateway.ts';
+
+const ID = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
+const BYTES = randomBytes(2 ** 20);
+
+/** A gateway of a node that is starting, before a Glance with one image. `probed`: Glance has allowed a download. */
+async function starting(): Promise<{
+  readonly gateway: StartingGateway;
+  readonly url: string;
+  readonly probed: Promise<void>;
+}> {
+  const probed = Promise.withResolvers<void>();
+  const os_hash_value = createHash('sha512').update(BYTES).digest('hex');
+  const record = {
+    id: ID,
+    status: 'active',
+    size: BYTES.length,
+    visibility: 'public',
+    os_hash_algo: 'sha512',
+    os_hash_value,
+  };
+  const glance = http.createServer((request, response) => {
+    if (request.headers.range === undefined)
+      return void response.end(request.url?.endsWith('/file') ? BYTES : JSON.stringify(record));
+    response.writeHead(416).end();
+    probed.resolve();
+  });
+  await new Promise<void>((resolve) => glance.listen(0, '127.0.0.1', resolve));
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-gateway-'));
+  onTestFinished(async () => {
+    glance.closeAllConnections();
+    glance.close();
+    await rm(directory, { recursive: true });
+  });
+  const glanceUrl = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
+  const config = loadConfig({
+    flags: { 'node.dataDirectory': directory, 'gateway.listen': '127.0.0.1:0', 'gateway.glance': glanceUrl },
+  });
+  let port: unknown;
+  const logger = { ...silentLogger, info: (_: string, fields?: LogFields) => void (port ??= fields?.port) };
+  const gateway = await openGateway(config, { clock: systemClock, random: systemRandom, logger });
+  if (!gateway) throw new Error('no gateway');
+  return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
+}
+
+test('a gateway answers before its node is up, and serves the downloads that have waited for it', async () => {
+  const { gateway, url, probed } = await starting();
+  expect((await fetch(url)).status).toBe(200);
+  const download = fetch(`${url}/file`).then((response) => response.arrayBuffer());
+  await probed;
+  const bytesBySource = { local: BYTES.length, peer: 0, seeder: 0, origin: 0 };
+  const images: Pick<ImageService, 'open'> = {
+    open: async () => ({
+      bytes: (async function* () {
+        yield BYTES;
+      })(),
+      isFromCluster: true,
+      isSigned: true,
+      bytesBySource: () => bytesBySource,
+      recycle() {},
+    }),
+  };
+  const lifecycle = createLifecycle();
+  const events: string[] = [];
+  const fetchLog = {
+    fetchBegan() {
+      events.push('began');
+      return { [Symbol.dispose]: () => void events.push('over') };
+    },
+    fetchEnded: () => void events.push('recorded'),
+  };
+  gateway.begin(
+    { images: images as ImageService, publicImages: { find: async () => [] }, metrics: createMetrics(), fetchLog },
+    lifecycle,
+  );
+  expect(Buffer.from(await download).equals(BYTES)).toBe(true);
+  await gateway.giveUp(); // has no effect any more
+  expect((await fetch(url)).status).toBe(200);
+  await lifecycle.close();
+  expect(events).toEqual(['began', 'over', 'recorded']);
+  await expect(fetch(url)).rejects.toThrow();
+});
+
+test('the gateway of a node that does not start is closed', async () => {
+  const { gateway, url, probed } = await starting();
+  const download = fetch(`${url}/file`);
+  download.catch(() => {});
+  await probed;
+  await gateway.giveUp();
+  await expect(download).rejects.toThrow();
+  await expect(fetch(url)).rejects.toThrow();
+});
+
+test('downloads do not wait for a node that waits for its disk', async () => {
+  const { gateway, url, probed } = await starting();
+  onTestFinished(() => gateway.giveUp());
+  const download = fetch(`${url}/file`).then((response) => response.bytes());
+  await probed;
+  gateway.stopWaiting();
+  expect(Buffer.from(await download).equals(BYTES)).toBe(true);
+});

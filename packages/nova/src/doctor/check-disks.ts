@@ -1,0 +1,54 @@
+import { constants } from 'node:fs';
+import { access, readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { AbortOptions } from '@quarry/runtime';
+import type { NovaApi } from '../nova-api.ts';
+import type { Placer } from '../placer/placer.ts';
+import type { Finding } from './finding.ts';
+
+/** For `quarry doctor`: what the disks of unshelved instances need besides base files. */
+export async function checkDisks(
+  { placer, nova }: { readonly placer: Pick<Placer, 'status'>; readonly nova: Pick<NovaApi, 'check'> },
+  options: AbortOptions,
+): Promise<readonly Finding[]> {
+  const findings: Finding[] = [];
+  const warn = (reason: string, advice: string): void => {
+    options.signal?.throwIfAborted();
+    const says = `unshelved instances need a full download: ${reason}`;
+    findings.push({ check: 'unshelve', level: 'warning', says, advice });
+  };
+  const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
+  if (status?.problems.length !== 0) warn('the placer cannot write base files', 'Repair the check "base files".');
+  await nova.check(options).catch((error: unknown) => {
+    warn(
+      messageOf(error),
+      'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1".',
+    );
+  });
+  const unreadable = status && (await findUnreadable(status.baseDirectory));
+  if (unreadable !== undefined)
+    warn(
+      `this daemon cannot read ${unreadable}`,
+      'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it.',
+    );
+  if (findings.length > 0) return findings;
+  const says = 'disks of unshelved instances can be prepared on this host';
+  return [{ check: 'unshelve', level: 'ok', says, advice: '' }];
+}
+
+/** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */
+async function findUnreadable(directory: string): Promise<string | undefined> {
+  let path = directory;
+  try {
+    // A link leads to a lazy file, which could wait for this daemon.
+    for (const entry of await readdir(directory, { withFileTypes: true })) {
+      if (!entry.isFile()) continue;
+      path = join(directory, entry.name);
+      await access(path, constants.R_OK);
+    }
+    return undefined;
+  } catch (error) {
+    return errorCode(error) === 'ENOENT' ? undefined : `${path} (${errorCode(error)})`;
+  }
+}

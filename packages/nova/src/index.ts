@@ -1,0 +1,14 @@
+/**
+ * nova: all that knows the files and the API of nova-compute. This entry is the part that runs in the daemon.
+ *   prepare/   decides whether a base file and a disk replace Nova's download, and gets their bytes. Start at `preparer.ts`
+ *   placer/    the process of Nova's user that writes them, and its client. Start at `placer.ts`
+ *   doctor/    explains why a host cannot do that
+ */
+export { checkBaseFiles } from './doctor/check-base-files.ts';
+export { checkDisks } from './doctor/check-disks.ts';
+export { createPlacerClient } from './placer/placer-client.ts';
+export { createLinkService } from './prepare/link-service.ts';
+export type { PreparerObserver } from './prepare/preparer-deps.ts';
+export { createPreparer } from './prepare/preparer.ts';
+export { refuseStaleDisk } from './prepare/refuse-stale-disk.ts';
+export { planMsFor } from './prepare/run-preparation.ts';

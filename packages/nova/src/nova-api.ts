@@ -1,0 +1,90 @@
+import { text } from 'node:stream/consumers';
+import type { GlanceCaller } from '@quarry/gateway';
+import { requestOverHttp } from '@quarry/runtime';
+import type { AbortOptions } from '@quarry/runtime';
+
+/** What Nova reports about an instance. Users cannot write any of it. */
+export interface NovaInstance {
+  readonly vmState: string | undefined;
+  readonly taskState: string | undefined;
+  /** The image from which the instance is started: during an unshelve, the snapshot. */
+  readonly image: string | undefined;
+  /** Size of the flavor's root disk in GiB. 0: the disk has the size of the image. */
+  readonly flavorGiB: number | undefined;
+  readonly project: string | undefined;
+  /** SHA-224 of the project's id and the host's name, in hex. Empty if the instance has no host. */
+  readonly hostId: string | undefined;
+}
+
+/** https://docs.openstack.org/api-ref/compute/#show-server-details */
+interface ServerAnswer {
+  readonly server?: {
+    readonly 'OS-EXT-STS:vm_state'?: string;
+    readonly 'OS-EXT-STS:task_state'?: string | null;
+    readonly tenant_id?: string;
+    readonly hostId?: string;
+    readonly image?: { readonly id?: string };
+    readonly flavor?: { readonly disk?: number };
+  };
+}
+
+const TOKENS = ['x-auth-token', 'x-service-token'];
+/** The first version that shows the flavor's sizes with the instance (Pike). */
+const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
+
+export type NovaApi = ReturnType<typeof createNovaApi>;
+
+/** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
+export function createNovaApi({ url }: { readonly url: string }) {
+  const base = url.replace(/\/+$/, '');
+  const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
+    try {
+      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, signal });
+      return { status, body: await text(body) };
+    } catch (cause) {
+      signal?.throwIfAborted();
+      throw new Error(`Nova does not answer at ${base}`, { cause });
+    }
+  };
+  return {
+    /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
+    async show(instance: string, { headers }: GlanceCaller, options: AbortOptions): Promise<NovaInstance | undefined> {
+      const tokens = Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
+      const response = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
+      if (response.status === 404) return undefined;
+      if (response.status !== 200) throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
+      const { server } = JSON.parse(response.body) as ServerAnswer;
+      return {
+        vmState: server?.['OS-EXT-STS:vm_state'],
+        taskState: server?.['OS-EXT-STS:task_state'] ?? undefined,
+        image: server?.image?.id,
+        flavorGiB: server?.flavor?.disk,
+        project: server?.tenant_id,
+        hostId: server?.hostId,
+      };
+    },
+    /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
+    async check(options: AbortOptions): Promise<void> {
+      const response = await get('/', {}, options);
+      const parsing = Promise.resolve(response.body).then(JSON.parse);
+      const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
+      if (answer?.version?.id === 'v2.1') return;
+      throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${response.status})`);
+    },
+  };
+}
+
+const NOVA_PORT = '8774';
+
+/**
+ * Looks for the Nova API on the host of Glance: at its usual port, and at the path that DevStack gives it. The daemon
+ * sends tokens there, so no other host is tried. Undefined if neither answers as Nova within the signal's time.
+ */
+export async function findNovaUrl(glanceUrl: string, options: AbortOptions): Promise<string | undefined> {
+  const atPort = Object.assign(new URL('/v2.1', glanceUrl), { port: NOVA_PORT });
+  const finding = [atPort, new URL('/compute/v2.1', glanceUrl)].map(async ({ href: url }) => {
+    await createNovaApi({ url }).check(options);
+    return url;
+  });
+  return await Promise.any(finding).catch(() => undefined);
+}

@@ -1,0 +1,191 @@
+import { constants } from 'node:fs';
+import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import { join, sep } from 'node:path';
+import { lazyMountPath } from '@quarry/files/protocol';
+import { errorCode } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
+import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
+import type { HostProblem } from './placer.ts';
+
+/** The settings of nova-compute that decide whether Quarry can write its files. */
+export interface NovaConfig {
+  /** The name by which Nova knows this host. */
+  readonly host: string;
+  readonly instancesPath: string;
+  /** The image cache: `_base` in `instancesPath`. */
+  readonly baseDirectory: string;
+  /** `qcow2`, `raw`, `flat`, `rbd`, `lvm` or `ploop`. */
+  readonly imagesType: string;
+  readonly forceRawImages: boolean;
+  readonly verifiesSignatures: boolean;
+  /** Whether Nova locks files in `locks` while it fetches a base file. */
+  readonly locksFiles: boolean;
+  /** Whether Nova copies base files from other hosts with rsync, which skips links. */
+  readonly usesRsync: boolean;
+  /** Whether the operator has changed which VMDK files Nova accepts. */
+  readonly limitsVmdk: boolean;
+  /** Whether Nova's downloads wait for each other, with the locks of their files held. */
+  readonly limitsDownloads: boolean;
+  /** Why files could not be read. The settings in them are unknown. */
+  readonly unreadable: readonly string[];
+}
+
+/**
+ * Reads the configuration of this host's nova-compute, or only `files`. `overrides` are lines such as
+ * `libvirt.images_type=qcow2`; settings without a section belong to `[DEFAULT]`.
+ */
+export async function readNovaConfig({
+  files,
+  overrides = [],
+}: {
+  readonly files?: readonly string[] | undefined;
+  readonly overrides?: readonly string[] | undefined;
+}): Promise<NovaConfig> {
+  const { texts, unreadable } = await readNovaFiles({ files });
+  const isMissing = texts.length === 0 && unreadable.length === 0 && overrides.length === 0;
+  return {
+    ...parseNovaConfig([...texts, ...overrides.map(asSection)]),
+    unreadable: isMissing ? ['/etc/nova/nova.conf (ENOENT)'] : unreadable,
+  };
+}
+
+function asSection(line: string): string {
+  const [, section = 'DEFAULT', setting] = /^(?:(\w+)[.])?(\w+\s*=.*)$/.exec(line) ?? [];
+  return `[${section}]\n${setting ?? ''}`;
+}
+
+/** The defaults are those of Nova. */
+export function parseNovaConfig(texts: readonly string[]): Omit<NovaConfig, 'unreadable'> {
+  const settings = parseNovaSettings(texts);
+  const textOf = (key: string, otherwise: string): string =>
+    (settings.get(key) ?? otherwise).replaceAll(/\$\{?(\w+)\}?/g, (_, name: string) =>
+      name === 'state_path' ? textOf('DEFAULT.state_path', '/var/lib/nova') : `$${name}`,
+    );
+  const isOn = (key: string, otherwise: boolean): boolean =>
+    settings.has(key) ? /^(true|yes|on|1)$/i.test(textOf(key, '')) : otherwise;
+  const instancesPath = textOf('DEFAULT.instances_path', '$state_path/instances');
+  const imagesType = textOf('libvirt.images_type', 'default');
+  const ofDefault = isOn('DEFAULT.use_cow_images', true) ? 'qcow2' : 'flat';
+  return {
+    host: textOf('DEFAULT.host', hostname()),
+    instancesPath,
+    baseDirectory: join(instancesPath, textOf('image_cache.subdirectory_name', '_base')),
+    imagesType: imagesType === 'default' ? ofDefault : imagesType,
+    forceRawImages: isOn('DEFAULT.force_raw_images', true),
+    verifiesSignatures: isOn('glance.verify_glance_signatures', false),
+    locksFiles: !isOn('oslo_concurrency.disable_process_locking', isOn('DEFAULT.disable_process_locking', false)),
+    usesRsync: textOf('libvirt.remote_filesystem_transport', 'ssh') === 'rsync',
+    limitsVmdk: settings.has('compute.vmdk_allowed_types'),
+    limitsDownloads: Number(textOf('compute.max_concurrent_disk_ops', '0')) > 0,
+  };
+}
+
+/** File systems that other hosts may write to: statfs(2), `f_type`. */
+const NETWORK_FILE_SYSTEMS: ReadonlyMap<number, string> = new Map([
+  [0x6969, 'NFS'],
+  [0xff534d42, 'CIFS'],
+  [0xfe534d42, 'SMB'],
+  [0x00c36400, 'CephFS'],
+  [0x65735546, 'FUSE'],
+  [0x01021997, '9P'],
+  [0x0bd00bd0, 'Lustre'],
+  [0x47504653, 'GPFS'],
+  [0x19830326, 'BeeGFS'],
+  [0x7461636f, 'OCFS2'],
+  [0x01161970, 'GFS2'],
+]);
+const SERVICE = 'quarry-placer.service';
+
+/** Why no base file and no disk can be written on a host with these settings of Nova. */
+export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
+  const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
+  const problems: HostProblem[] = [];
+  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  if (unreadable.length > 0)
+    add(
+      `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
+      `Run the placer as the user of nova-compute (User= in ${SERVICE}), or give it the settings with --nova-set.`,
+    );
+  if (imagesType !== 'qcow2')
+    add(`images_type is ${imagesType}`, 'Only hosts with images_type=qcow2 in the section [libvirt] can do this.');
+  if (!forceRawImages)
+    add('force_raw_images is False', 'Only hosts whose base images are raw can do this: the default of Nova.');
+  if (verifiesSignatures)
+    add('Nova verifies signatures of images', 'Hosts with verify_glance_signatures need the data of each image.');
+  if (!locksFiles)
+    add(
+      'disable_process_locking is on',
+      'Quarry recognises the downloads of Nova by its lock files. Remove this setting.',
+    );
+  return problems;
+}
+
+/** Also examines the directories of Nova. */
+export async function findProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
+  return [...findConfigProblems(nova), ...(await findDirectoryProblems(nova))];
+}
+
+/** Why base files cannot be links on this host. */
+export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
+  const problems: HostProblem[] = [];
+  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  if (usesRsync)
+    add('Nova copies base files with rsync, which skips links', 'Set remote_filesystem_transport=ssh in [libvirt].');
+  // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
+  const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
+    .then((text) => Object.values(fromJson(v.record(v.string(), v.number()))(text)))
+    .catch(() => []);
+  if (times.filter((time) => time > Math.max(...times) - 24 * 3600).length > 1)
+    add(`other hosts use ${instancesPath}`, 'Only hosts that do not share their instances can do this.');
+  const selinux = (name: string): Promise<string> => readFile(`/sys/fs/selinux/${name}`, 'utf8').catch(() => '');
+  if ((await selinux('enforce')).startsWith('1') && (await selinux('booleans/virt_use_fusefs')).startsWith('0'))
+    add('SELinux does not let QEMU read FUSE files', 'Run "setsebool -P virt_use_fusefs on".');
+  return problems;
+}
+
+/** Whether `quarry files` has mounted its file system. A look at the directory could wait for ever. */
+export async function isLazyMounted(baseDirectory: string, root = '/'): Promise<boolean> {
+  const own = ownDirectoryIn(baseDirectory);
+  const mount = lazyMountPath(await realpath(own).catch(() => own));
+  const mounts = await readFile(join(root, 'proc/self/mounts'), 'utf8').catch(() => '');
+  return mounts.includes(` ${mount.replaceAll(' ', '\\040')} fuse`);
+}
+
+async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
+  const problem = (says: string, advice: string): readonly HostProblem[] => [{ says, advice }];
+  try {
+    const { type } = await statfs(instancesPath);
+    const network = NETWORK_FILE_SYSTEMS.get(type);
+    if (network !== undefined)
+      return problem(`${instancesPath} is on ${network}`, 'Only hosts with instances on a local disk can do this.');
+    const { uid } = await stat(instancesPath);
+    const ownUid = process.getuid?.();
+    if (uid !== ownUid)
+      return problem(
+        `${instancesPath} belongs to user ${uid}, but the placer runs as user ${ownUid}`,
+        `Set User= in ${SERVICE} to the user of nova-compute ("systemctl edit ${SERVICE}").`,
+      );
+    await access(instancesPath, constants.W_OK);
+    await access(baseDirectory, constants.W_OK).catch(ignoreMissing);
+    if (!(await isInside(baseDirectory, instancesPath)))
+      return problem(`${baseDirectory} is a link to another directory`, 'Mount the other directory there instead.');
+    return [];
+  } catch (error) {
+    const code = errorCode(error) ?? String(error);
+    return problem(
+      `cannot write to ${instancesPath}: ${code}`,
+      code === 'EROFS'
+        ? `Add ReadWritePaths=${instancesPath} to ${SERVICE} ("systemctl edit ${SERVICE}").`
+        : 'Check instances_path in the configuration of Nova, and the owner and mode of this directory.',
+    );
+  }
+}
+
+/** Whether a path is missing, or below `directory` after all links are followed. */
+export async function isInside(path: string, directory: string): Promise<boolean> {
+  const target = await realpath(path).catch(ignoreMissing);
+  return target === undefined || target.startsWith((await realpath(directory)) + sep);
+}

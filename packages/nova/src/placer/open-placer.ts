@@ -1,0 +1,158 @@
+import { lstat, rename } from 'node:fs/promises';
+import { createKeyedSemaphore, syncDirectory } from '@quarry/runtime';
+import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
+import { addBase, checkLink, replaceLink } from './change-bases.ts';
+import { checkRaw } from './check-raw.ts';
+import { OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
+import { baseFilesOf, diskFormatOf, exists, findDisks, findInstancesOn, ignoreMissing } from './instance-files.ts';
+import {
+  instanceFilesOf,
+  lazyNameAt,
+  listBaseFiles,
+  listInstances,
+  removeUnfinished,
+  stateOf,
+} from './instance-files.ts';
+import { mayFetchKernel } from './kernels.ts';
+import { findLazyProblems, findProblems, isLazyMounted, type NovaConfig } from './nova-config.ts';
+import { findLockHolder } from './nova-locks.ts';
+import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
+import type { PlaceDeps } from './place-download.ts';
+import { createPlacedBases } from './placed-bases.ts';
+import { refused } from './placer.ts';
+import type { BaseDownload, BaseOutlook, DiskOutlook, Download, FoundDisk, OriginalState, Placer } from './placer.ts';
+import { createUnusedDisks } from './unused-disks.ts';
+
+export interface PlacerProcess extends Placer {
+  /** Deletes what a killed placer has left, and watches its unused files again. Call it first. */
+  recover(): Promise<void>;
+  close(): Promise<void>;
+}
+
+const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
+
+/** The placer of a host whose nova-compute has these settings. */
+export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; readonly logger: Logger }): PlacerProcess {
+  const { clock } = base;
+  const placed = createPlacedBases(nova, base);
+  const unused = createUnusedDisks(nova, base);
+  const deps = { nova, clock, placed, unused };
+  /** Calls for one image share its unfinished name. */
+  const inTurn = createKeyedSemaphore(1);
+  /** Ids of the images and instances for which a download is being replaced. */
+  const busy = new Set<string>();
+
+  return {
+    lookAtDisks: (download) => lookAtDisks(deps, download),
+
+    async setAside(snapshot, { instance, state }) {
+      const { directory, disk } = instanceFilesOf(nova, instance);
+      if ((await stateOf(disk)) !== state) throw refused('the disk has changed');
+      if (await exists(baseFilesOf(nova, snapshot).base)) throw refused('Nova may be using the disk');
+      await rename(disk, `${disk}.quarry-stale`);
+      await syncDirectory(directory);
+    },
+
+    lookAtBase: (download) => lookAtBase(deps, download, busy),
+
+    async place(placement, options = {}) {
+      const ids = placement.disk ? [placement.image, placement.disk.instance] : [placement.image];
+      if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
+      for (const id of ids) busy.add(id);
+      try {
+        await inTurn(placement.image, () => placeDownload(deps, placement, options), options);
+      } finally {
+        for (const id of ids) busy.delete(id);
+      }
+    },
+
+    lookAtOriginal: (original, options = {}) => lookAtOriginal(deps, original, options),
+    addBase: (file, options = {}) => inTurn(file.image, () => addBase(nova, clock, file, options), options),
+    replaceLink: (link, options) => inTurn(link.image, () => replaceLink(nova, clock, link), options),
+    checkLink: (link, options) => inTurn(link.image, () => checkLink(nova, clock, link), options),
+    findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
+
+    async status() {
+      const { instancesPath, baseDirectory } = nova;
+      const [problems, lazyProblems] = await Promise.all([findProblems(nova), findLazyProblems(nova)]);
+      return { instancesPath, baseDirectory, problems, lazyProblems };
+    },
+
+    async recover() {
+      await removeUnfinished(nova);
+      for (const files of (await listBaseFiles(nova.baseDirectory).catch(ignoreMissing)) ?? [])
+        if ((await placed.settle(files)) !== undefined) placed.watch(files);
+      for (const instance of await listInstances(nova)) unused.watch(instance);
+    },
+
+    close: async () => void (await Promise.all([unused.close(), placed.close()])),
+  };
+}
+
+async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskOutlook> {
+  const { host } = nova;
+  // Nova does not download an image that it has.
+  if (await exists(baseFilesOf(nova, snapshot).base)) return { host, isSpawning: false, disks: [] };
+  const disks: FoundDisk[] = [];
+  for (const disk of await findDisks(nova, instance))
+    if ((await unused.snapshotOf(disk.instance)) !== snapshot) disks.push(disk);
+  if (instance === undefined) return { host, isSpawning: false, disks };
+  const files = instanceFilesOf(nova, instance);
+  const isSpawning = (await diskFormatOf(files)) !== undefined && !(await exists(files.disk));
+  return { host, isSpawning, obstacle: await findDiskObstacle(nova, instance), disks };
+}
+
+async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: ReadonlySet<string>): Promise<BaseOutlook> {
+  const { nova, clock, placed } = deps;
+  const { image, request, instance, diskFormat } = download;
+  const { baseDirectory } = nova;
+  const files = baseFilesOf(nova, image);
+  if ((await placed.settle(files)) === request) return { stage: 'placed', baseDirectory };
+  if (await exists(files.base)) return { stage: 'cached', baseDirectory };
+  if (!busy.has(image)) await removeClaim(files.part);
+  if ((await findLockHolder(nova, files.base)) === undefined)
+    return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.says };
+  const isLimited = diskFormat === 'vmdk' && nova.limitsVmdk;
+  const obstacle = (await findDownloadObstacle(deps, files)) ?? (isLimited ? LIMITED_VMDK : undefined);
+  return {
+    stage: 'locked',
+    baseDirectory,
+    obstacle,
+    isDownloading: (await exists(files.part)) || (await exists(files.converted)),
+    mayBeKernel: obstacle === undefined && (await mayFetchKernel(nova, clock)),
+    isInstanceHere: instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory)),
+    lazyObstacle: await findLazyObstacle(nova),
+  };
+}
+
+async function findLazyObstacle(nova: NovaConfig): Promise<string | undefined> {
+  const [problem] = await findLazyProblems(nova);
+  if (problem) return problem.says;
+  return (await isLazyMounted(nova.baseDirectory)) ? undefined : 'quarry-files.service does not run';
+}
+
+async function lookAtOriginal(
+  deps: PlaceDeps,
+  { image, diskFormat }: Pick<BaseDownload, 'image' | 'diskFormat'>,
+  options: AbortOptions,
+): Promise<OriginalState> {
+  const { nova } = deps;
+  const files = baseFilesOf(nova, image);
+  const name = await lazyNameAt(files.base);
+  if (name !== undefined) return { kind: 'lazy', name };
+  const found = await lstat(files.base).catch(ignoreMissing);
+  // Nova copies a base file from another host directly to its final name.
+  if ((await findLockHolder(nova, files.base)) !== undefined) {
+    if (!found && nova.limitsDownloads) throw refused('the download of its original image may wait for this one');
+    return { kind: 'locked' };
+  }
+  if (found) {
+    if (!found.isFile()) throw refused('its original image in _base is no regular file');
+    // Nova's rebase would change the format in the header of the disk, and with it the content.
+    await checkRaw(files.base, options);
+    return { kind: 'file', path: files.base };
+  }
+  const obstacle = diskFormat === 'vmdk' && nova.limitsVmdk ? LIMITED_VMDK : await findAdditionObstacle(deps, files);
+  if (obstacle !== undefined) throw refused(obstacle);
+  return { kind: 'missing' };
+}

@@ -1,0 +1,104 @@
+import { once } from 'node:events';
+import type { ClientRequest, IncomingMessage } from 'node:http';
+import process from 'node:process';
+import { messageOf, unlessAborted } from '@quarry/runtime';
+import { BUILT, PlacerError } from './placer.ts';
+import type { PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
+
+/** An `import` would load Node's own undici. */
+const http = process.getBuiltinModule('node:http');
+
+/**
+ * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
+ * If the bytes to write cannot be read, their error is thrown.
+ */
+export function createPlacerClient({ socketPath }: { readonly socketPath: string }): Placer {
+  const call = async <Result>(
+    path: string,
+    fields: Readonly<Record<string, string | number | boolean | undefined>>,
+    { signal, onBuilt }: PlaceOptions = {},
+    bytes?: AsyncIterable<Uint8Array>,
+  ) => {
+    signal?.throwIfAborted();
+    const query = new URLSearchParams();
+    for (const [name, value] of Object.entries(fields)) if (value !== undefined) query.set(name, String(value));
+    // The connection stays open after an early answer, or the answer could be lost with the rest of the body.
+    const headers = { host: 'placer', connection: 'keep-alive' };
+    const request = http.request({
+      socketPath,
+      method: 'POST',
+      path: `${path}?${query.toString()}`,
+      headers,
+      agent: false,
+    });
+    request.on('error', () => {}); // `answerOf` reports errors before the answer, and later ones do not matter
+    const stop = (): void => void request.destroy(signal?.reason);
+    signal?.addEventListener('abort', stop, { once: true });
+    let unreadable: { readonly error: unknown } | undefined;
+    send(request, bytes).catch((error: unknown) => {
+      unreadable = { error };
+      request.destroy();
+    });
+    try {
+      return await answerOf<Result>(request, onBuilt);
+    } catch (error) {
+      signal?.throwIfAborted();
+      if (unreadable) throw unreadable.error;
+      if (error instanceof PlacerError) throw error;
+      const message = messageOf(error);
+      throw new PlacerError('PLACER_UNREACHABLE', `quarry placer does not answer at ${socketPath}: ${message}`, {
+        cause: error,
+      });
+    } finally {
+      signal?.removeEventListener('abort', stop);
+      request.destroy();
+    }
+  };
+  return {
+    lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
+    setAside: (snapshot, disk, abortOptions) => call('/set-aside', { snapshot, ...disk }, abortOptions),
+    lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
+    place({ disk, ...placement }, options) {
+      if (!disk) return call('/place', placement, options);
+      const { bytes, ...fields } = disk;
+      return call('/place', { ...placement, ...fields }, options, bytes);
+    },
+    lookAtOriginal: (original, abortOptions) => call('/look-at-original', original, abortOptions),
+    addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
+    replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),
+    checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),
+    findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
+    status: (abortOptions) => call('/status', {}, abortOptions),
+  };
+}
+
+/** Sends the bytes until the placer answers, which it also does to refuse them. Rejects if they cannot be read. */
+async function send(request: ClientRequest, bytes: AsyncIterable<Uint8Array> = nothing()): Promise<void> {
+  const ending = new AbortController();
+  for (const event of ['response', 'close']) request.once(event, () => ending.abort());
+  for await (const part of bytes) {
+    if (ending.signal.aborted) return;
+    await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending).catch(() => {});
+    if (ending.signal.aborted) return; // the socket may still have the buffer, so it must not be reused
+  }
+  request.end();
+}
+
+async function* nothing(): AsyncGenerator<Uint8Array> {}
+
+async function answerOf<Result>(request: ClientRequest, onBuilt: (() => void) | undefined): Promise<Result> {
+  const [response] = (await once(request, 'response')) as [IncomingMessage];
+  let text = '';
+  for await (const part of response.setEncoding('utf8')) {
+    text += String(part);
+    if (!text.startsWith(`${BUILT}\n`)) continue;
+    text = text.slice(BUILT.length + 1);
+    onBuilt?.();
+  }
+  const { result, error } = JSON.parse(text) as {
+    readonly result: Result;
+    readonly error?: { readonly code: PlacerErrorCode; readonly message: string };
+  };
+  if (error) throw new PlacerError(error.code, error.message);
+  return result;
+}

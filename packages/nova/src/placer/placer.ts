@@ -1,0 +1,182 @@
+import type { LinkState } from '@quarry/files';
+import { CodedError } from '@quarry/runtime';
+import type { AbortOptions } from '@quarry/runtime';
+
+/**
+ * Writes into Nova's `instances_path` for the daemon, which has another user. `open-placer.ts` does the work in a small
+ * process of Nova's user. `placer-client.ts` has the same methods, and calls that process. Names of files are those in
+ * `_base/quarry`, where the daemon writes. Rejects with PlacerError.
+ */
+export interface Placer {
+  /** Reports what Nova's files show about instances before a download. */
+  lookAtDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskOutlook>;
+  /**
+   * Renames a disk that an earlier unshelve has left, so that Nova creates a new one. Refuses if the disk has changed
+   * since `lookAtDisks`, or if Nova has finished the download of `snapshot` and may be using the disk.
+   */
+  setAside(snapshot: string, disk: FoundDisk, abortOptions?: AbortOptions): Promise<void>;
+  /** Reports what Nova's files show about the base file of an image. */
+  lookAtBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseOutlook>;
+  /**
+   * Puts a base file in place of Nova's download. For an unshelve it also puts the disk into the instance's directory.
+   * Both are synced when this resolves.
+   */
+  place(placement: Placement, options?: PlaceOptions): Promise<void>;
+  /** Reports whether a disk can have the base file of an image as its backing file. Refuses if it never can. */
+  lookAtOriginal(original: Pick<BaseDownload, 'image' | 'diskFormat'>, options?: AbortOptions): Promise<OriginalState>;
+  /** Adds a base file that Nova has not asked for. False if Nova has the file, or is fetching it. */
+  addBase(file: BaseFile, abortOptions?: AbortOptions): Promise<boolean>;
+  /**
+   * Renames a complete file over the link to its lazy file. False if the image has no such link. Refuses while the link
+   * is Nova's download, which Nova is about to rename.
+   */
+  replaceLink(replacement: LinkReplacement, abortOptions?: AbortOptions): Promise<boolean>;
+  /** Reports whether a disk names the link to a lazy file. With `mayRemove`, removes a link that Nova cannot need. */
+  checkLink(link: LazyLink & { readonly mayRemove: boolean }, abortOptions?: AbortOptions): Promise<LinkState>;
+  /** The instances whose disks are on the base file of an image. */
+  findInstances(image: string, abortOptions?: AbortOptions): Promise<readonly string[]>;
+  status(abortOptions?: AbortOptions): Promise<PlacerStatus>;
+}
+
+export interface BaseDownload {
+  readonly image: string;
+  /** The request id of the client, which Nova sends with all requests of a download. */
+  readonly request: string;
+  /** The instance that the image names. */
+  readonly instance?: string | undefined;
+  readonly diskFormat?: string | undefined;
+}
+
+export interface BaseOutlook {
+  /**
+   * `cached`: Nova has the file. `placed`: this request's download was replaced, and Nova has not accepted it yet.
+   * `unlocked`: Nova does not hold the lock of the file. `locked`: Nova fetches it now.
+   */
+  readonly stage: 'cached' | 'placed' | 'unlocked' | 'locked';
+  /** Nova's `_base`. */
+  readonly baseDirectory: string;
+  /** Why Nova needs the ordinary download, as a clause without a full stop. */
+  readonly obstacle?: string | undefined;
+  /** Whether the file of a download exists. That is an obstacle. */
+  readonly isDownloading?: boolean;
+  /** Whether Nova may want the image as a kernel or a ramdisk, which it keeps as they are. */
+  readonly mayBeKernel?: boolean;
+  /** Whether the instance that the image names has a directory on this host. */
+  readonly isInstanceHere?: boolean;
+  /** Why no base file can be lazy on this host. */
+  readonly lazyObstacle?: string | undefined;
+}
+
+export interface BaseFile {
+  readonly image: string;
+  /** The name of a complete file, which the placer takes away, or of a lazy file. */
+  readonly name: string;
+  readonly isLazy: boolean;
+  readonly rawBytes: number;
+}
+
+export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
+  readonly disk?: NewDisk | undefined;
+}
+
+/** A qcow2 disk with the size and the content of the base file. */
+export interface NewDisk {
+  readonly instance: string;
+  /** The image whose base file is the backing file. Undefined: the disk has none. */
+  readonly original: string | undefined;
+  /** Numbers of clusters with data, and of those that hide data of the backing file. */
+  readonly dataCount: number;
+  readonly zeroedCount: number;
+  /**
+   * Both lists of clusters in ascending order, each as a Uint32Array. The data follows, in which only the last cluster
+   * of the disk may be short. The caller may reuse a buffer when the next one is requested.
+   */
+  readonly bytes: AsyncIterable<Uint8Array>;
+}
+
+export type OriginalState =
+  | { readonly kind: 'file'; readonly path: string }
+  | { readonly kind: 'lazy'; readonly name: string }
+  | { readonly kind: 'missing' }
+  /** Nova has its lock, so it may be writing the file. */
+  | { readonly kind: 'locked' };
+
+export interface LazyLink {
+  readonly image: string;
+  readonly lazyName: string;
+}
+
+export interface LinkReplacement extends LazyLink, Pick<BaseFile, 'name' | 'rawBytes'> {}
+
+/** Ids in Glance and Nova. Users can write any instance and original image into a snapshot. */
+export interface Download {
+  readonly snapshot: string;
+  readonly instance?: string | undefined;
+}
+
+export interface DiskOutlook {
+  /** The name by which Nova knows this host. */
+  readonly host: string;
+  /** Whether the instance has `disk.info` and no `disk`. A failed download also leaves that. */
+  readonly isSpawning: boolean;
+  /** Why no disk can be prepared, as a clause without a full stop. Undefined: it can. */
+  readonly obstacle?: string | undefined;
+  /** Disks that a failed unshelve may have left: that of the instance, and those that Nova has never started. */
+  readonly disks: readonly FoundDisk[];
+}
+
+export interface FoundDisk {
+  readonly instance: string;
+  /** Changes whenever the disk is written or replaced. */
+  readonly state: string;
+}
+
+export interface PlaceOptions extends AbortOptions {
+  /** Called when the files are complete. Before that, Nova can still get the ordinary download. */
+  readonly onBuilt?: (() => void) | undefined;
+}
+
+/** Timeout for a preparation. Our haproxy.cfg closes connections that are silent for ten minutes. */
+export const PREPARE_MS: number = 8 * 60_000;
+
+/** The line that stands for `onBuilt` in an answer. */
+export const BUILT = 'built';
+
+export interface PlacerStatus {
+  readonly instancesPath: string;
+  readonly baseDirectory: string;
+  /** Reasons why the placer can write neither base files nor disks on this host. */
+  readonly problems: readonly HostProblem[];
+  /** Further reasons why base files cannot be lazy. */
+  readonly lazyProblems: readonly HostProblem[];
+}
+
+export interface HostProblem {
+  /** A clause without a full stop. */
+  readonly says: string;
+  readonly advice: string;
+}
+
+export type PlacerErrorCode =
+  /** `quarry placer` does not run, or ended during a request. */
+  | 'PLACER_UNREACHABLE'
+  /** This base file or disk cannot be prepared now. Nova downloads the image as usual. */
+  | 'PLACER_REFUSED'
+  /** The placer cannot read a lazy file, so the base file is whole. Check that `quarry-files.service` runs. */
+  | 'PLACER_NO_LAZY_FILE'
+  /** Nova did not begin the download for which a file was prepared. */
+  | 'PLACER_NO_DOWNLOAD'
+  /** A request has a wrong value. */
+  | 'PLACER_BAD_REQUEST'
+  /** A file in Nova's `instances_path` cannot be written, or `qemu-img` failed. */
+  | 'PLACER_FAILED';
+
+export class PlacerError extends CodedError<PlacerErrorCode> {}
+
+export function refused(reason: string): PlacerError {
+  return new PlacerError('PLACER_REFUSED', reason);
+}
+
+export function badRequest(reason: string): PlacerError {
+  return new PlacerError('PLACER_BAD_REQUEST', reason);
+}

@@ -1,0 +1,76 @@
+import { lstat, open, realpath, rename, symlink, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { isLazyName } from '@quarry/files/protocol';
+import { messageOf, within } from '@quarry/runtime';
+import type { AbortOptions, Clock } from '@quarry/runtime';
+import { checkRaw, checkReadable } from './check-raw.ts';
+import { baseFilesOf, FILE_MODE, lazyTargetOf, ownDirectoryIn, type BaseFiles } from './instance-files.ts';
+import type { NovaConfig } from './nova-config.ts';
+import { badRequest, PlacerError, refused, type BaseFile } from './placer.ts';
+
+/** Timeout for the first read of a lazy file. */
+const FIRST_READ_MS = 20_000;
+
+/**
+ * Gives a file of the daemon, or a link to its lazy file, the unfinished name in `_base`, and checks that Nova takes it
+ * for raw. The caller renames or deletes that name, also after an error.
+ * @throws PlacerError; the system's errors
+ */
+export async function takeFile(
+  nova: NovaConfig,
+  clock: Clock,
+  file: BaseFile,
+  { signal }: AbortOptions,
+): Promise<void> {
+  const files = baseFilesOf(nova, file.image);
+  if (file.isLazy) await within(clock, FIRST_READ_MS, signal, (reading) => linkLazyFile(nova, file, files, reading));
+  else await takeCompleteFile(nova, file, files);
+  await checkRaw(files.unfinished, { signal });
+}
+
+type NamedFile = Pick<BaseFile, 'name' | 'rawBytes'>;
+
+/** Moves a complete file to the unfinished name. It is examined there, where the daemon cannot exchange it. */
+async function takeCompleteFile(
+  { baseDirectory }: NovaConfig,
+  file: NamedFile,
+  { unfinished }: BaseFiles,
+): Promise<void> {
+  if (!/^[.]?\w[\w.-]*$/.test(file.name)) throw badName(file.name);
+  // A directory cannot replace a file. So the placer never has to delete a tree in which the daemon can plant links.
+  await writeFile(unfinished, '', { flag: 'wx' });
+  await rename(join(ownDirectoryIn(baseDirectory), file.name), unfinished);
+  await checkFile(unfinished, file);
+  await using opened = await open(unfinished, 'r');
+  // Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`.
+  if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  await opened.sync();
+}
+
+/** Creates a link with the unfinished name, if the lazy file can be read. */
+async function linkLazyFile(
+  { baseDirectory }: NovaConfig,
+  file: NamedFile,
+  { unfinished }: BaseFiles,
+  abortOptions: AbortOptions,
+): Promise<void> {
+  if (!isLazyName(file.name)) throw badName(file.name);
+  const target = lazyTargetOf(file.name);
+  const path = join(await realpath(baseDirectory), target);
+  await checkReadable(path, abortOptions).catch((error: unknown) => {
+    const message = `cannot read the lazy file. Does quarry-files.service run? ${messageOf(error).trim()}`;
+    throw new PlacerError('PLACER_NO_LAZY_FILE', message);
+  });
+  if ((await realpath(path)) !== path) throw refused(`${path} leads to another file`);
+  await checkFile(path, file);
+  await symlink(target, unfinished);
+}
+
+async function checkFile(path: string, { name, rawBytes }: NamedFile): Promise<void> {
+  const found = await lstat(path);
+  if (!found.isFile() || found.size !== rawBytes) throw refused(`${name} is not a regular file of ${rawBytes} bytes`);
+}
+
+function badName(name: string): PlacerError {
+  return badRequest(`${JSON.stringify(name)} is not the name of a base file`);
+}

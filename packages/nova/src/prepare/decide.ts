@@ -1,0 +1,71 @@
+import { createHash } from 'node:crypto';
+import type { GlanceImage } from '@quarry/gateway';
+import type { NovaInstance } from '../nova-api.ts';
+import type { Download } from '../placer/placer.ts';
+
+const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
+
+/** Whether the text is a UUID in lower case, as Nova and Glance write their ids. */
+export function isInstanceId(text: string): boolean {
+  return UUID.test(text);
+}
+
+/** The ids that an image names. Users can set these properties, so they only say where to look. */
+export function downloadOf({
+  ref,
+  instance,
+  baseImage,
+}: GlanceImage): Download & { readonly original: string | undefined } {
+  const asId = (text: string | undefined): string | undefined => (isInstanceId(text ?? '') ? text : undefined);
+  return { snapshot: ref, instance: asId(instance), original: baseImage === ref ? undefined : asId(baseImage) };
+}
+
+/** Why this host can prepare no disk from this image for this instance, as a clause. Undefined: it can. */
+export function findObstacle(image: GlanceImage, instance: NovaInstance | undefined, host: string): string | undefined {
+  // A rebuild, an evacuation and a new instance send the same requests to Glance.
+  if (instance?.vmState !== 'shelved_offloaded' || instance.taskState !== 'spawning')
+    return 'Nova is not unshelving the instance that it names';
+  if (instance.image !== image.ref) return 'Nova starts the instance that it names from another image';
+  if (isElsewhere(instance, host)) return `Nova unshelves the instance that it names on another host than "${host}"`;
+  return findFormatObstacle(image);
+}
+
+/** Source: `generate_hostid` in nova/utils.py. */
+function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
+  return hostId !== undefined && hostId !== createHash('sha224').update(`${project}${host}`).digest('hex');
+}
+
+/** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. */
+const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx'];
+
+/** Why Nova must read this image itself, as a clause. Undefined: its guest view can be its base file. */
+export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
+  if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
+  return isSigned ? 'it has a signature, which Nova may verify' : undefined;
+}
+
+/** Why this image gets no base file without a disk, as a clause. Undefined: it can get one. */
+export function findBaseObstacle(image: GlanceImage): string | undefined {
+  // An unshelve gets a prepared disk or the ordinary download. A false name only costs its owner the base file.
+  return image.name.endsWith('-shelved') ? 'it is the snapshot of a shelved instance' : findFormatObstacle(image);
+}
+
+/**
+ * Whether a disk of this instance is left from an earlier unshelve, given that Nova has not downloaded the snapshot.
+ * Undefined if Nova's answer does not show it: an instance that is only `shelved` still has its disk on some host.
+ *
+ * An offloaded instance has no disk until Nova has the snapshot from which it is unshelved. If it is not being
+ * unshelved, it counts only if the snapshot names it: Nova caches the snapshot now, and will not ask again.
+ */
+export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean | undefined {
+  if (!instance || instance.vmState === 'shelved') return undefined;
+  if (instance.vmState !== 'shelved_offloaded') return false;
+  return instance.taskState === 'spawning' ? instance.image === download.snapshot : id === download.instance;
+}
+
+const GIB = 2 ** 30;
+
+/** The largest snapshot that Nova accepts for the instance. If Nova shows no flavor, the smallest one is assumed. */
+export function maxDiskBytesOf({ flavorGiB = 1 }: Pick<NovaInstance, 'flavorGiB'>): number {
+  return flavorGiB === 0 ? Number.MAX_SAFE_INTEGER : Math.floor(flavorGiB * GIB);
+}

@@ -1,0 +1,51 @@
+import type { ImageRef } from '@quarry/content';
+import type { GlanceImage } from '@quarry/gateway';
+import { errorCode, messageOf, setRecent } from '@quarry/runtime';
+import { createRecentFailures } from '../recent-failures.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+
+/** Logs and counts why Nova gets the ordinary download. */
+export interface Declines {
+  /** The download may not be one of Nova, so it is not counted. */
+  explain(image: GlanceImage, reason: unknown): undefined;
+  base(image: GlanceImage, reason: unknown): undefined;
+  /** Has an effect once in an hour for each snapshot. */
+  disk(snapshot: GlanceImage, reason: unknown): undefined;
+  /** Whether the disk of this snapshot was declined in the last hour. */
+  hasDisk(snapshot: ImageRef): boolean;
+}
+
+/** Maximum number of log lines that are remembered. */
+const MAX_LINES = 1024;
+/** The same reason is logged for an image once in this time. */
+const LOG_AGAIN_MS = 60_000;
+
+export function createDeclines({ clock, logger, observer }: PreparerDeps): Declines {
+  const logged = new Map<string, number>();
+  const disks = createRecentFailures(clock);
+  const explain: Declines['explain'] = ({ ref: image }, reason) => {
+    const message = `no base file from Quarry, so a download of this image is an ordinary one: ${messageOf(reason)}`;
+    if (clock.now() < (logged.get(image + message) ?? -Infinity)) return;
+    setRecent(logged, image + message, clock.now() + LOG_AGAIN_MS, MAX_LINES);
+    logger[levelOf(reason)](message, { image });
+  };
+  return {
+    explain,
+    base(image, reason) {
+      observer.declined('base');
+      explain(image, reason);
+    },
+    disk({ ref: image, instance }, reason) {
+      if (disks.has(image)) return;
+      disks.add(image);
+      observer.declined('disk');
+      logger[levelOf(reason)](`Nova downloads the whole snapshot: ${messageOf(reason)}`, { image, instance });
+    },
+    hasDisk: (snapshot) => disks.has(snapshot),
+  };
+}
+
+function levelOf(reason: unknown): 'warn' | 'info' {
+  const code = errorCode(reason);
+  return code === 'PLACER_NO_DOWNLOAD' || code === 'PLACER_FAILED' ? 'warn' : 'info';
+}

@@ -1,0 +1,105 @@
+/** The original images of unshelved instances, as the backing files of their disks. */
+import { constants } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { openImageFile, type FoundManifest } from '@quarry/download';
+import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
+import type { GlanceImage } from '@quarry/gateway';
+import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
+import { digestsOfView, type DiskDigests } from './compare-disks.ts';
+import { findFormatObstacle } from './decide.ts';
+import { digestFile } from './digest-file.ts';
+import { awaitView } from './plan-disk.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+import { provideBaseFile } from './provide-base-file.ts';
+
+/** What QEMU reads from a base file. */
+export interface BackingFile {
+  readonly rawBytes: number;
+  readonly digests: DiskDigests;
+  /** Undefined for a lazy file that is incomplete. */
+  readonly path: string | undefined;
+}
+
+export interface Originals {
+  /**
+   * Adds the base file of an image if the host lacks it, and describes that file. The digests of a complete file come
+   * from its bytes, so a damaged cluster never counts as that of a snapshot. An incomplete one verifies each read.
+   * Calls for one image that overlap share this work. Rejects with the reason why no disk can lie on the image.
+   */
+  provide(image: GlanceImage, options: Abortable & { readonly lazyObstacle: string | undefined }): Promise<BackingFile>;
+}
+
+/** Pause between two looks while Nova has the lock of the image. */
+const LOCKED_PAUSE_MS = 200;
+
+export function createOriginals(deps: PreparerDeps): Originals {
+  const flights = createSingleFlight<BackingFile>();
+  return {
+    provide: (image, { lazyObstacle, signal }) =>
+      flights.run(image.ref, (shared) => provide(deps, image, lazyObstacle, { signal: shared }), { signal }),
+  };
+}
+
+async function provide(
+  deps: PreparerDeps,
+  image: GlanceImage,
+  lazyObstacle: string | undefined,
+  options: Abortable,
+): Promise<BackingFile> {
+  const { placer, clock } = deps;
+  for (let hasAdded = false; ; ) {
+    const state = await placer.lookAtOriginal({ image: image.ref, diskFormat: image.diskFormat }, options);
+    if (state.kind === 'file') return await describeFile(deps, state.path, options);
+    if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
+    if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
+    else if (hasAdded) throw new Error('its original image does not stay in _base');
+    else {
+      await add(deps, image, lazyObstacle, options);
+      hasAdded = true;
+    }
+  }
+}
+
+async function add(deps: PreparerDeps, image: GlanceImage, lazyObstacle: string | undefined, options: Abortable) {
+  const { placer, clock, observer } = deps;
+  const startedAtMs = clock.now();
+  const obstacle = findFormatObstacle(image);
+  if (obstacle !== undefined) throw new Error(`Nova must download its original image, because ${obstacle}`);
+  const wanted = { image: image.ref, view: await viewOf(deps, image, options), lazyObstacle };
+  let isAdded = false;
+  const provided = await provideBaseFile(
+    deps,
+    wanted,
+    async (file) => (isAdded = await placer.addBase(file, options)),
+    options,
+  );
+  if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
+}
+
+async function describeFile({ compute }: PreparerDeps, path: string, options: Abortable): Promise<BackingFile> {
+  await using file = await open(path, constants.O_NOFOLLOW);
+  return { path, rawBytes: (await file.stat()).size, digests: await digestFile(compute, file, options) };
+}
+
+async function describeLazyFile(
+  deps: PreparerDeps,
+  image: GlanceImage,
+  name: string,
+  options: Abortable,
+): Promise<BackingFile> {
+  // The link leads to this file as soon as it exists.
+  const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
+  if (await exists(complete)) return await describeFile(deps, complete, options);
+  const view = await viewOf(deps, image, options);
+  const { manifest } = view;
+  if (manifest.id !== name) throw new Error('the lazy file of its original image has another manifest');
+  await using file = openImageFile(deps, view);
+  const digests = digestsOfView(manifest, await file.describe(undefined, options));
+  return { path: undefined, rawBytes: manifest.imageBytes, digests };
+}
+
+async function viewOf(deps: PreparerDeps, image: GlanceImage, options: Abortable): Promise<FoundManifest> {
+  const view = await awaitView(deps, image, options);
+  if (view) return view;
+  throw new Error('no trusted seeder has made the guest view of its original image');
+}

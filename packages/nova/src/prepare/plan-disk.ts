@@ -1,0 +1,83 @@
+import type { ImageRef } from '@quarry/content';
+import { findGuestView, findViewWhenSigned, type FoundManifest } from '@quarry/download';
+import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
+import type { Abortable } from '@quarry/runtime';
+import type { DiskOutlook } from '../placer/placer.ts';
+import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+import { searchInTime } from './run-preparation.ts';
+
+/** The client of a download. */
+export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
+
+export interface DiskPlan {
+  readonly image: GlanceImage;
+  /** The guest view of the snapshot, as a seeder has signed it. */
+  readonly view: FoundManifest;
+  readonly instance: string;
+  /** The image that the snapshot names as its original. Undefined unless Glance lets the caller read it. */
+  readonly original: GlanceImage | undefined;
+}
+
+/**
+ * Has the placer move away the disks that failed unshelves have left, and returns what Nova's files show afterwards.
+ * Rejects if such a disk may still be in the way of this snapshot.
+ */
+export async function clearStaleDisks(
+  { placer, nova, logger }: PreparerDeps,
+  image: GlanceImage,
+  { caller }: Requester,
+  options: Abortable,
+): Promise<DiskOutlook> {
+  const download = downloadOf(image);
+  const outlook = await placer.lookAtDisks(download, options);
+  const clearing = outlook.disks.map(async (disk) => {
+    const { instance } = disk;
+    const isNamed = instance === download.instance;
+    // Only the disk of the instance that the snapshot names is in the way without a proof.
+    const details = await nova?.show(instance, caller, options).catch((error: unknown) => {
+      if (isNamed) throw error;
+      return undefined;
+    });
+    const isLeftOver = isStale(instance, details, download);
+    if (isLeftOver === undefined && isNamed) throw new Error('the instance that it names has a disk on this host');
+    if (!isLeftOver) return false;
+    await placer.setAside(image.ref, disk, options);
+    logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
+    return true;
+  });
+  return (await Promise.all(clearing)).includes(true) ? await placer.lookAtDisks(download, options) : outlook;
+}
+
+/**
+ * Finds out how to prepare the disk that Nova is about to create. Rejects with the reason why that is not possible.
+ * Nova rebases a disk only in an unshelve, so a disk on the original image is harmful in any other action.
+ */
+export async function planDisk(
+  deps: PreparerDeps,
+  image: GlanceImage,
+  { caller, findAllowed, host }: Requester & Pick<DiskOutlook, 'host'>,
+  options: Abortable,
+): Promise<DiskPlan> {
+  const { instance = '', original: named } = downloadOf(image);
+  const [details, original] = await Promise.all([
+    deps.nova?.show(instance, caller, options),
+    named === undefined ? undefined : findAllowed(named as ImageRef, options),
+  ]);
+  const reason = findObstacle(image, details, host);
+  if (reason !== undefined || !details) throw new Error(reason);
+  const view = await awaitView(deps, image, options);
+  if (!view) throw new Error('no trusted seeder has made its guest view');
+  if (view.manifest.imageBytes > maxDiskBytesOf(details)) throw new Error('its disk is larger than that of the flavor');
+  return { image, view, instance, original };
+}
+
+/** Finds the guest view of an image, and has a seeder make it if there is none. Undefined if no seeder does. */
+export async function awaitView(
+  deps: PreparerDeps,
+  image: GlanceImage,
+  options: Abortable,
+): Promise<FoundManifest | undefined> {
+  const found = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...options }));
+  return found ?? (await findViewWhenSigned(deps, image, options));
+}

@@ -1,0 +1,45 @@
+/** What the preparation of base files and disks needs of the daemon. */
+import type { BytesBySource, ImageRef, Manifest, Swarm } from '@quarry/content';
+import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
+import type { LazyFiles } from '@quarry/files';
+import type { GlanceImage } from '@quarry/gateway';
+import type { Compute } from '@quarry/image';
+import type { NovaApi } from '../nova-api.ts';
+import type { Placer } from '../placer/placer.ts';
+
+export type PreparerDeps = ImageFileDeps &
+  ManifestDeps & {
+    readonly swarm: Pick<Swarm, 'awaitSignature'>;
+    readonly compute: Pick<Compute, 'blocks' | 'digests'>;
+    readonly placer: Placer;
+    /** Undefined: no disks are prepared. */
+    readonly nova: Pick<NovaApi, 'show'> | undefined;
+    readonly lazyFiles: Pick<LazyFiles, 'open'>;
+    /** Whether an operator has brought the image to this host, but not this guest view of it. */
+    readonly isBroughtWithoutView: (image: ImageRef, view: Manifest) => Promise<boolean>;
+    readonly observer: PreparerObserver;
+    readonly settings: PreparerSettings;
+    /** See `planMsFor`. */
+    readonly planMs: number;
+  };
+
+interface PreparerSettings {
+  /** Nova's `instances_path`, as an absolute path. */
+  readonly instancesPath: string;
+  /** Whether guests start on lazy files. The file of a shelved snapshot has no guest, and is lazy if it can be. */
+  readonly isLazy: boolean;
+  readonly readTimeoutMs: number;
+}
+
+export interface Placed {
+  readonly durationMs: number;
+  readonly bytesBySource: BytesBySource;
+}
+
+/** Must not throw. */
+export interface PreparerObserver {
+  placedBase(image: GlanceImage, placed: Placed & { readonly isLazy: boolean }): void;
+  preparedDisk(snapshot: GlanceImage, placed: Placed): void;
+  /** Nova gets the ordinary download instead. */
+  declined(what: 'base' | 'disk'): void;
+}

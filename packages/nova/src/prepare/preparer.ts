@@ -1,0 +1,172 @@
+import { join, resolve } from 'node:path';
+import type { ImageRef } from '@quarry/content';
+import { findGuestView, type FoundManifest } from '@quarry/download';
+import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
+import { setRecent, within, type Abortable } from '@quarry/runtime';
+import type { BaseFile, BaseOutlook, DiskOutlook, NewDisk } from '../placer/placer.ts';
+import { createRecentFailures } from '../recent-failures.ts';
+import { downloadOf, findBaseObstacle } from './decide.ts';
+import { createDeclines } from './declines.ts';
+import { createOriginals } from './originals.ts';
+import { placeDisk } from './place-disk.ts';
+import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan-disk.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+import { provideBaseFile } from './provide-base-file.ts';
+import { refuseStaleDisk } from './refuse-stale-disk.ts';
+import { runPreparation, searchInTime, type RunOptions } from './run-preparation.ts';
+
+interface Plan {
+  readonly image: GlanceImage;
+  readonly request: string;
+  readonly view: FoundManifest;
+  readonly lazyObstacle: string | undefined;
+  /** Undefined: Nova gets only the base file. */
+  readonly disk?: DiskPlan;
+}
+
+interface Client {
+  readonly request: string;
+  readonly isRunning: boolean;
+  /** When a client that has not begun its download counts as gone. */
+  readonly endMs: number;
+}
+
+/** Maximum number of images of which a client is remembered. */
+const MAX_CLIENTS = 1024;
+
+/**
+ * Writes a base file while Nova waits for the download of an image, and for an unshelve also the disk. If that is not
+ * possible, Nova gets the image, and the log has the reason.
+ */
+export function createPreparer(deps: PreparerDeps): PreparedDisks {
+  const { placer, observer, settings, clock, planMs } = deps;
+  const originals = createOriginals(deps);
+  const declines = createDeclines(deps);
+  /** Images that get the ordinary download, so that an action that has failed can be repeated. */
+  const failures = createRecentFailures(clock);
+  /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
+  const clients = new Map<ImageRef, Client>();
+
+  async function run(plan: Plan, options: RunOptions): Promise<boolean> {
+    const { image, request, view, lazyObstacle, disk } = plan;
+    const client = clients.get(image.ref);
+    if (client?.request !== request || client.isRunning) return false;
+    clients.set(image.ref, { ...client, isRunning: true });
+    const startedAtMs = clock.now();
+    return await runPreparation(clock, options, {
+      async place(placing) {
+        const place = async (file: BaseFile, newDisk?: NewDisk): Promise<void> => {
+          using _alone = options.excludeOthers();
+          await placer.place({ ...file, request, disk: newDisk }, placing);
+        };
+        if (disk) {
+          const bytesBySource = await placeDisk({ ...deps, originals }, { ...disk, lazyObstacle }, place, placing);
+          return observer.preparedDisk(image, { bytesBySource, durationMs: clock.now() - startedAtMs });
+        }
+        const provided = await provideBaseFile(deps, { image: image.ref, view, lazyObstacle }, place, placing);
+        observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
+      },
+      onFailed(error, isCut) {
+        if (isCut) failures.add(image.ref);
+        declines[disk ? 'disk' : 'base'](image, error);
+      },
+    }).finally(() => clients.delete(image.ref));
+  }
+
+  async function plan(
+    image: GlanceImage,
+    requester: Requester & { readonly request: string },
+    disks: DiskOutlook | undefined,
+    options: Abortable,
+  ): Promise<Preparation | 'placed' | undefined> {
+    const { ref, diskFormat } = image;
+    const { request } = requester;
+    const { instance } = downloadOf(image);
+    const outlook = await placer.lookAtBase({ image: ref, request, diskFormat, instance }, options);
+    if (outlook.stage === 'placed') return 'placed';
+    if (outlook.stage === 'cached') return undefined;
+    const client = clients.get(ref);
+    const isOtherWaiting = client !== undefined && client.request !== request && clock.now() < client.endMs;
+    if (client?.isRunning || isOtherWaiting) return declines.explain(image, 'Nova fetches it with another request');
+    // Nova also reads the record of a snapshot that it uploads.
+    if (outlook.stage === 'unlocked' && instance !== undefined && !disks?.isSpawning) return undefined;
+    if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
+    if (outlook.isDownloading) throw new Error(outlook.obstacle);
+    setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + planMs }, MAX_CLIENTS);
+
+    const obstacle = findHostObstacle(outlook) ?? (failures.has(ref) ? 'an earlier attempt has failed' : undefined);
+    const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => ({
+      image,
+      run: (runOptions) => run({ ...found, image, request }, runOptions),
+    });
+    try {
+      if (disks?.isSpawning && !declines.hasDisk(ref)) {
+        refuse(obstacle ?? disks.obstacle);
+        const disk = await planDisk(deps, image, { ...requester, host: disks.host }, options);
+        return asPreparation({ disk, view: disk.view, lazyObstacle: outlook.lazyObstacle });
+      }
+    } catch (error) {
+      declines.disk(image, error);
+    }
+    // The image may still get a base file without a disk.
+    try {
+      refuse(obstacle);
+      return asPreparation(await planBase(deps, image, outlook, options));
+    } catch (error) {
+      clients.delete(ref);
+      return declines.base(image, error);
+    }
+  }
+
+  function findHostObstacle({ baseDirectory, obstacle }: BaseOutlook): string | undefined {
+    const expected = join(settings.instancesPath, '_base');
+    return resolve(baseDirectory) === expected
+      ? obstacle
+      : `Nova keeps base files in ${baseDirectory}, not in ${expected}`;
+  }
+
+  /** Undefined if no disk can be prepared. Rejects if Nova would start an old disk instead of this image. */
+  async function lookAtDisks(image: GlanceImage, requester: Requester, { signal }: Abortable) {
+    const { nova } = deps;
+    if (!nova) return await refuseStaleDisk(image, settings.instancesPath);
+    try {
+      return await within(clock, planMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
+    } catch (error) {
+      signal.throwIfAborted();
+      await within(clock, planMs, signal, (options) =>
+        refuseStaleDisk(image, settings.instancesPath, (instance) => nova.show(instance, requester.caller, options)),
+      );
+      return image.instance === undefined ? undefined : declines.disk(image, error);
+    }
+  }
+
+  return {
+    async plan(image, { signal, ...requester }) {
+      const disks = await lookAtDisks(image, requester, { signal });
+      const request = requester.caller.headers['x-openstack-request-id'];
+      if (request === undefined) return undefined;
+      try {
+        return await within(clock, planMs, signal, (options) => plan(image, { ...requester, request }, disks, options));
+      } catch (error) {
+        signal.throwIfAborted();
+        return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
+      }
+    },
+  };
+}
+
+/** Finds out how to write a base file without a disk. Rejects with the reason why that is not possible. */
+async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
+  refuse(outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image));
+  const view = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...options }));
+  if (!view) throw new Error('no trusted seeder has made its guest view');
+  if (await deps.isBroughtWithoutView(image.ref, view.manifest))
+    throw new Error('the image is prefetched or pinned here, and its guest view is not');
+  // If this is an unshelve, Nova's rebase reads the whole file at once.
+  const lazyObstacle = outlook.isInstanceHere ? 'it is the snapshot of an instance on this host' : outlook.lazyObstacle;
+  return { view, lazyObstacle };
+}
+
+function refuse(obstacle: string | undefined): void {
+  if (obstacle !== undefined) throw new Error(obstacle);
+}

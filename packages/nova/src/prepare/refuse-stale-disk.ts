@@ -1,0 +1,53 @@
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { GlanceImage } from '@quarry/gateway';
+import { NovaError } from '../nova-error.ts';
+import { downloadOf, isInstanceId, isStale } from './decide.ts';
+import type { NovaInstance } from '../nova-api.ts';
+import { baseFilesOf, exists, findDisks, instanceFilesOf } from '../placer/instance-files.ts';
+import type { InstanceFiles } from '../placer/instance-files.ts';
+
+/**
+ * Stops an unshelve that would start the disk of an earlier, failed one, after which Nova would delete the newer
+ * snapshot. This is for hosts on which no placer can move that disk.
+ *
+ * `findInstance` shows an instance. If that decides nothing, the image's name and properties are the only hints. A user
+ * who forges them only stops her own download.
+ * @throws NovaError NOVA_STALE_DISK
+ */
+export async function refuseStaleDisk(
+  image: GlanceImage,
+  instancesPath: string,
+  findInstance?: (instance: string) => Promise<NovaInstance | undefined>,
+): Promise<undefined> {
+  const { snapshot, instance: named } = downloadOf(image);
+  const isShelved = image.name.endsWith('-shelved');
+  if (!isInstanceId(snapshot) || !(findInstance || isShelved)) return;
+  const findStale = async (): Promise<string | undefined> => {
+    if (await exists(baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot).base)) return undefined;
+    for (const { instance } of await findDisks({ instancesPath }, named)) {
+      const files = instanceFilesOf({ instancesPath }, instance);
+      const verdict = await findInstance?.(instance).then(
+        (details) => isStale(instance, details, { snapshot, instance: named }),
+        () => undefined,
+      );
+      if (verdict ?? (isShelved && instance === named && (await isLeftBefore(files, image)))) return files.directory;
+    }
+    return undefined;
+  };
+  const directory = await findStale().catch(() => undefined); // the daemon may not be allowed to read Nova's files
+  if (directory === undefined) return;
+  throw new NovaError(
+    'NOVA_STALE_DISK',
+    `a failed unshelve has left a disk in ${directory}, which Nova would start instead of snapshot ${snapshot}. If the instance is SHELVED_OFFLOADED, delete the directory and try again`,
+    { details: { image: snapshot, directory } },
+  );
+}
+
+/**
+ * Whether the disk was never started, and is older than the image. A newer disk belongs to a running unshelve whose
+ * original image is an earlier snapshot of the same instance.
+ */
+async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {
+  return !(await exists(consoleLog)) && (await stat(disk)).mtimeMs < (createdAtMs ?? Infinity);
+}

@@ -1,0 +1,169 @@
+// The placer's part for base files, with real files and a real lock.
+import { randomUUID } from 'node:crypto';
+import { truncateSync } from 'node:fs';
+import * as fs from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { createBaseDirectory } from '@quarry/files/protocol';
+import { encodeDisk } from '@quarry/qcow2';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { describeWith } from '../../../test/setup/describe-with.ts';
+import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
+import { openPlacer } from '../src/placer/open-placer.ts';
+import type { PlacerProcess } from '../src/placer/open-placer.ts';
+import type { Placement } from '../src/placer/placer.ts';
+import { createNovaHost, instance, original as image } from './support/nova-host.ts';
+import type { NovaHost } from './support/nova-host.ts';
+
+const raw = Buffer.alloc(2 ** 17, 'a disk ');
+const lazyName = 'ab'.repeat(32);
+const download = { image, request: 'req-nova' };
+const file = { name: 'a.taken', rawBytes: raw.length };
+
+let host: NovaHost;
+let placer: PlacerProcess;
+let [base, part, own] = ['', '', ''];
+
+const open = (changes: Partial<NovaHost['nova']> = {}): PlacerProcess =>
+  openPlacer({ ...host.nova, ...changes }, { clock: systemClock, logger: silentLogger });
+const write = (name: string, bytes: Buffer = raw, mode = 0o644): Promise<void> =>
+  fs.writeFile(join(own, name), bytes).then(() => fs.chmod(join(own, name), mode));
+const place = (changes: Partial<Placement> = {}): Promise<void> =>
+  placer.place({ ...download, ...file, isLazy: false, ...changes }, { onBuilt: () => truncateSync(part) });
+const namesInBase = async (): Promise<string[]> =>
+  (await fs.readdir(host.nova.baseDirectory)).filter((name) => name !== 'quarry');
+
+const lock = (): ReturnType<NovaHost['lock']> => host.lock(image);
+
+beforeEach(async () => {
+  host = await createNovaHost();
+  [base, part, own] = [host.base(image), `${host.base(image)}.part`, join(host.nova.baseDirectory, 'quarry')];
+  await fs.rmdir(host.nova.baseDirectory);
+  await createBaseDirectory(host.nova.baseDirectory, process.getuid?.() ?? 0);
+  await fs.mkdir(join(own, 'lazy'));
+  await Promise.all([write(file.name), write(`lazy/${lazyName}`)]);
+  placer = open();
+});
+afterEach(() => placer.close().then(() => host.remove()));
+
+test('the doctor names what keeps a host from whole or lazy base files', async () => {
+  const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}): Promise<string> => {
+    const { baseDirectory, instancesPath: root } = host.nova;
+    const findings = await checkBaseFiles(open(changes), { isLazy, hasSeeder, baseDirectory, root }, {});
+    return findings.map(({ says }) => says).join('\n');
+  };
+  expect(await check(false, true, { usesRsync: true })).toBe('this host is fit for whole base files');
+  expect(await check(false, false, { locksFiles: false })).toMatch(/disable_process_locking.*\n.*trusts no seeder/);
+  expect(await check(true, true, { usesRsync: true })).toMatch(/rsync.*\n.*no FUSE\n.*nothing is mounted/);
+});
+
+describeWith(['qemu-utils', 'python3'], 'a base file', () => {
+  test('is placed only while Nova holds its lock, and is raw only for the request of Nova', async () => {
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'unlocked' });
+    await lock();
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
+    await place();
+    await placer.close();
+    placer = open();
+    await placer.recover();
+    expect(await placer.lookAtBase({ image, request: 'req-cinder' })).toMatchObject({ isDownloading: true });
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'placed' });
+    await fs.rename(part, base);
+    expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'cached' });
+    expect([await namesInBase(), (await fs.readFile(base)).equals(raw)]).toEqual([[basename(base)], true]);
+  });
+
+  test.for([false, true])('is gone before the next download if Nova was killed (lazy: %s)', async (isLazy) => {
+    const unlock = await lock();
+    await place(isLazy ? { isLazy, name: lazyName } : {});
+    await placer.close();
+    await unlock();
+    await lock();
+    placer = open();
+    expect((await placer.lookAtBase({ image, request: 'req-next' })).obstacle).toContain('earlier attempt');
+    expect(await namesInBase()).toEqual([]);
+  });
+
+  test('is not made from a file that the daemon must not name', async () => {
+    await lock();
+    const linked = 'cd'.repeat(32);
+    for (const name of ['link', `lazy/${linked}`]) await fs.symlink(join(own, file.name), join(own, name));
+    await write('qcow2', Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), raw.subarray(4)]));
+    await Promise.all([write('short', raw.subarray(1)), write('writable', raw, 0o666), fs.mkdir(join(own, 'tree'))]);
+    for (const name of ['link', 'qcow2', 'short', 'writable', 'tree', '..', '../quarry/a.taken', 'missing'])
+      await expect(place({ name }), name).rejects.toThrow();
+    for (const name of [linked, 'ef'.repeat(32), '../a.taken'])
+      await expect(place({ name, isLazy: true }), name).rejects.toThrow();
+    expect(await namesInBase()).toEqual([]);
+    expect((await fs.lstat(join(own, 'tree'))).isDirectory()).toBe(true);
+  });
+
+  test('is read-only while it has the name of the download, which Nova would empty', async () => {
+    await lock();
+    await place();
+    expect((await fs.stat(part)).mode & 0o777).toBe(0o444);
+    await fs.rename(part, base);
+    await placer.lookAtBase(download);
+    expect((await fs.stat(base)).mode & 0o777).toBe(0o644);
+  });
+
+  test.for(['kernel', 'disk'])('is not planned for a ramdisk, which follows the kernel: after %s', async (name) => {
+    const directory = join(host.nova.instancesPath, randomUUID());
+    await Promise.all([lock(), fs.mkdir(directory)]);
+    await fs.writeFile(join(directory, 'kernel'), 'a kernel');
+    await fs.writeFile(join(directory, 'disk.info'), JSON.stringify({ [join(directory, name)]: 'raw' }));
+    expect(await placer.lookAtBase(download)).toMatchObject({ mayBeKernel: name === 'kernel' });
+  });
+
+  test('is added for a disk only if Nova neither has it nor fetches it', async () => {
+    const add = (): Promise<boolean> => write(file.name).then(() => placer.addBase({ image, ...file, isLazy: false }));
+    const unlock = await lock();
+    expect([await placer.lookAtOriginal({ image }), await add(), await namesInBase()]).toEqual([
+      { kind: 'locked' },
+      false,
+      [],
+    ]);
+    await unlock();
+    expect([await placer.lookAtOriginal({ image }), await add()]).toEqual([{ kind: 'missing' }, true]);
+    const { ino } = await fs.stat(base);
+    expect([await placer.lookAtOriginal({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
+    expect([(await fs.stat(base)).ino, await namesInBase()]).toEqual([ino, [basename(base)]]);
+    await lock(); // the placer has released it
+  });
+
+  test('that is a link goes only if that is allowed, and no disk and no action of Nova can need it', async () => {
+    const check = (mayRemove = true, name = lazyName) => placer.checkLink({ image, lazyName: name, mayRemove });
+    expect(await check()).toBe('missing');
+    await placer.addBase({ image, ...file, name: lazyName, isLazy: true });
+    expect([await check(false), await check(true, 'cd'.repeat(32))]).toEqual(['unused', 'missing']);
+    for (const name of [`${instance}/disk`, `${instance}/disk.rescue`, `${instance}_resize/disk`]) {
+      const disk = join(host.nova.instancesPath, name);
+      await fs.mkdir(dirname(disk));
+      await fs.writeFile(
+        disk,
+        encodeDisk({ virtualBytes: raw.length, backingFile: base, data: new Uint32Array() }).head,
+      );
+      expect(await check(), name).toBe('used');
+      await fs.rm(dirname(disk), { recursive: true });
+    }
+    await host.spawn();
+    expect(await check()).toBe('unused');
+    await fs.writeFile(join(dirname(host.disk), 'console.log'), '');
+    const unlock = await lock();
+    expect(await check()).toBe('unused');
+    await unlock();
+    expect([await check(), await namesInBase()]).toEqual(['removed', []]);
+  });
+
+  test('replaces its link only after Nova has renamed that, and replaces nothing else', async () => {
+    const replace = (name = lazyName): Promise<boolean> => placer.replaceLink({ image, lazyName: name, ...file });
+    await lock();
+    expect(await replace()).toBe(false);
+    await place({ isLazy: true, name: lazyName });
+    await expect(replace()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    await fs.rename(part, base);
+    expect([await replace('cd'.repeat(32)), await replace(), await replace()]).toEqual([false, true, false]);
+    expect([(await fs.lstat(base)).isFile(), (await fs.readFile(base)).equals(raw)]).toEqual([true, true]);
+  });
+});

@@ -1,0 +1,65 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
+import { checkDisks } from '../src/doctor/check-disks.ts';
+import { createNovaApi, findNovaUrl } from '../src/nova-api.ts';
+import { createPlacerClient } from '../src/placer/placer-client.ts';
+import type { PlacerStatus } from '../src/placer/placer.ts';
+import { createNovaHost } from './support/nova-host.ts';
+import type { NovaHost } from './support/nova-host.ts';
+
+const nova = { check: async () => {} };
+
+let host: NovaHost;
+beforeEach(async () => {
+  host = await createNovaHost();
+});
+afterEach(() => host.remove());
+
+const statusOf = (changes: Partial<PlacerStatus> = {}) => ({
+  status: async () => ({ ...host.nova, problems: [], lazyProblems: [], ...changes }),
+});
+
+test('the doctor finds a host that can prepare disks', async () => {
+  expect(await checkDisks({ placer: statusOf(), nova }, {})).toMatchObject([{ check: 'unshelve', level: 'ok' }]);
+});
+
+test('the doctor warns if the placer has a problem or does not run, and says how to start it', async () => {
+  const silent = createPlacerClient({ socketPath: `${host.nova.instancesPath}/none` });
+  for (const placer of [silent, statusOf({ problems: [{ says: 'images_type is rbd', advice: 'Use qcow2.' }] })])
+    expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
+  const [finding] = await checkBaseFiles(silent, { ...host.nova, isLazy: false, hasSeeder: true }, {});
+  expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });
+});
+
+test('the Nova API is found on the host of Glance only if it answers as Nova', async () => {
+  let id = 'v2.1';
+  await using server = createServer(({ url }, response) => {
+    const status = url === '/compute/v2.1/' ? 200 : 404;
+    response.writeHead(status, { connection: 'close' }).end(status === 200 ? JSON.stringify({ version: { id } }) : '');
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  expect(await findNovaUrl(`${origin}/image`, {})).toBe(`${origin}/compute/v2.1`);
+  id = 'v3.14';
+  expect(await findNovaUrl(`${origin}/image`, {})).toBeUndefined();
+});
+
+test.for([
+  ['Nova', 200, { version: { id: 'v2.1' } }, 'ok'],
+  ['Nova without its version', 200, { versions: [{ id: 'v2.1' }] }, 'warning'],
+  ['the old API of Nova', 200, { version: { id: 'v2.0' } }, 'warning'],
+  ['Keystone', 200, { version: { id: 'v3.14' } }, 'warning'],
+  ['Glance', 300, { versions: [] }, 'warning'],
+  ['a web server', 404, undefined, 'warning'],
+] as const)('the doctor validates the URL of %s', async ([, status, body, level]) => {
+  await using server = createServer((_, response) =>
+    response.writeHead(status, { connection: 'close' }).end(JSON.stringify(body) ?? '<html>'),
+  );
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const api = createNovaApi({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2.1` });
+  const says = expect.stringContaining(level === 'ok' ? 'can be prepared' : 'is not version 2.1 of the Nova API');
+  expect(await checkDisks({ placer: statusOf(), nova: api }, {})).toMatchObject([{ level, says }]);
+});

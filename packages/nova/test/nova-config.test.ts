@@ -1,0 +1,44 @@
+import { hostname } from 'node:os';
+import { expect, test } from 'vitest';
+import { findConfigProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+
+const problemsOf = (...texts: readonly string[]): readonly string[] =>
+  findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ says }) => says);
+
+test('the defaults are those of Nova, and fit', () => {
+  expect(parseNovaConfig([''])).toEqual({
+    host: hostname(),
+    instancesPath: '/var/lib/nova/instances',
+    baseDirectory: '/var/lib/nova/instances/_base',
+    imagesType: 'qcow2',
+    forceRawImages: true,
+    verifiesSignatures: false,
+    locksFiles: true,
+    usesRsync: false,
+    limitsVmdk: false,
+    limitsDownloads: false,
+  });
+  expect(problemsOf('')).toEqual([]);
+});
+
+test('later files win, and paths can contain state_path', () => {
+  const first = '# instances_path = /no\n[DEFAULT]\nstate_path=/srv/nova\ninstances_path: ${state_path}/vms\n';
+  const second = '[libvirt]\nimages_type = qcow2\n[image_cache]\nsubdirectory_name = cache\n';
+  expect(parseNovaConfig([first, '[libvirt]\nimages_type = rbd', second])).toMatchObject({
+    instancesPath: '/srv/nova/vms',
+    baseDirectory: '/srv/nova/vms/cache',
+    imagesType: 'qcow2',
+  });
+});
+
+test.for([
+  ['[libvirt]\nimages_type = raw', 'images_type is raw'],
+  ['[libvirt]\nimages_type = flat', 'images_type is flat'],
+  ['[libvirt]\nimages_type = rbd', 'images_type is rbd'],
+  ['[libvirt]\nimages_type = lvm', 'images_type is lvm'],
+  ['[DEFAULT]\nuse_cow_images = False', 'images_type is flat'],
+  ['[DEFAULT]\nforce_raw_images = no', 'force_raw_images is False'],
+  ['[glance]\nverify_glance_signatures = true', 'Nova verifies signatures of images'],
+] as const)('%j does not fit', ([text, problem]) => {
+  expect(problemsOf(text)).toEqual([problem]);
+});

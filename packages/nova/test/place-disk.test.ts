@@ -1,0 +1,257 @@
+// Prepares the disks of random guests, and compares them with the disks that Nova alone makes with qemu-img.
+import { execFileSync } from 'node:child_process';
+import { existsSync, mkdirSync, readFileSync, renameSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { domain, guestViewRef, imageRef } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
+import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
+import type { GlanceImage } from '@quarry/gateway';
+import { createCompute, ingestImage } from '@quarry/image';
+import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskStore, type DiskStore } from '@quarry/store';
+import fc from 'fast-check';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { describeWith } from '../../../test/setup/describe-with.ts';
+import { noise } from '../../image/test/support/any-image.ts';
+import { connect } from '../../image/test/support/fetch-node.ts';
+import { streamOf } from '../../image/test/support/streams.ts';
+import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
+import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
+import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
+import { createOriginals } from '../src/prepare/originals.ts';
+import { placeDisk } from '../src/prepare/place-disk.ts';
+import type { PreparerDeps } from '../src/prepare/preparer-deps.ts';
+import { createNovaHost, instance, original as originalId, request, snapshot } from './support/nova-host.ts';
+import type { NovaHost } from './support/nova-host.ts';
+
+const CLUSTER = 65536;
+const MIB = 2 ** 20;
+const { signal } = new AbortController();
+const compute = createCompute({ maxThreads: 0 });
+const project = domain('project:p1');
+
+/** The original image: data and zeros, cluster by cluster. */
+function originalOf(bytes: number, seed: number): Buffer {
+  const random = createSeededRandom(seed);
+  const image = noise(bytes, seed);
+  for (let at = 0; at < bytes; at += CLUSTER) if (random.next() < 0.3) image.fill(0, at, Math.min(bytes, at + CLUSTER));
+  return image;
+}
+
+/** The same disk after the guest has written, discarded and left alone some clusters. */
+function usedDisk(original: Buffer, bytes: number, seed: number): Buffer {
+  const random = createSeededRandom(seed + 1000);
+  const disk = Buffer.concat([original, Buffer.alloc(bytes - original.length)]);
+  for (let at = 0; at < bytes; at += CLUSTER) {
+    const kind = random.next();
+    const end = Math.min(bytes, at + CLUSTER);
+    if (kind < 0.1) noise(end - at, seed + at).copy(disk, at);
+    else if (kind < 0.2) disk.fill(0, at, end);
+    else if (kind < 0.3) disk[end - 1] = 1;
+  }
+  return disk;
+}
+
+test('each cluster of two disks is shared, zeroed or data, as its bytes are', () => {
+  const anyDisk = fc.array(fc.nat(2), { maxLength: 30 });
+  /** Kind 0 is zeros. The digests differ only in their last byte. */
+  const digestsOf = (kinds: readonly number[], runLength: number): DiskDigests => {
+    const runs: { first: number; digests: Buffer }[] = [];
+    for (const [first, kind] of kinds.entries()) {
+      const digests = Buffer.alloc(32, 9).fill(kind, 31);
+      const last = first % runLength !== 0 && kinds[first - 1] ? runs.at(-1) : undefined;
+      if (kind !== 0 && last) last.digests = Buffer.concat([last.digests, digests]);
+      else if (kind !== 0) runs.push({ first, digests });
+    }
+    return runs;
+  };
+  const property = fc.property(anyDisk, anyDisk, (disk, backing) => {
+    const where = (holds: (own: number, below: number) => boolean): Uint32Array =>
+      Uint32Array.from({ length: 30 }, (_, i) => i).filter((i) => holds(disk[i] ?? 0, backing[i] ?? 0));
+    expect(compareDisks(digestsOf(disk, 3), digestsOf(backing, 4))).toEqual({
+      data: where((own, below) => own !== 0 && own !== below),
+      zeroed: where((own, below) => own === 0 && below !== 0),
+      shared: where((own, below) => own !== 0 && own === below),
+    });
+  });
+  fc.assert(property);
+});
+
+describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
+  let host: NovaHost;
+  let placer: PlacerProcess;
+  let store: DiskStore;
+  let seeder: TestNode;
+  const pathOf = (name: string): string => join(host.nova.instancesPath, name);
+  const qemuImg = (...args: string[]): string =>
+    execFileSync('qemu-img', args, { cwd: host.nova.instancesPath, encoding: 'utf8' });
+
+  beforeEach(async () => {
+    host = await createNovaHost();
+    placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
+    seeder = createTestNode();
+    store = await createDiskStore({ ...seeder, clock: systemClock }, { directory: pathOf('store'), reserveBytes: 0 });
+    mkdirSync(lazyMountPath(join(host.nova.baseDirectory, 'quarry')), { recursive: true });
+    await Promise.all([host.spawn(), host.lock(snapshot)]);
+  });
+  afterEach(async () => {
+    await Promise.all([placer.close(), store.close()]);
+    await host.remove();
+  });
+
+  function imageOf(id: string): GlanceImage {
+    const hash = { algorithm: 'sha512', value: id.slice(0, 8).repeat(16) } as const;
+    return {
+      ref: imageRef(id),
+      domain: project,
+      name: id,
+      tags: [],
+      baseImage: undefined,
+      instance: undefined,
+      imageBytes: 1,
+      hash,
+      diskFormat: 'qcow2',
+      isSigned: false,
+    };
+  }
+
+  /** Both images are private, so they share no pack. */
+  function publish(id: string, bytes: Buffer): Promise<FoundManifest> {
+    const { ref, imageBytes, hash } = imageOf(id);
+    const viewOf = { ref, imageBytes, hash };
+    return ingestImage(seeder, { ref: guestViewRef(ref), domain: project, bytes: streamOf(bytes), viewOf });
+  }
+
+  /**
+   * Prepares the disk on a host with an empty store. Resolves to the bytes that it has fetched for the snapshot. With
+   * `lazy`, plain files stand for those that FUSE would show.
+   */
+  async function prepare(disk: Buffer, { original, isLazy = false, isGone = false }: Conditions = {}): Promise<number> {
+    const view = await publish(snapshot, disk);
+    const contents = new Map([[view.manifest.id, disk]]);
+    if (original) contents.set((await publish(originalId, original)).manifest.id, original);
+    const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
+    const deps: PreparerDeps = {
+      ...node,
+      clock: systemClock,
+      compute,
+      placer,
+      nova: undefined,
+      lazyFiles: {
+        async open({ manifest: { id: name } }, { directory }) {
+          writeFileSync(join(lazyMountPath(directory), name), contents.get(name) ?? '');
+          return { name };
+        },
+      },
+      isBroughtWithoutView: async () => false,
+      observer: { placedBase() {}, preparedDisk() {}, declined() {} },
+      settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
+      planMs: 100_000,
+    };
+    const plan = { image: imageOf(snapshot), view, instance, original: isGone ? undefined : imageOf(originalId) };
+    const { peer, seeder: fromSeeder } = await placeDisk(
+      { ...deps, originals: createOriginals(deps) },
+      { ...plan, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
+      (file, newDisk) => placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() }),
+      { signal },
+    );
+    return peer + fromSeeder;
+  }
+
+  /** Nova's steps after its download, with and without Quarry. Returns the size of the disk that Nova alone makes. */
+  function expectAsNova(disk: Buffer, backing = host.base(originalId)): number {
+    expect(readFileSync(`${host.base(snapshot)}.part`).equals(disk)).toBe(true);
+    renameSync(`${host.base(snapshot)}.part`, host.base(snapshot));
+    qemuImg('create', '-q', '-f', 'qcow2', '-b', host.base(snapshot), '-F', 'raw', 'of-nova');
+    const sizeBytes = statSync(host.disk).size;
+    expect(qemuImg('compare', host.disk, 'of-nova')).toContain('Images are identical.');
+    for (const path of [host.disk, 'of-nova'])
+      qemuImg('rebase', '-b', backing, ...(backing ? ['-F', 'raw'] : []), path);
+    expect(qemuImg('compare', host.disk, 'of-nova')).toContain('Images are identical.');
+    expect(qemuImg('check', host.disk)).toContain('No errors were found on the image.');
+    if (backing !== pathOf('other')) expect(statSync(host.disk).size, 'the rebase has nothing to do').toBe(sizeBytes);
+    return statSync(pathOf('of-nova')).size;
+  }
+
+  const sizes = [
+    ['of a small guest', 3 * MIB, 3 * MIB, 1],
+    ['of a guest with 200 clusters', 200 * CLUSTER, 200 * CLUSTER, 2],
+    ['on an image that ends within a cluster', 3 * MIB + 1536, 5 * MIB, 3],
+    ['that ends within a cluster', 3 * MIB + 1536, 3 * MIB + 1536, 4],
+    ['that is larger than the image', 2 * MIB, 9 * MIB, 5],
+  ] as const;
+  test.for(sizes.flatMap((size) => [false, true].map((isLazy) => [size[0], isLazy, size] as const)))(
+    '%s is the disk that Nova makes, and only changes are fetched (lazy: %s)',
+    async ([, isLazy, [, imageBytes, bytes, seed]]) => {
+      const original = originalOf(imageBytes, seed);
+      const disk = usedDisk(original, bytes, seed);
+      writeFileSync(host.base(originalId), original);
+      const fetchedBytes = await prepare(disk, { isLazy });
+      const ofNovaBytes = expectAsNova(disk);
+      expect(Math.max(fetchedBytes, statSync(host.disk).size)).toBeLessThanOrEqual(ofNovaBytes + CLUSTER);
+    },
+  );
+
+  test.for([false, true])('gets its original image if the host lacks that (lazy: %s)', async (isLazy) => {
+    const original = originalOf(3 * MIB + 1536, 10);
+    const disk = usedDisk(original, 4 * MIB, 10);
+    const fetchedBytes = await prepare(disk, { original, isLazy });
+    expect(readFileSync(host.base(originalId)).equals(original)).toBe(true);
+    expect(await placer.lookAtOriginal({ image: originalId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
+    expect(fetchedBytes).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
+  });
+
+  test('takes no damaged cluster from its original image', async () => {
+    const original = originalOf(3 * MIB, 8);
+    const damaged = Buffer.from(original);
+    for (let at = 5; at < damaged.length; at += 3 * CLUSTER) damaged.fill(~(damaged[at] ?? 0), at, at + 1);
+    writeFileSync(host.base(originalId), damaged.fill(0, MIB, 2 * MIB));
+    await prepare(original, { original });
+    expectAsNova(original);
+  });
+
+  test('takes no damaged cluster from the complete file behind a link', async () => {
+    const original = originalOf(3 * MIB, 14);
+    const { id } = (await publish(originalId, original)).manifest;
+    const damaged = Buffer.from(original).fill(7, MIB, 2 * MIB);
+    const directory = join(host.nova.baseDirectory, 'quarry');
+    for (const path of [lazyRawPath(directory, id), join(lazyMountPath(directory), id)]) writeFileSync(path, damaged);
+    symlinkSync(`quarry/lazy/${id}`, host.base(originalId));
+    await prepare(original);
+    expectAsNova(original);
+  });
+
+  test('has all data if its original image is gone', async () => {
+    const disk = originalOf(3 * MIB + 512, 9);
+    await prepare(disk, { isGone: true });
+    expectAsNova(disk, '');
+  });
+
+  test.for([false, true])('is right if Nova chooses another original image (none was named: %s)', async (isGone) => {
+    const original = originalOf(3 * MIB, 11);
+    writeFileSync(host.base(originalId), original);
+    writeFileSync(pathOf('other'), originalOf(4 * MIB, 12));
+    const disk = usedDisk(original, 4 * MIB, 11);
+    await prepare(disk, { isGone });
+    expectAsNova(disk, pathOf('other'));
+  });
+
+  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the original image in the cache is %s', async (format) => {
+    writeFileSync(pathOf('original.raw'), originalOf(3 * MIB, 7));
+    qemuImg('convert', '-f', 'raw', '-O', format, 'original.raw', host.base(originalId));
+    await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);
+    expect(existsSync(host.disk)).toBe(false);
+  });
+
+  test('is not made on an image that is larger than the snapshot', async () => {
+    writeFileSync(host.base(originalId), noise(2 * MIB, 13));
+    await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its original');
+  });
+});
+
+interface Conditions {
+  /** The content of which the seeder has a guest view. */
+  readonly original?: Buffer;
+  readonly isLazy?: boolean;
+  readonly isGone?: boolean;
+}

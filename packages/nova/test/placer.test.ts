@@ -1,0 +1,341 @@
+// The placer's own server and client on a socket, with real files.
+import { execFileSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import type { Server } from 'node:http';
+import { hostname } from 'node:os';
+import { dirname, join } from 'node:path';
+import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { describeWith } from '../../../test/setup/describe-with.ts';
+import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
+import { createPlacerClient } from '../src/placer/placer-client.ts';
+import { openPlacer } from '../src/placer/open-placer.ts';
+import type { PlacerProcess } from '../src/placer/open-placer.ts';
+import type { NewDisk, Placer } from '../src/placer/placer.ts';
+import { createPlacerServer } from '../src/placer/placer-server.ts';
+import {
+  createNovaHost,
+  flatDiskOf,
+  instance,
+  original,
+  placementOf,
+  qcow2Of,
+  request,
+  snapshot,
+} from './support/nova-host.ts';
+import type { NovaHost } from './support/nova-host.ts';
+
+const download = { snapshot, instance };
+const raw = Buffer.alloc(3 * 2 ** 20, 'the disk of an instance ');
+
+let host: NovaHost;
+let server: Server;
+let worker: PlacerProcess;
+let placer: Placer;
+let part: string;
+
+async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClock): Promise<void> {
+  if (server) await closeServer(server);
+  await worker?.close();
+  worker = openPlacer({ ...host.nova, ...overrides }, { clock, logger: silentLogger });
+  await worker.recover();
+  server = createPlacerServer(worker, silentLogger);
+  const socketPath = join(host.nova.instancesPath, 'socket');
+  await rm(socketPath, { force: true });
+  await listenOn(server, socketPath);
+  placer = createPlacerClient({ socketPath });
+}
+
+beforeEach(async () => {
+  host = await createNovaHost();
+  part = `${host.base(snapshot)}.part`;
+  await open();
+});
+afterEach(async () => {
+  await closeServer(server);
+  await worker.close();
+  await host.remove();
+});
+
+const placeWith = async (
+  changes: Partial<NewDisk>,
+  bytes: Buffer = raw,
+  onBuilt = () => host.download(),
+): Promise<void> => {
+  const placement = { ...(await placementOf(host.nova, bytes)), disk: { ...flatDiskOf(bytes), ...changes } };
+  await placer.place(placement, { onBuilt: () => void onBuilt() });
+};
+const place = (): Promise<void> => placeWith({});
+const lookAtBase = () => placer.lookAtBase({ image: snapshot, request });
+const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot));
+
+/** After Nova has asked for the image again, nothing of a failed preparation is left. */
+const expectNothingLeft = (): Promise<void> =>
+  expect.poll(() => lookAtBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
+
+async function* streamOf(...parts: readonly (Uint8Array | Uint32Array)[]): AsyncGenerator<Uint8Array> {
+  for (const { buffer, byteOffset, byteLength } of parts) yield new Uint8Array(buffer, byteOffset, byteLength);
+}
+
+describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => {
+  beforeEach(lockSnapshot);
+
+  test('depends on what Nova is doing', async () => {
+    expect(await placer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    await expect(place()).rejects.toThrow('not creating a disk');
+    await host.spawn();
+    expect(await placer.lookAtDisks(download)).toEqual({ host: hostname(), isSpawning: true, disks: [] });
+    await writeFile(part, 'a download of Nova');
+    await expect(place()).rejects.toThrow('the file of another download of it exists');
+    await rename(part, host.base(snapshot));
+    expect(await placer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+  });
+
+  test.for(['raw', 'flat', 'rbd', 'lvm'])('is refused with images_type %s', async (imagesType) => {
+    await open({ imagesType });
+    await host.spawn();
+    const obstacle = `images_type is ${imagesType}`;
+    expect(await lookAtBase()).toMatchObject({ obstacle });
+    await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED', message: obstacle });
+    await expect(placer.lookAtOriginal({ image: original })).rejects.toThrow(obstacle);
+    expect((await placer.status()).problems.map(({ says }) => says)).toEqual([obstacle]);
+  });
+
+  test('is refused if Nova itself has chosen another format, whatever its configuration says', async () => {
+    await host.spawn('raw');
+    expect(await placer.lookAtDisks(download)).toMatchObject({ obstacle: 'Nova creates the disk as raw' });
+    await expect(place()).rejects.toThrow('as raw');
+  });
+
+  test('is refused if the directory of the instance is a link to another place', async () => {
+    const elsewhere = `${host.nova.instancesPath}-elsewhere`;
+    await host.spawn();
+    await rename(dirname(host.disk), elsewhere);
+    await symlink(elsewhere, dirname(host.disk));
+    onTestFinished(() => rm(elsewhere, { recursive: true }));
+    await expect(place()).rejects.toThrow('is elsewhere');
+  });
+
+  test('is refused if Nova has another path for it, as in a container', async () => {
+    await host.spawn();
+    await writeFile(`${host.disk}.info`, JSON.stringify({ [`/var/lib/nova/instances/${instance}/disk`]: 'qcow2' }));
+    await expect(place()).rejects.toThrow('not creating a disk');
+  });
+
+  test('waits for an original image that Nova is writing, unless that may wait for this download', async () => {
+    const unlock = await host.lock(original);
+    expect(await placer.lookAtOriginal({ image: original })).toEqual({ kind: 'locked' });
+    await open({ limitsDownloads: true });
+    await expect(placer.lookAtOriginal({ image: original })).rejects.toThrow('may wait for this one');
+    await writeFile(host.base(original), raw);
+    expect(await placer.lookAtOriginal({ image: original })).toEqual({ kind: 'locked' });
+    await unlock();
+    expect(await placer.lookAtOriginal({ image: original })).toMatchObject({ kind: 'file' });
+  });
+
+  test('is not even examined for an id that is no UUID', async () => {
+    await host.spawn();
+    const bad = { code: 'PLACER_BAD_REQUEST' };
+    for (const id of ['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base']) {
+      for (const name of ['snapshot', 'instance'])
+        await expect(placer.lookAtDisks({ ...download, [name]: id })).rejects.toMatchObject(bad);
+      for (const name of ['instance', 'original']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
+      await expect(placer.lookAtOriginal({ image: id })).rejects.toMatchObject(bad);
+      await expect(placer.checkLink({ image: id, lazyName: '', mayRemove: true })).rejects.toMatchObject(bad);
+      await expect(placer.setAside(snapshot, { instance: id, state: '' })).rejects.toMatchObject(bad);
+    }
+    await expectNothingLeft();
+  });
+});
+
+describeWith(['qemu-utils', 'python3'], 'a disk', () => {
+  beforeEach(() => host.spawn().then(lockSnapshot));
+
+  test('has the mode of other disks, and Nova finds the true snapshot in place of its download', async () => {
+    await place();
+    expect((await readFile(part)).equals(raw)).toBe(true);
+    expect((await stat(host.disk)).mode & 0o777).toBe((await stat(`${host.disk}.info`)).mode & 0o644);
+    await open();
+    expect(await lookAtBase()).toMatchObject({ stage: 'placed' });
+    expect((await placer.lookAtDisks(download)).disks).toEqual([]);
+  });
+
+  test('does not wait for other disks that stall', async () => {
+    const resumed = Promise.withResolvers<void>();
+    const placeNumber = async (number: number, pause?: Promise<void>): Promise<void> => {
+      const [image, id] = [`${snapshot.slice(0, -2)}${number}`, `${instance.slice(0, -2)}${number}`];
+      const path = join(host.nova.instancesPath, id, 'disk');
+      await mkdir(dirname(path));
+      await writeFile(`${path}.info`, JSON.stringify({ [path]: 'qcow2' }));
+      await host.lock(image);
+      const own = Buffer.alloc(2 ** 19, `the disk of instance ${number} `);
+      async function* bytes(): AsyncGenerator<Uint8Array> {
+        let parts = 0;
+        for await (const each of flatDiskOf(own).bytes) {
+          if ((parts += 1) === 4) await pause;
+          yield each;
+        }
+      }
+      const disk = { ...flatDiskOf(own), instance: id, bytes: bytes() };
+      const onBuilt = (): void => void writeFile(`${host.base(image)}.part`, '');
+      await placer.place({ ...(await placementOf(host.nova, own, `${number}.taken`)), image, disk }, { onBuilt });
+      expect((await readFile(path)).equals(qcow2Of(own))).toBe(true);
+    };
+    const stalled = Array.from({ length: 5 }, (_, i) => placeNumber(10 + i, resumed.promise));
+    await Promise.all(Array.from({ length: 3 }, (_, i) => placeNumber(20 + i)));
+    resumed.resolve();
+    await Promise.all(stalled);
+  });
+
+  test('is not written over one that Nova has created in the meantime', async () => {
+    const onBuilt = (): Promise<void> => writeFile(host.disk, 'of Nova').then(() => host.download());
+    await expect(placeWith({}, raw, onBuilt)).rejects.toThrow('EEXIST');
+    expect(await readFile(host.disk, 'utf8')).toBe('of Nova');
+  });
+
+  test('is refused if another download begins meanwhile, and that download is left alone', async () => {
+    async function* bytes(): AsyncGenerator<Uint8Array> {
+      yield* flatDiskOf(raw).bytes;
+      await writeFile(part, 'of Nova');
+    }
+    await expect(placeWith({ bytes: bytes() })).rejects.toThrow('another download');
+    await lookAtBase();
+    expect(await readFile(part, 'utf8')).toBe('of Nova');
+  });
+
+  test('is not there if its data ends early, and the error of the data is the one that is thrown', async () => {
+    const short = raw.subarray(0, -1);
+    async function* bytes(): AsyncGenerator<Uint8Array> {
+      yield* flatDiskOf(short).bytes;
+      throw new Error('no peer has the rest');
+    }
+    await expect(placeWith({ bytes: bytes() })).rejects.toThrow('no peer has the rest');
+    await expectNothingLeft();
+    await expect(placeWith({ bytes: flatDiskOf(short).bytes })).rejects.toThrow('ends too early');
+    await expectNothingLeft();
+  });
+
+  const cluster = raw.subarray(0, 65536);
+  test.for([
+    ['clusters in another order', 2, [Uint32Array.of(1, 0), cluster, cluster]],
+    ['a cluster twice', 2, [Uint32Array.of(1, 1), cluster, cluster]],
+    ['a cluster outside of the disk', 1, [Uint32Array.of(48), cluster]],
+    ['more clusters than the disk has', 2 ** 32, []],
+    ['a count that is no number', Number.NaN, []],
+    ['too much data', 1, [Uint32Array.of(0), cluster, Uint8Array.of(1)]],
+  ] as const)('is not made from a request with %s', async ([, dataCount, parts]) => {
+    const placing = placeWith({ dataCount, bytes: streamOf(...parts) });
+    await expect(placing).rejects.toMatchObject({ code: 'PLACER_BAD_REQUEST' });
+    await expectNothingLeft();
+  });
+
+  test('is not placed on an original image that Nova has deleted meanwhile', async () => {
+    await expect(placeWith({ original })).rejects.toThrow('has deleted its original');
+    await expectNothingLeft();
+  });
+
+  test('is not placed if an early sync lost data, although the last sync succeeds', async () => {
+    await using handle = await openFile(host.nova.instancesPath);
+    using datasync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
+    datasync.mockRejectedValueOnce(new Error('EIO'));
+    await expect(placeWith({}, Buffer.alloc(20 * 2 ** 20, 1))).rejects.toThrow('EIO');
+    await expectNothingLeft();
+  });
+
+  test('is not placed if Nova does not open its download, which is then of no use to Nova', async () => {
+    const clock = createVirtualClock();
+    await open({}, clock);
+    let failure: unknown;
+    placeWith({}, raw, async () => {}).catch((error: unknown) => (failure = error));
+    await expect.poll(() => clock.advance(30_000).then(() => failure)).toMatchObject({ code: 'PLACER_NO_DOWNLOAD' });
+    expect((await stat(part)).mode & 0o777).toBe(0o200);
+    await expectNothingLeft();
+  });
+
+  const startingWith = (text: string, at = 0): Buffer => Buffer.from(raw).fill(text, at, at + text.length, 'latin1');
+  const descriptor = '# x\nversion=1\nCID=fffffffe\ncreateType="monolithicFlat"\nRW 128 FLAT "/etc/passwd" 0\n';
+  test.for([
+    ['has no whole sectors', raw.subarray(1), 'a disk cannot have'],
+    ['contains another qcow2 file', qcow2Of(raw), 'format qcow2'],
+    ['contains a VMDK descriptor', startingWith(descriptor), 'format vmdk'],
+    ['contains an ISO image', startingWith('CD001', 32_769), 'format iso'],
+    [
+      'contains a format that only qemu-img knows',
+      startingWith('#!/bin/sh\n#V2.0 Format\nmodprobe cloop file=$0 && mount -r -t iso9660 /dev/cloop $1\n'),
+      'cloop|block.size',
+    ],
+  ] as const)('is not made of a snapshot that %s', async ([, bytes, reason]) => {
+    await expect(placeWith({}, bytes)).rejects.toThrow(new RegExp(reason));
+    await expectNothingLeft();
+  });
+
+  test('stays when Nova has written to it in place, whatever happens to the snapshot', async () => {
+    await place();
+    await writeFile(host.disk, 'QFI', { flag: 'r+' });
+    await rm(part);
+    await open();
+    await expect.poll(() => host.files()).toEqual([`${instance}/disk`, `${instance}/disk.info`, 'socket']);
+  });
+
+  test('goes when Nova has given up, and the snapshot gets the ordinary download from then on', async () => {
+    await place();
+    await rm(part);
+    await expectNothingLeft();
+    expect(await lookAtBase()).toMatchObject({ obstacle: expect.stringContaining('earlier attempt') });
+  });
+
+  test('stays once Nova has accepted the snapshot, because Nova would start an empty one', async () => {
+    await place();
+    await rename(part, host.base(snapshot));
+    await expect.poll(() => readFile(`${host.disk}.quarry-unused`, 'utf8')).toContain('isAccepted');
+    await rm(host.base(snapshot));
+    await open();
+    await worker.close();
+    expect(existsSync(host.disk)).toBe(true);
+  });
+
+  test('keeps its content and loses the backing file that its user has named, if Nova never rebases it', async () => {
+    const clock = createVirtualClock();
+    await open({}, clock);
+    await writeFile(host.base(original), raw);
+    const onBuilt = (): Promise<void> => host.download().then(() => clock.advance(0));
+    const placing = placeWith({ original, dataCount: 0, bytes: streamOf() }, raw, onBuilt);
+    await expect.poll(() => clock.advance(5).then(() => existsSync(host.disk))).toBe(true);
+    await placing;
+    await rename(part, host.base(snapshot));
+    await expect.poll(() => clock.advance(600_000).then(() => existsSync(`${host.disk}.quarry-unused`))).toBe(false);
+    await rm(host.base(original));
+    expect(execFileSync('qemu-img', ['compare', host.disk, host.base(snapshot)]).toString()).toContain('identical');
+  });
+});
+
+describe('a disk that a failed unshelve may have left', () => {
+  beforeEach(async () => {
+    await host.spawn();
+    await writeFile(host.disk, 'old');
+  });
+  const found = async () => (await placer.lookAtDisks(download)).disks[0] ?? { instance, state: 'none' };
+
+  test('is reported for other snapshots only if Nova has never started it', async () => {
+    expect((await placer.lookAtDisks({ snapshot })).disks).toMatchObject([{ instance }]);
+    await writeFile(join(dirname(host.disk), 'console.log'), '');
+    expect((await placer.lookAtDisks({ snapshot })).disks).toEqual([]);
+    expect((await placer.lookAtDisks(download)).disks).toMatchObject([{ instance }]);
+  });
+
+  test('keeps its data under another name', async () => {
+    await placer.setAside(snapshot, await found());
+    expect(await readFile(`${host.disk}.quarry-stale`, 'utf8')).toBe('old');
+    expect(await placer.lookAtDisks(download)).toEqual({ host: hostname(), isSpawning: true, disks: [] });
+  });
+
+  test.for(['has changed the disk', 'has finished the download'])('stays if Nova %s meanwhile', async (what) => {
+    const disk = await found();
+    await appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new');
+    await expect(placer.setAside(snapshot, disk)).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(existsSync(host.disk)).toBe(true);
+  });
+});

@@ -1,0 +1,36 @@
+// Places one disk, and is killed before the n-th step that changes files.
+// Arguments: instances_path, the raw file of the snapshot, n.
+import { truncateSync } from 'node:fs';
+import fs from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
+import { silentLogger, systemClock } from '@quarry/runtime';
+
+const [path = '', source = '', last = ''] = process.argv.slice(2);
+let steps = -Infinity;
+
+function step(): void {
+  if (steps === Number(last)) process.kill(process.pid, 'SIGKILL');
+  steps += 1;
+}
+
+const functions = fs as unknown as Record<string, (...args: readonly unknown[]) => unknown>;
+for (const name of ['link', 'rename', 'rm', 'writeFile']) {
+  const usual = functions[name];
+  functions[name] = (...args) => {
+    step();
+    return usual?.(...args);
+  };
+}
+syncBuiltinESMExports();
+
+const { openPlacer } = await import('../../src/placer/open-placer.ts');
+const { readNovaConfig } = await import('../../src/placer/nova-config.ts');
+const nova = await readNovaConfig({ files: [], overrides: [`instances_path=${path}`] });
+const placer = openPlacer(nova, { clock: systemClock, logger: silentLogger });
+
+const { baseFilesOf } = await import('../../src/placer/instance-files.ts');
+const { placementOf, snapshot } = await import('../support/nova-host.ts');
+const placement = await placementOf(nova, await fs.readFile(source));
+steps = 0;
+await placer.place(placement, { onBuilt: () => truncateSync(baseFilesOf(nova, snapshot).part) });
+await placer.close();

@@ -1,0 +1,107 @@
+import { spawn } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { once } from 'node:events';
+import { chmod, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { basename, dirname, join } from 'node:path';
+import { encodeDisk } from '@quarry/qcow2';
+import type { NewDisk, Placement } from '../../src/placer/placer.ts';
+import { parseNovaConfig } from '../../src/placer/nova-config.ts';
+import type { NovaConfig } from '../../src/placer/nova-config.ts';
+
+export const snapshot = '11111111-2222-4333-8444-555555555555';
+export const original = '66666666-7777-4888-9999-aaaaaaaaaaaa';
+export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
+export const request = 'req-nova';
+
+/** Takes a lock as oslo.concurrency does, and holds it until its input ends. */
+const LOCK =
+  'import fcntl, sys; f = open(sys.argv[1], "a"); fcntl.lockf(f, fcntl.LOCK_EX); print(flush=True); sys.stdin.read()';
+
+/** The directories of a nova-compute, in a temporary directory. */
+export interface NovaHost {
+  readonly nova: NovaConfig;
+  readonly disk: string;
+  /** The file of an image in `_base`. */
+  base(image: string): string;
+  /** Nova has decided to create the disk of the instance. */
+  spawn(format?: string): Promise<void>;
+  /** Another process takes Nova's lock of a base file. Resolves to a function that ends that process. */
+  lock(image: string): Promise<() => Promise<void>>;
+  /** Nova opens and empties the file of its download, as it does when it gets the headers. */
+  download(): Promise<void>;
+  /** All files except locks and those of the daemon, as paths from `instances_path`. */
+  files(): Promise<readonly string[]>;
+  remove(): Promise<void>;
+}
+
+export async function createNovaHost(): Promise<NovaHost> {
+  const instancesPath = await mkdtemp(join(tmpdir(), 'quarry-nova-'));
+  const nova = { ...parseNovaConfig([`[DEFAULT]\ninstances_path = ${instancesPath}`]), unreadable: [] };
+  const directory = join(instancesPath, instance);
+  const disk = join(directory, 'disk');
+  const base = (image: string): string => join(nova.baseDirectory, createHash('sha1').update(image).digest('hex'));
+  await mkdir(nova.baseDirectory);
+  const unlocks: (() => Promise<void>)[] = [];
+  return {
+    nova,
+    disk,
+    base,
+    async spawn(format = 'qcow2') {
+      await mkdir(directory, { recursive: true });
+      await writeFile(join(directory, 'disk.info'), `${JSON.stringify({ [disk]: format })}\n`);
+    },
+    async lock(image) {
+      await mkdir(join(instancesPath, 'locks'), { recursive: true });
+      const child = spawn('python3', ['-Sc', LOCK, join(instancesPath, 'locks', `nova-${basename(base(image))}`)]);
+      const ended = once(child, 'exit');
+      const unlock = async (): Promise<void> => void (child.stdin.end() && (await ended));
+      unlocks.push(unlock);
+      await once(child.stdout, 'data');
+      return unlock;
+    },
+    download: () => writeFile(`${base(snapshot)}.part`, ''),
+    async files() {
+      const entries = await readdir(instancesPath, { recursive: true, withFileTypes: true });
+      return entries
+        .filter((entry) => !entry.isDirectory())
+        .map((entry) => join(entry.parentPath, entry.name).slice(instancesPath.length + 1))
+        .filter((path) => !/^(locks|_base\/quarry)\//.test(path))
+        .toSorted();
+    },
+    async remove() {
+      await Promise.all(unlocks.map((unlock) => unlock()));
+      await rm(instancesPath, { recursive: true, force: true });
+    },
+  };
+}
+
+const CLUSTER = 65536;
+
+/** A qcow2 file with these bytes at the beginning of its disk. Their length is a multiple of 64 KiB. */
+export function qcow2Of(raw: Buffer): Buffer {
+  return Buffer.concat([...encodeDisk({ virtualBytes: raw.length, data: allClustersOf(raw) }).head, raw]);
+}
+
+function allClustersOf(raw: Buffer): Uint32Array<ArrayBuffer> {
+  return Uint32Array.from({ length: Math.ceil(raw.length / CLUSTER) }, (_, i) => i);
+}
+
+/** A disk that has all of `raw` in itself. */
+export function flatDiskOf(raw: Buffer): NewDisk {
+  const clusters = allClustersOf(raw);
+  async function* bytes(): AsyncGenerator<Uint8Array> {
+    yield new Uint8Array(clusters.buffer);
+    for (let at = 0; at < raw.length; at += 100_000) yield raw.subarray(at, at + 100_000);
+  }
+  return { instance, original: undefined, dataCount: clusters.length, zeroedCount: 0, bytes: bytes() };
+}
+
+/** Writes the complete base file of the snapshot as the daemon does. Returns the request to place it with its disk. */
+export async function placementOf({ baseDirectory }: NovaConfig, raw: Buffer, name = 'a.taken'): Promise<Placement> {
+  const path = join(baseDirectory, 'quarry', name);
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(path, raw);
+  await chmod(path, 0o644);
+  return { image: snapshot, request, name, isLazy: false, rawBytes: raw.length, disk: flatDiskOf(raw) };
+}
