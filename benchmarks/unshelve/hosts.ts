@@ -6,8 +6,9 @@ import { startProcess } from '@quarry/storm';
 import { purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { startGlance } from '../../test/glance/start-glance.ts';
 import { createCluster } from '../../test/integration/support/cluster.ts';
-import { knows, startGatewayNode } from '../../test/integration/support/gateway-node.ts';
+import { hasSigned, startGatewayNode } from '../../test/integration/support/gateway-node.ts';
 import type { GatewayNode } from '../../test/integration/support/gateway-node.ts';
+import { startGlanceSeeder } from '../../test/integration/support/glance-seeder.ts';
 import { startNovaClient } from '../../test/openstack/nova-client.ts';
 import type { UnshelvedDisk } from '../../test/openstack/nova-client.ts';
 import { startNovaApi } from '../../test/openstack/start-nova-api.ts';
@@ -56,14 +57,16 @@ export async function startHosts(
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
   const [instance, path] = [randomUUID(), disks.snapshot];
   const { id: base } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path: disks.original });
-  const shelving = await startGatewayNode(cluster, 'shelving', glance.url);
+  const seeder = await startGlanceSeeder(cluster, glance.url, { token: identity.token });
+  await seeder.seed(base, { getsView: true });
+  const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
   const snapshot = await nova
     .at(shelving.url, identity)
     .shelve({ path, base, name: 'instance-shelved', instance, format: 'qcow2' });
   started = snapshot;
-  await knows(shelving, [snapshot]);
+  await hasSigned(shelving, [snapshot]);
 
-  const flags = ['--bootstrap', shelving.address, ...(rate === undefined ? [] : ['--download-rate', rate])];
+  const flags = [...seeder.joining, ...(rate === undefined ? [] : ['--download-rate', rate])];
   const startNode = async (way: Way, instances: string): Promise<StartedNode | undefined> => {
     if (way === 'glance') return undefined;
     if (way === 'download') return { node: await startGatewayNode(cluster, way, glance.url, flags), pids: [] };

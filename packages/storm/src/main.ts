@@ -70,8 +70,8 @@ const MISSION: Partial<StormOptions> = {
 };
 
 const text = `
-Without --scenario, the storm is "--scenario mission --until disk --against direct": 100 hosts unshelve 300 different snapshots,
-first with Quarry and then with Glance alone. That needs 12 GiB of memory, 10 GiB of disk space, and about 15 minutes on two cores.
+Without --scenario, the storm is "--scenario mission --until disk --against direct": 25 hosts shelve 300 instances, and other
+hosts unshelve them, first with Quarry and then with Glance alone. That needs 5 GiB of memory, 15 GiB of disk space, and two cores.
 It prints the address of a console that shows the storm, and writes its report to storm-report.html.
 
 Everything runs on this machine: each host is a network namespace with a link of limited speed and a real daemon. At the end,
@@ -81,7 +81,7 @@ that the processors were the limit, use a slower --link.
 
 Examples:
   npm run storm
-  npm run storm -- --hosts 10
+  npm run storm -- --hosts 100
   npm run storm -- --list
   npm run storm -- --scenario same-image --hosts 20 --against all
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2,direct

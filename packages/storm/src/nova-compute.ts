@@ -1,11 +1,13 @@
 /** What nova-compute does with its files: `images.fetch_to_raw`, `imagebackend.Qcow2`, `_rebase_original_qcow2_image`. */
 import { createHash } from 'node:crypto';
 import { constants, existsSync, statSync, truncateSync, watch } from 'node:fs';
-import { mkdir, rename, rm } from 'node:fs/promises';
+import { mkdir, open, rename, rm } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import type { Abortable } from '@quarry/runtime';
-import type { Site } from './site.ts';
-import { runToEnd, startProcess } from './toolkit/processes.ts';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { tryLock } from '@quarry/runtime/linux';
+import { runToEnd } from './toolkit/processes.ts';
+
+const LOCK_POLL_MS = 10;
 
 /** `prefix` runs a command on the host. */
 type Running = Abortable & { readonly prefix?: readonly string[] };
@@ -15,14 +17,17 @@ export function basePathOf(instancesPath: string, id: string): string {
   return join(instancesPath, '_base', createHash('sha1').update(id).digest('hex'));
 }
 
-/** Takes the lock of a base file, and holds it until the storm is over. */
-export async function acquireLock(base: string, { lifecycle, signal }: Site): Promise<void> {
+/** Takes the lock of a base file, and holds it until the result is disposed. The placer recognises Nova by it. */
+export async function acquireLock(
+  base: string,
+  { clock, signal }: Abortable & { readonly clock: Clock },
+): Promise<AsyncDisposable> {
   const path = join(dirname(base), '..', 'locks', `nova-${basename(base)}`);
   await mkdir(dirname(path), { recursive: true });
-  const holder = startProcess('a lock of Nova', ['flock', '--nonblock', '--no-fork', path, 'cat'], { signal });
-  lifecycle.onClose(holder.name, () => holder.kill());
-  holder.write('locked');
-  await holder.findLine(() => true, { signal });
+  await using opened = new AsyncDisposableStack();
+  const file = opened.use(await open(path, 'a'));
+  while (!tryLock(file.fd)) await clock.sleep(LOCK_POLL_MS, { signal });
+  return opened.move();
 }
 
 /**

@@ -13,8 +13,8 @@ import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
  * The same contestant, but an unshelve ends when the disk of the instance is ready, and that disk becomes its file.
- * Like Nova, a host downloads the snapshot, and then its original image unless `_base` has it. Quarry prepares disks,
- * and places the base files of compressed images (docs/unshelve.md). Otherwise qemu-img converts each download.
+ * Like Nova, a host downloads the snapshot, and then its original image unless `_base` has it. Quarry prepares disks
+ * and base files (docs/unshelve.md). Otherwise qemu-img converts each download.
  */
 export function untilDisk(contestant: Contestant): Contestant {
   return {
@@ -32,9 +32,6 @@ export function untilDisk(contestant: Contestant): Contestant {
       for (const host of storm.hosts.keys())
         for (const image of originals)
           if (hasRuns(storm, host, storm.images[image]?.runs ?? [])) await cache.add(host, image);
-      // The placer recognizes Nova by its lock.
-      const locked = downloads.filter(({ image }) => placers.processes.length > 0 && images.files[image]?.rawPath);
-      await Promise.all(locked.map(({ host, image }) => acquireLock(cache.pathOf(host, image), stage)));
       signal.throwIfAborted();
       return {
         ...attempt,
@@ -65,7 +62,6 @@ function instancesPath({ directory }: Stage, host: number): string {
 
 /** Nova's `_base` on all hosts. */
 interface ImageCache {
-  pathOf(host: number, image: number): string;
   /** Adds the raw file of an image without a download. */
   add(host: number, image: number): Promise<void>;
   /**
@@ -78,7 +74,7 @@ interface ImageCache {
 }
 
 function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly StormUnshelve[]): ImageCache {
-  const { network, glance, images } = stage;
+  const { network, glance, images, clock } = stage;
   const pathOf = (host: number, image: number): string =>
     basePathOf(instancesPath(stage, host), glance.requireId(image));
   const known = new Map<string, Promise<unknown>>();
@@ -87,13 +83,15 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
   let count = 0;
 
   const download = async (host: number, image: number, options: Abortable): ReturnType<ImageCache['fetch']> => {
-    const { name = '', original, rawPath, md5 } = images.files[image] ?? {};
+    const { name = '', original, md5 } = images.files[image] ?? {};
     const [base, file] = [pathOf(host, image), join(stage.directory, `download-${(count += 1)}`)];
     const disk = original === undefined ? undefined : join(instancesPath(stage, host), instanceOf(name), 'disk');
     if (disk !== undefined) {
       await mkdir(dirname(disk), { recursive: true });
       await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
     }
+    await using _lock = await acquireLock(base, { clock, ...options });
+    if (existsSync(base)) return { base }; // Quarry has added it for a disk
     const wanted = downloads.find((each) => each.host === host && each.image === image) ?? { host, image, atMs: 0 };
     {
       using _opening = openLikeNova(`${base}.part`);
@@ -103,15 +101,12 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
     if (!isReplaced) await rename(file, `${base}.part`);
     const running = { ...options, prefix: placeOf(network, host).prefix };
     await acceptDownload(base, { isQcow2: md5 !== undefined && !isReplaced }, running);
-    if (disk !== undefined || rawPath !== undefined) {
-      const tally = disk === undefined ? bases : disks;
-      tally.all += 1;
-      tally.replaced += Number(isReplaced);
-    }
+    const tally = disk === undefined ? bases : disks;
+    tally.all += 1;
+    tally.replaced += Number(isReplaced);
     return disk === undefined ? { base } : { base, disk };
   };
   return {
-    pathOf,
     async add(host, image) {
       await link(images.files[image]?.path ?? '', pathOf(host, image));
       known.set(pathOf(host, image), Promise.resolve());
@@ -137,9 +132,8 @@ function createPlacers(stage: Stage): {
   readonly nodeFlags: NonNullable<Stage['nodeFlags']>;
   readonly processes: readonly WatchedProcess[];
 } {
-  const { network, glance, images, directory, lifecycle, signal } = stage;
+  const { network, glance, directory, lifecycle, signal } = stage;
   const processes: WatchedProcess[] = [];
-  const bases = images.files.some(({ rawPath }) => rawPath !== undefined) ? ['--unshelve-base-files', 'whole'] : [];
   return {
     processes,
     nodeFlags(host, script) {
@@ -160,7 +154,7 @@ function createPlacers(stage: Stage): {
         lifecycle.onClose('a placer', () => placer.kill());
       }
       const nova = ['--unshelve-nova', `${glance.url}/v2.1`, '--unshelve-instances', instances];
-      return [...nova, '--unshelve-placer', socket, ...bases];
+      return [...nova, '--unshelve-placer', socket];
     },
   };
 }
