@@ -17,7 +17,7 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
 
   --short     run the scenarios of CI:
               ${SHORT[*]}
-  --timings   compare the time of an unshelve without Quarry and with prepared disks (flavor of 20 GiB)
+  --timings   compare shelves and unshelves of 2 GiB and more with those of Nova alone
   --boot-timings[=PART,...]
               measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
   --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file
@@ -152,7 +152,7 @@ $reuses || step start-openstack "$SCENARIO_LIMIT_SECONDS" start_cloud $instances
 step install-quarry "$SCENARIO_LIMIT_SECONDS" install_quarry || exit 1
 for name in "${selected[@]}"; do
   limit=$SCENARIO_LIMIT_SECONDS
-  [ "$name" != boot-timings ] || limit=$BUILD_LIMIT_SECONDS
+  [[ $name != *timings ]] || limit=$BUILD_LIMIT_SECONDS
   if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
   sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done

@@ -38,24 +38,28 @@ set_endpoint() {
   wait_until 200 has_nova_started "$1" "$starts"
 }
 
-# unshelve_settings MODE: prints the section of the configuration for this mode.
-unshelve_settings() {
+# nova_settings MODE: prints the section of the configuration for this mode.
+nova_settings() {
   [[ $1 != off && $1 != gateway ]] || return 0
-  printf '[unshelve]\nnova = "%s"\n' "$NOVA"
-  [ "$1" = prepared ] || printf 'baseFiles = "%s"\n' "$1"
+  printf '[nova]\nurl = "%s"\n' "$NOVA"
+  [ "$1" != lazy ] || printf 'baseFiles = "lazy"\n'
 }
 
 # configure_node HOST MODE
 configure_node() {
-  local file=$CLOUD/$1/etc/quarry/quarry.d/unshelve.toml settings
-  settings=$(unshelve_settings "$2")
+  local file=$CLOUD/$1/etc/quarry/quarry.d/nova.toml settings
+  settings=$(nova_settings "$2")
   [ -z "$settings" ] || on "$1" systemctl enable -q --now quarry-placer.socket
-  [ "$2" != lazy ] || on "$1" systemctl enable -q --now quarry-files
-  [ "$settings" != "$(cat "$file" 2> /dev/null)" ] || return 0
-  echo "$settings" > "$file"
-  on "$1" systemctl restart quarry-node
-  [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
-  [ "$2" = lazy ] || on "$1" systemctl disable -q quarry-files
+  if [ "$settings" != "$(cat "$file" 2> /dev/null)" ]; then
+    echo "$settings" > "$file"
+    on "$1" systemctl restart quarry-node
+    [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-placer.socket quarry-placer.service
+  fi
+  case $2 in
+    prepared | lazy) on "$1" systemctl enable -q --now quarry-files ;;
+    whole) on "$1" systemctl disable -q --now quarry-files ;;
+    *) on "$1" systemctl disable -q quarry-files ;;
+  esac
 }
 
 # configure_seeder SETTINGS: they win over seeder.toml. The seeder restarts if they have changed.
@@ -77,8 +81,8 @@ set_mode() {
   if [ "$2" = off ]; then set_endpoint "$1" ''; else set_endpoint "$1" $GATEWAY; fi
 }
 
-# use_mode off|gateway|prepared|whole|lazy: Nova uses Glance, the gateway, the gateway with prepared disks, or all that
-# with whole or lazy base files.
+# use_mode off|gateway|prepared|whole|lazy: Nova uses Glance, the gateway, or the gateway with fast unshelves. Their
+# base files are as after "quarry join --fast-unshelve", all whole because FUSE is missing, or all lazy.
 use_mode() {
   on_each "${COMPUTES[*]}" set_mode "$1"
   on_each "${COMPUTES[*]}" wait_for_node

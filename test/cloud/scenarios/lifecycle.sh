@@ -5,3 +5,28 @@ lifecycle() {
   id=$(create "$(new_image)" c1)
   for host in c2 c2 c1; do move_prepared "$id" $host; done
 }
+
+has_no_base() { [ -z "$(on "$1" find $INSTANCES/_base -maxdepth 1 -name "$(cache_name "$2")")" ]; }
+
+# One command turns fast unshelves on. The snapshot's base file is a link, which goes when Nova deletes the snapshot.
+scenario join-fast-unshelve
+join_fast_unshelve() {
+  local id snapshot command file=$CLOUD/c2/etc/quarry/quarry.d/join.toml
+  configure_node c2 gateway
+  on c2 systemctl stop quarry-files
+  cp "$file" "$CLOUD/join.toml"
+  # shellcheck disable=SC2064 # the variable is local
+  trap "cp $CLOUD/join.toml $file" EXIT
+  has_join_command
+  read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
+  on c2 "${command[@]}" --fast-unshelve
+  on c2 quarry doctor --verbose | grep -q 'can be prepared on this host' || fail "doctor finds the host unfit"
+  id=$(create "$(new_image)" c1)
+  shelve "$id"
+  snapshot=$(shelved_image "$id")
+  unshelve_prepared "$id" c2
+  within 60 has_no_base c2 "$snapshot" || fail "the base file of the deleted snapshot is still there"
+  act "$id" '{reboot: {type: "HARD"}}'
+  settle "$id" ACTIVE
+  check_guest "$id"
+}

@@ -1,46 +1,97 @@
-# Measures the time from the request for an unshelve until the instance is ACTIVE. run.sh shows the lines that start
-# with TIMING. A wrong disk fails this scenario; a low ratio does not, because the ratio depends on the machine.
+# Measures a shelve and an unshelve of a real size: an original image with 2 GiB of data, and a guest that has written
+# more. run.sh shows the lines that start with TIMING. A wrong disk fails this scenario; a high ratio does not, because
+# the ratio depends on the machine.
+
+# MiB that the guest has changed, and the ways that are compared with Nova alone.
+TIMING_SIZES=${QUARRY_TIMING_SIZES:-128 2048}
+TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared whole lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
+has_view() { on controller journalctl -u quarry-seeder -o cat | grep 'guest view published' | grep -q "$1"; }
+await_view() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_view "$1"; }
+now_ms() { date +%s%3N; }
 
-# measure_mode MODE: prints four times in milliseconds. Only the first host lacks the original image.
-measure_mode() {
-  local id host since start
-  use_mode "$1" >&2
-  id=$(create "$(new_image guest.qcow2)" c1 big)
-  for host in c2 c1 c2 c1; do
-    shelve "$id" >&2
-    since=$(log_position)
-    start=$(date +%s%3N)
-    begin_unshelve "$id" $host >&2
-    POLL_SECONDS=0.1 wait_until $ACTION_SECONDS has_no_task "$id"
-    echo $(($(date +%s%3N) - start))
-    settle "$id" ACTIVE
-    check_guest "$id" >&2
-    [ "$1" = off ] || check_prepared "$id" $host "$since"
-  done
-  delete_everything >&2
+build_large_image() {
+  local raw=$CLOUD/shared/large.raw
+  [ ! -e "$CLOUD/shared/large.qcow2" ] || return 0
+  cp --sparse=always "$CLOUD/shared/tiny.raw" "$raw"
+  head -c 2G /dev/urandom >> "$raw"
+  on c1 qemu-img convert -O qcow2 /shared/large.raw /shared/large.qcow2
+  rm "$raw"
 }
 
-first_time() { head -n 1 <<< "$1"; }
-median_of_rest() { tail -n 3 <<< "$1" | sort -n | sed -n 2p; }
+stop_guest() { act "$1" '{"os-stop": null}'; settle "$1" SHUTOFF; }
 
-# print_ratio LABEL WITHOUT_MS PREPARED_MS
-print_ratio() {
-  awk -v label="$1" -v off="$2" -v prepared="$3" 'BEGIN {
-    printf "TIMING %-42s without Quarry %5.1f s, prepared %5.1f s, ratio %.1f\n",
-      label, off / 1000, prepared / 1000, off / prepared }'
+# change_disk SERVER HOST MIB: writes new data behind the file system of a stopped guest.
+change_disk() {
+  local offset
+  for ((offset = 0; offset < $3; offset += 128)); do
+    head -c 128M /dev/urandom > "$CLOUD/shared/random"
+    on "$2" qemu-io -c "write -q -s /shared/random $((4096 + offset))M 128M" "$INSTANCES/$1/disk"
+  done
+}
+
+# time_task SERVER COMMAND...: prints the milliseconds until Nova has finished the task that the command begins.
+time_task() {
+  local start
+  sync
+  start=$(now_ms)
+  "${@:2}" >&2
+  POLL_SECONDS=0.1 wait_until $ACTION_SECONDS has_no_task "$1" >&2
+  echo $(($(now_ms) - start))
+}
+
+# measure_way WAY IMAGE CHANGED_MIB: prints the milliseconds of the shelve, of the unshelve, and of "server start".
+# The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the original image.
+measure_way() {
+  local id since shelve_ms unshelve_ms start_ms
+  {
+    if [ "$1" = lacking ]; then empty_caches c2; else cache_image c2 "$2"; fi
+    id=$(create "$2" c1 big)
+    stop_guest "$id"
+    change_disk "$id" c1 "$3"
+    shelve_ms=$(time_task "$id" shelve "$id")
+    [ "$1" = off ] || await_view "$(shelved_image "$id")"
+    since=$(log_position)
+    unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
+    settle "$id" ACTIVE
+    check_guest "$id"
+    [ "$1" = off ] || check_prepared "$id" c2 "$since"
+    stop_guest "$id"
+    start_ms=$(time_task "$id" act "$id" '{"os-start": null}')
+    delete_server "$id"
+  } >&2
+  echo "$shelve_ms $unshelve_ms $start_ms"
+}
+
+# print_times LABEL TIMES TIMES_OF_NOVA_ALONE
+print_times() {
+  awk -v label="$1" '{
+    printf "TIMING %-22s shelve %5.1f s (%.2f), unshelve %5.1f s, beyond server start %5.1f s (%.2f)\n",
+      label, $1 / 1000, $1 / $4, $2 / 1000, ($2 - $3) / 1000, ($2 - $3) / ($5 - $6) }' <<< "$2 $3"
 }
 
 timings() {
-  local off prepared
-  build_guest guest 8
-  off=$(measure_mode off)
-  prepared=$(measure_mode prepared)
-  echo "Milliseconds without Quarry: ${off//$'\n'/ }. Prepared: ${prepared//$'\n'/ }."
-  echo "TIMING Unshelve with a flavor of 20 GiB on $(on c2 findmnt -n -o FSTYPE -T $INSTANCES)," \
-    "load average $(cut -d' ' -f2 /proc/loadavg)"
-  print_ratio 'host has the original image (median of 3):' "$(median_of_rest "$off")" "$(median_of_rest "$prepared")"
-  print_ratio 'host lacks the original image:' "$(first_time "$off")" "$(first_time "$prepared")"
+  local image mib way times
+  local -A alone
+  build_large_image
+  echo "TIMING Original of 2 GiB, flavor of 20 GiB, $(on c2 findmnt -n -o FSTYPE -T $INSTANCES). In brackets: against Nova alone"
+  use_mode off
+  on controller systemctl stop quarry-seeder
+  image=$(new_image large.qcow2)
+  for mib in $TIMING_SIZES; do
+    alone[$mib]=$(measure_way off "$image" "$mib")
+    print_times "$mib MiB, Nova alone" "${alone[$mib]}" "${alone[$mib]}"
+  done
+  on controller systemctl start quarry-seeder
+  on_each "${COMPUTES[*]}" wait_for_node
+  await_view "$image"
+  for way in $TIMING_WAYS; do
+    use_mode "${way/lacking/prepared}"
+    for mib in $TIMING_SIZES; do
+      times=$(measure_way "$way" "$image" "$mib")
+      print_times "$mib MiB, $way" "$times" "${alone[$mib]}"
+    done
+  done
 }
