@@ -27,7 +27,7 @@ import type { FuseHost } from './support/fuse-host.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
 /** The seeds of a run without variables. */
-const USUAL_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 6, 15], lazy: [6, 22] };
+const USUAL_SEEDS: Record<Mode, readonly number[]> = { whole: [1, 2, 11], joined: [4, 15, 22], lazy: [6, 22] };
 const { QUARRY_ORACLE_MODE: chosenMode, QUARRY_ORACLE_SEED: first, QUARRY_ORACLE_SEQUENCES: count } = process.env;
 const modes = MODES.filter((mode) => mode === (chosenMode ?? mode));
 if (modes.length === 0) throw new Error(`QUARRY_ORACLE_MODE must be one of ${MODES.join(', ')}`);
