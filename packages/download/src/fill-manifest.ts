@@ -1,9 +1,9 @@
 /** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
 import { chunkNeeds } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import { findBadChunks, hasRun, imageSteps } from '@quarry/image';
-import type { BlockReaderDeps, ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
-import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
+import { findBadChunks, imageSteps } from '@quarry/image';
+import type { BlockReaderDeps, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
+import type { Abortable, Logger } from '@quarry/runtime';
 import { differs, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
 import { planFetch } from './file/plan-fetch.ts';
@@ -102,28 +102,6 @@ export async function fillFromBlocks(
     pool?.give(bytes);
   }
   if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
-}
-
-/**
- * Stores the missing chunks of these ranges from a copy of them on this host. The packs are in the store already.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `read` and of the store
- */
-export async function fillFromCopy(
-  { store }: Pick<FillDeps, 'store'>,
-  image: { readonly manifest: Manifest; readonly descriptorOf: (pack: PackId) => PackDescriptor },
-  copy: { readonly ranges: readonly ImageRange[]; readonly read: (step: ImageStep) => Promise<Uint8Array> },
-  { signal }: AbortOptions,
-): Promise<void> {
-  const isMissing = ({ descriptor, firstChunk, count }: StepPart): boolean =>
-    !hasRun(store.present(descriptor.id), firstChunk, count);
-  for (const range of copy.ranges)
-    for await (const step of imageSteps(image.manifest, image.descriptorOf, range)) {
-      const parts = step.parts.filter(isMissing);
-      if (parts.length === 0) continue;
-      const bytes = await copy.read(step);
-      const pieces = parts.flatMap((part) => piecesOf(part, bytes));
-      await Promise.all(pieces.map((piece) => store.writePiece(piece, { signal })));
-    }
 }
 
 function descriptorsOf({ descriptors }: DescribedManifest): (pack: PackId) => PackDescriptor {

@@ -24,7 +24,6 @@ export { openImageFile } from './file/image-file.ts';
 export type { ChunkCounts } from './file/run-fetch.ts';
 export {
   fillFromBlocks,
-  fillFromCopy,
   fillFromManifest,
   fillFromSwarm,
   type DescribedManifest,
@@ -35,3 +34,4 @@ export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
 export { getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
+export { fillFromCopy } from './file/fill-from-copy.ts';

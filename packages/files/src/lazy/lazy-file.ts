@@ -3,9 +3,10 @@
  * owners' links, then the removal. While all owners are idle, it only checks their links.
  * So a round after a crash or an error is like any other.
  */
-import { link, rename, rm } from 'node:fs/promises';
+import { constants } from 'node:fs';
+import { link, open, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { listImage, openImageFile } from '@quarry/download';
+import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { ImageRange } from '@quarry/image';
 import { createSemaphore, exists, messageOf, replaceFile, syncDirectory } from '@quarry/runtime';
@@ -14,7 +15,7 @@ import { lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
-import { isHere, progressOf } from './lazy-progress.ts';
+import { isHere, missingRangesOf, progressOf } from './lazy-progress.ts';
 import { lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 
@@ -95,8 +96,9 @@ export class LazyFile {
     const { view, directory, owners } = this.state;
     const others = this.state.idleOwners.filter((other) => other !== label);
     const idleOwners = idle ? [...others, label] : others;
+    const copy = idle?.bringsRest ? idle.copy : this.state.copy;
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
-    await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners });
+    await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
     const writing = replaceFile(lazyInfoPath(directory, this.#name), JSON.stringify(info), { mode: 0o644 });
     const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
@@ -222,8 +224,8 @@ export class LazyFile {
     const { store, images } = this.#deps;
     const { view } = this.state;
     // A seeder that serves Glance's files in place would copy each snapshot in order to keep it.
-    const needsSeeder = !this.isIdle || !(owner?.bringsRest === true || isHere(store, view.manifest));
-    if (needsSeeder) this.#keptView ??= images.keep(view);
+    const hasAll = owner?.bringsRest === true || this.state.copy !== undefined || isHere(store, view.manifest);
+    if (!(this.isIdle && hasAll)) this.#keptView ??= images.keep(view);
     await store.pin(view.manifest.packs, this.#pinReason());
     await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;
     await (idle ?? this.#open()).describe(undefined, options);
@@ -239,11 +241,25 @@ export class LazyFile {
       const { doneBytes, totalBytes } = progressOf(store, this.state.view.manifest);
       return totalBytes - doneBytes;
     });
+    await this.#takeFromCopy({ signal });
     const onBytes = (): void => void (this.problem = undefined);
     const counts = await this.#open().fill(undefined, { isBackground: true, onBytes, signal });
     const { wantedBytes, presentBytes, bytesBySource } = counts;
     if (this.#isNew || presentBytes < wantedBytes)
       observer.filled({ ...bytesBySource, local: bytesBySource.local + presentBytes });
+  }
+
+  async #takeFromCopy(options: Abortable): Promise<void> {
+    const { copy: path, view } = this.state;
+    if (path === undefined) return;
+    const file = this.#open();
+    try {
+      await using copy = await open(path, constants.O_NOFOLLOW);
+      await fillFromCopy(this.#deps, file, { copy, ranges: missingRangesOf(file) }, options);
+    } catch (error) {
+      options.signal.throwIfAborted();
+      this.#deps.logger.warn('a lazy file needs other hosts after all', { image: view.record.ref, path, error });
+    }
   }
 
   async #copyTo(path: string, options: Abortable): Promise<void> {

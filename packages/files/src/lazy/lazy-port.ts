@@ -24,8 +24,13 @@ interface OpenOptions extends LazyOwner, AbortOptions {
 }
 
 export interface IdleOptions {
-  /** The caller brings all missing chunks into the store before it makes its link. So no seeder has to keep them. */
+  /**
+   * Before it makes its link, the caller brings all chunks into the store that `copy` lacks. So no seeder has to keep
+   * them.
+   */
   readonly bringsRest: boolean;
+  /** The path of a raw file that has some of the chunks at their offsets, and stays as long as the link. */
+  readonly copy?: string | undefined;
 }
 
 export interface CompleteFile extends LazyOwner {

@@ -18,6 +18,8 @@ export interface LazyState {
   readonly owners: ReadonlyMap<string, number>;
   /** The labels that do not need the complete file yet. */
   readonly idleOwners: readonly string[];
+  /** See `IdleOptions.copy`. */
+  readonly copy?: string | undefined;
   /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
   readonly isDeleted: boolean;
 }
@@ -67,12 +69,13 @@ const fileSchema = v.object({
   ...v.entriesFromList(['record', 'manifest', 'directory'], v.string()),
   owners: v.nullish(v.array(v.tuple([v.string(), v.number()])), []),
   idleOwners: v.optional(v.array(v.string()), []),
+  copy: v.optional(v.string()),
   isDeleted: v.fallback(v.boolean(), false),
 });
 
 function parse(text: string): LazyState {
-  const { directory, owners, idleOwners, isDeleted, ...saved } = fromJson(fileSchema)(text);
+  const { directory, owners, idleOwners, copy, isDeleted, ...saved } = fromJson(fileSchema)(text);
   const record = decodeImageRecord(Buffer.from(saved.record, 'base64'));
   const manifest = decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest);
-  return { view: { record, manifest }, directory, owners: new Map(owners), idleOwners, isDeleted };
+  return { view: { record, manifest }, directory, owners: new Map(owners), idleOwners, copy, isDeleted };
 }

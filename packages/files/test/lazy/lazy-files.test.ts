@@ -1,4 +1,4 @@
-import { readdir, readFile, stat } from 'node:fs/promises';
+import { readdir, readFile, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { removeImage } from '@quarry/image';
 import fc from 'fast-check';
@@ -122,6 +122,27 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   expect(world.references).toBe(0);
 
   Object.assign(world, { isSeederAway: true, isLinkUsed: true });
+  await removeImage(host.daemon, view.record.ref);
+  await untilGone(host);
+  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+});
+
+test.for([false, true])('an idle file takes what a local copy has. That is damaged: %s', async (isDamaged) => {
+  await using host = await createLazyHost(seeder);
+  const { world, directory } = host;
+  Object.assign(world, { mayFill: true, isKept: false });
+  const copy = join(host.root, 'original');
+  const changedBytes = isDamaged ? view.bytes.length : CHUNK;
+  await writeFile(copy, Buffer.from(view.bytes).fill(7, 0, changedBytes));
+  const idle = { bringsRest: true, copy };
+  const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, idle });
+  await host.read(name, 0, CHUNK);
+  await host.restart();
+  world.linkChecks = 0;
+  await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
+  expect(world.references).toBe(0);
+
+  Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
   await removeImage(host.daemon, view.record.ref);
   await untilGone(host);
   expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);

@@ -42,7 +42,7 @@ export async function digestFile(
 }
 
 /** Fills `bytes`, and returns them. */
-export async function readFully(file: FileHandle, bytes: Uint8Array, offset: number): Promise<Uint8Array> {
+async function readFully(file: FileHandle, bytes: Uint8Array, offset: number): Promise<Uint8Array> {
   for (let filled = 0; filled < bytes.length; ) {
     const { bytesRead } = await file.read(bytes, filled, bytes.length - filled, offset + filled);
     if (bytesRead === 0) throw new Error('its original image in _base has become shorter');

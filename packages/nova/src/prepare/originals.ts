@@ -16,7 +16,7 @@ import { provideBaseFile } from './provide-base-file.ts';
 export interface BackingFile {
   readonly rawBytes: number;
   readonly digests: DiskDigests;
-  /** Undefined for a lazy file that is incomplete. */
+  /** In `_base`. Undefined for a lazy file. */
   readonly path: string | undefined;
 }
 
@@ -89,7 +89,7 @@ async function describeLazyFile(
 ): Promise<BackingFile> {
   // The link leads to this file as soon as it exists.
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
-  if (await exists(complete)) return await describeFile(deps, complete, options);
+  if (await exists(complete)) return { ...(await describeFile(deps, complete, options)), path: undefined };
   const view = await viewOf(deps, image, options);
   const { manifest } = view;
   if (manifest.id !== name) throw new Error('the lazy file of its original image has another manifest');

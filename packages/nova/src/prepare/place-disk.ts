@@ -6,7 +6,6 @@ import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { compareDisks, digestsOfView, rangesOf } from './compare-disks.ts';
-import { readFully } from './digest-file.ts';
 import type { Originals } from './originals.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -31,7 +30,7 @@ export async function placeDisk(
   if (backing && backing.rawBytes > manifest.imageBytes) throw new Error('it is smaller than its original image');
   const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
   const { data, zeroed, shared } = compareDisks(digests, backing?.digests ?? []);
-  const backingPath = backing?.path;
+  const copy = backing?.path;
 
   async function* bytes(): AsyncGenerator<Uint8Array, void, undefined> {
     yield new Uint8Array(data.buffer);
@@ -39,33 +38,18 @@ export async function placeDisk(
     yield* readClusters(snapshot, data, { clock, stallMs, signal });
   }
   const disk = { instance, original: original?.ref, dataCount: data.length, zeroedCount: zeroed.length };
+  // The snapshot's base file also needs the clusters that the guest has not changed. The store may not have them.
+  const unchanged = rangesOf(shared, manifest.imageBytes);
   const prefill = async (whole: ImageFile): Promise<void> => {
-    if (backingPath !== undefined) await copyClusters(deps, { path: backingPath, clusters: shared }, whole, { signal });
+    if (copy === undefined) return;
+    await using opened = await open(copy, constants.O_NOFOLLOW);
+    await fillFromCopy(deps, whole, { copy: opened, ranges: unchanged }, { signal });
   };
-  const bringsRest = rangesOf(shared, manifest.imageBytes).every((range) => snapshot.has(range));
-  const wanted = { image: image.ref, view, lazyObstacle, idle: { bringsRest }, prefill };
+  const idle = { copy, bringsRest: copy !== undefined || unchanged.every((range) => snapshot.has(range)) };
+  const wanted = { image: image.ref, view, lazyObstacle, idle, prefill };
   const provided = await provideBaseFile(deps, wanted, (file) => place(file, { ...disk, bytes: bytes() }), { signal });
 
   const peer = provided.bytesBySource.peer + snapshot.progress().peer;
   const seeder = provided.bytesBySource.seeder + snapshot.progress().seeder;
   return { local: Math.max(0, image.imageBytes - peer - seeder), peer, seeder, origin: 0 };
-}
-
-/** A whole base file also needs the clusters that the guest has not changed. The store may not have them. */
-async function copyClusters(
-  deps: PreparerDeps,
-  { path, clusters }: { readonly path: string; readonly clusters: Uint32Array },
-  whole: ImageFile,
-  options: Abortable,
-): Promise<void> {
-  const { manifest } = whole;
-  const descriptorOf = await whole.describe(undefined, options);
-  await using file = await open(path, constants.O_NOFOLLOW);
-  const ranges = rangesOf(clusters, manifest.imageBytes);
-  await fillFromCopy(
-    deps,
-    { manifest, descriptorOf },
-    { ranges, read: ({ offset, length }) => readFully(file, new Uint8Array(length), offset) },
-    options,
-  );
 }
