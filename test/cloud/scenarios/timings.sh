@@ -21,6 +21,12 @@ build_large_image() {
   rm "$raw"
 }
 
+# use_warm_mode MODE: a new nova-compute starts a helper for its first instance, which takes 1.6 s.
+use_warm_mode() {
+  use_mode "$1"
+  delete_server "$(create "$(image_id tiny)" c2)"
+}
+
 stop_guest() { act "$1" '{"os-stop": null}'; settle "$1" SHUTOFF; }
 
 # change_disk SERVER HOST MIB: writes new data behind the file system of a stopped guest.
@@ -77,7 +83,7 @@ timings() {
   local -A alone
   build_large_image
   echo "TIMING Original of 2 GiB, flavor of 20 GiB, $(on c2 findmnt -n -o FSTYPE -T $INSTANCES). In brackets: against Nova alone"
-  use_mode off
+  use_warm_mode off
   on controller systemctl stop quarry-seeder
   image=$(new_image large.qcow2)
   for mib in $TIMING_SIZES; do
@@ -88,7 +94,7 @@ timings() {
   on_each "${COMPUTES[*]}" wait_for_node
   await_view "$image"
   for way in $TIMING_WAYS; do
-    use_mode "${way/lacking/prepared}"
+    use_warm_mode "${way/lacking/prepared}"
     for mib in $TIMING_SIZES; do
       times=$(measure_way "$way" "$image" "$mib")
       print_times "$mib MiB, $way" "$times" "${alone[$mib]}"
