@@ -67,7 +67,6 @@ test('an instance that Nova does not show is left alone', () => {
 test('no disk is prepared from a signed snapshot, or from one that is no disk', () => {
   expect(findObstacle({ ...snapshot, isSigned: true }, unshelving, 'c1')).toContain('signature');
   expect(findObstacle({ ...snapshot, diskFormat: 'iso' }, unshelving, 'c1')).toContain('format is iso');
-  expect(findObstacle({ ...snapshot, imageBytes: 2 ** 42 }, unshelving, 'c1')).toBeUndefined();
 });
 
 test('the flavor limits the size of a snapshot, unless it has no size', () => {

@@ -290,26 +290,32 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   test('stays once Nova has accepted the snapshot, because Nova would start an empty one', async () => {
     await place();
     await rename(part, host.base(snapshot));
-    await expect.poll(() => readFile(`${host.disk}.quarry-unused`, 'utf8')).toContain('isAccepted');
+    await expect.poll(() => existsSync(`${host.disk}.quarry-unused`)).toBe(false);
     await rm(host.base(snapshot));
     await open();
     await worker.close();
     expect(existsSync(host.disk)).toBe(true);
   });
 
-  test('keeps its content and loses the backing file that its user has named, if Nova never rebases it', async () => {
-    const clock = createVirtualClock();
-    await open({}, clock);
-    await writeFile(host.base(original), raw);
-    const onBuilt = (): Promise<void> => host.download().then(() => clock.advance(0));
-    const placing = placeWith({ original, dataCount: 0, bytes: streamOf() }, raw, onBuilt);
-    await expect.poll(() => clock.advance(5).then(() => existsSync(host.disk))).toBe(true);
-    await placing;
-    await rename(part, host.base(snapshot));
-    await expect.poll(() => clock.advance(600_000).then(() => existsSync(`${host.disk}.quarry-unused`))).toBe(false);
-    await rm(host.base(original));
-    expect(execFileSync('qemu-img', ['compare', host.disk, host.base(snapshot)]).toString()).toContain('identical');
-  });
+  test.for([false, true])(
+    'keeps the backing file that its user has named only if Nova rebases it: %s',
+    async (isRebased) => {
+      const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
+      await writeFile(host.base(original), raw);
+      await placeWith({ original, dataCount: 0, bytes: streamOf() });
+      await worker.close();
+      await rename(part, host.base(snapshot));
+      execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
+      qemuImg('resize', '-q', host.disk, '1G');
+      if (isRebased) qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
+      const clock = createVirtualClock();
+      await open({}, clock);
+      const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
+      await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
+      expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
+      expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+    },
+  );
 });
 
 describe('a disk that a failed unshelve may have left', () => {

@@ -6,6 +6,8 @@ import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { refused } from './placer.ts';
 
 const PROBE_MS = 30_000;
+/** Nova's inspection reads this far, in its only thread: the region table of VHDX ends here. */
+const INSPECTED_BYTES = 256 * 1024;
 /** Limits the memory: each probe is a process. */
 const probes = createSemaphore(4);
 
@@ -22,7 +24,7 @@ export async function checkRaw(path: string, { signal }: AbortOptions): Promise<
 
 /** Reads the beginning of a file in a process of its own, which can be killed if the file system hangs. */
 export async function checkReadable(path: string, { signal }: AbortOptions): Promise<void> {
-  await promisify(execFile)('head', ['-c', `${SIGNATURE_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
+  await promisify(execFile)('head', ['-c', `${INSPECTED_BYTES}`, path], { signal, killSignal: 'SIGKILL' });
 }
 
 async function findSignature(path: string): Promise<string | undefined> {

@@ -71,13 +71,23 @@ export interface InstanceFiles {
   readonly consoleLog: string;
   readonly disk: string;
   readonly unfinished: string;
+  /** Exist beside a prepared disk until Nova has accepted its snapshot, and then until Nova has rebased it. */
+  readonly unusedMark: string;
+  readonly placedMark: string;
 }
 
 export function instanceFilesOf({ instancesPath }: Pick<NovaConfig, 'instancesPath'>, instance: string): InstanceFiles {
   const directory = join(instancesPath, checkId(instance));
   const disk = join(directory, 'disk');
-  const [info, consoleLog] = [join(directory, 'disk.info'), join(directory, 'console.log')];
-  return { directory, info, consoleLog, disk, unfinished: `${disk}.quarry` };
+  return {
+    directory,
+    info: join(directory, 'disk.info'),
+    consoleLog: join(directory, 'console.log'),
+    disk,
+    unfinished: `${disk}.quarry`,
+    unusedMark: `${disk}.quarry-unused`,
+    placedMark: `${disk}.quarry-placed`,
+  };
 }
 
 /** Ids become parts of paths. */

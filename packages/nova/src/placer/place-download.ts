@@ -56,7 +56,7 @@ async function buildDisk({ nova, unused }: PlaceDeps, placement: Placement, disk
   const path = instanceFilesOf(nova, disk.instance).unfinished;
   await writeDisk({ path, virtualBytes: placement.rawBytes, backingFile }, disk, options);
   if (backingFile !== undefined && !(await exists(backingFile))) throw refused('Nova has deleted its original image');
-  await unused.mark(disk.instance, placement.image);
+  await unused.mark(disk.instance, placement.image, { hasBackingFile: backingFile !== undefined });
 }
 
 /** Why no base file may be added for this image, as a clause. Undefined: it may. */

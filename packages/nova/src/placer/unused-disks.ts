@@ -1,109 +1,150 @@
 /**
- * Disks that the placer has written before Nova has accepted their snapshot. If Nova's download fails, such a disk must
- * go: Nova would keep it for a later action, when it is out of date.
+ * Watches a disk that the placer has written until Nova has taken it over. Marks beside the disk survive the placer.
  *
- * Once the snapshot has its name in `_base`, the disk belongs to Nova and is never deleted. Nova would replace a
- * missing disk with an empty one on the original image.
- *
- * The user chooses the original image that a snapshot names, and only Nova's rebase corrects that choice. A migration
- * would fill that base file with another image. So a disk that Nova does not rebase loses its backing file.
- *
- * A mark beside the disk survives the placer. It has the state of the disk, and only a disk with this state is ever
- * deleted. Nova's rebase writes the header before any guest runs, so such a disk has only data of the snapshot.
+ * 1. If Nova's download of the snapshot fails, the disk must go: Nova would keep it for a later action, when it is out
+ *    of date. Only a disk that is exactly as the placer wrote it is deleted.
+ * 2. Once the snapshot has its name in `_base`, the disk is never deleted. Nova would replace a missing disk with an
+ *    empty one on the original image.
+ * 3. The user chooses the original image that a snapshot names, and only Nova's rebase corrects that choice. A migration
+ *    would fill that base file with another image. So a disk that Nova does not rebase loses its backing file.
  */
 import { execFile } from 'node:child_process';
-import { readFile, rm, writeFile } from 'node:fs/promises';
+import { createHash } from 'node:crypto';
+import { open, readFile, rename, rm, writeFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { baseFilesOf, exists, instanceFilesOf, stateOf } from './instance-files.ts';
+import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaConfig } from './nova-config.ts';
-import { refused } from './placer.ts';
 
 const markSchema = v.object({
   snapshot: v.string(),
   /** The state of the disk, which a new name does not change. */
   state: v.string(),
-  /** Whether the snapshot has had its name in `_base`. */
-  isAccepted: v.optional(v.boolean()),
+  /** See `headerOf`. Missing if the disk has no backing file. */
+  header: v.optional(v.string()),
 });
 type Mark = v.InferOutput<typeof markSchema>;
 
+interface WatchDeps extends Abortable {
+  readonly nova: NovaConfig;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
 const CHECK_MS = 200;
-/** Maximum time to wait for Nova's rebase. A killed Nova never finishes or deletes its download. */
+/** Maximum time to wait for each step of Nova. A killed Nova never finishes or deletes its download. */
 const WATCH_MS = 15 * 60_000;
+const MAX_FLATTEN_ATTEMPTS = 4;
+/** In a qcow2 file of the placer, the extensions and the name of the backing file lie between these offsets. */
+const EXTENSIONS = { from: 104, to: 4096 };
 
-export type UnusedDisks = ReturnType<typeof createUnusedDisks>;
+export interface UnusedDisks {
+  /** Marks the disk of an instance while its complete file still has the unfinished name. */
+  mark(instance: string, snapshot: string, disk: { readonly hasBackingFile: boolean }): Promise<void>;
+  /** Does the steps above, and deletes the marks. */
+  watch(instance: string): void;
+  /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
+  snapshotOf(instance: string): Promise<string | undefined>;
+  close(): Promise<void>;
+}
 
-export function createUnusedDisks(
-  nova: NovaConfig,
-  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
-) {
+export function createUnusedDisks(nova: NovaConfig, base: Pick<WatchDeps, 'clock' | 'logger'>): UnusedDisks {
   const closing = new AbortController();
+  const deps = { ...base, nova, signal: closing.signal };
   const watching = new Set<Promise<void>>();
-  const markOf = (instance: string): string => `${instanceFilesOf(nova, instance).disk}.quarry-unused`;
-
-  /** The mark of a disk that is as the placer wrote it. A power cut may leave an incomplete mark. */
-  const findMark = async (instance: string): Promise<Mark | undefined> => {
-    const mark = await readFile(markOf(instance), 'utf8')
-      .then(fromJson(markSchema))
-      .catch(() => undefined);
-    return mark && mark.state === (await stateOf(instanceFilesOf(nova, instance).disk)) ? mark : undefined;
-  };
-
-  const writeMark = (instance: string, mark: Mark): Promise<void> => writeFile(markOf(instance), JSON.stringify(mark));
-
-  const stageOf = async (snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> => {
-    const { part, converted, base } = baseFilesOf(nova, snapshot);
-    // In the order in which Nova renames them.
-    if ((await exists(part)) || (await exists(converted))) return 'downloading';
-    return (await exists(base)) ? 'accepted' : 'failed';
-  };
-
-  const follow = async (instance: string): Promise<void> => {
-    const { disk } = instanceFilesOf(nova, instance);
-    const endMs = clock.now() + WATCH_MS;
-    for (let mark = await findMark(instance); mark; mark = await findMark(instance)) {
-      const { snapshot: image, isAccepted } = mark;
-      const stage = isAccepted ? 'accepted' : await stageOf(image);
-      if (stage === 'accepted' && !isAccepted) await writeMark(instance, { ...mark, isAccepted: true });
-      if (stage === 'failed' && (await findMark(instance)) && (await stageOf(image)) === 'failed') {
-        await rm(disk, { force: true });
-        logger.warn('deleted a prepared disk, because the download of Nova has failed', { instance, image });
-      } else if (clock.now() >= endMs) {
-        await promisify(execFile)('qemu-img', ['rebase', '-f', 'qcow2', '-b', '', disk], { signal: closing.signal });
-        logger.warn('removed the backing file of a prepared disk, because Nova has not rebased it', {
-          instance,
-          image,
-        });
-        break;
-      } else await clock.sleep(CHECK_MS, closing);
-    }
-    await rm(markOf(instance), { force: true });
-  };
-
   return {
-    /** Marks the disk of an instance while its complete file still has the unfinished name. */
-    async mark(instance: string, snapshot: string): Promise<void> {
-      const state = await stateOf(instanceFilesOf(nova, instance).unfinished);
-      if (state === undefined) throw refused('Nova has deleted the directory of the instance');
-      await writeMark(instance, { snapshot, state });
+    async mark(instance, snapshot, { hasBackingFile }) {
+      const { unfinished, unusedMark } = instanceFilesOf(nova, instance);
+      const header = hasBackingFile ? await headerOf(unfinished) : undefined;
+      await writeFile(unusedMark, JSON.stringify({ snapshot, state: await stateOf(unfinished), header }), {
+        flush: true,
+      });
     },
-    /** Deletes the mark when Nova has rebased the disk, and also the disk if Nova's download has failed. */
-    watch(instance: string): void {
-      const watched = follow(instance)
+    watch(instance) {
+      const watched = followDownload(deps, instance)
+        .then(() => followRebase(deps, instance))
         .catch((error: unknown) => {
-          if (!closing.signal.aborted) logger.error('cannot clean up an unused disk', { instance, error });
+          if (!closing.signal.aborted) base.logger.error('cannot clean up an unused disk', { instance, error });
         })
         .finally(() => watching.delete(watched));
       watching.add(watched);
     },
-    /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
-    snapshotOf: async (instance: string): Promise<string | undefined> => (await findMark(instance))?.snapshot,
-    async close(): Promise<void> {
+    snapshotOf: async (instance) => (await findUntouched(nova, instance))?.snapshot,
+    async close() {
       closing.abort(new Error('the placer stops'));
       await Promise.all(watching);
     },
   };
+}
+
+async function followDownload({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
+  const { disk, unusedMark, placedMark } = instanceFilesOf(nova, instance);
+  const image = (await findUntouched(nova, instance))?.snapshot;
+  if (image !== undefined) {
+    const endMs = clock.now() + WATCH_MS;
+    while ((await stageOf(nova, image)) === 'downloading' && clock.now() < endMs)
+      await clock.sleep(CHECK_MS, { signal });
+    // Nova may begin another attempt at any time, so its download is examined again right before the deletion.
+    const hasFailed = async (): Promise<boolean> => (await stageOf(nova, image)) === 'failed';
+    if ((await hasFailed()) && (await findUntouched(nova, instance)) && (await hasFailed())) {
+      await rm(disk, { force: true });
+      logger.warn('deleted a prepared disk, because the download of Nova has failed', { instance, image });
+    }
+  }
+  await rename(unusedMark, placedMark).catch(ignoreMissing);
+}
+
+async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
+  const { disk, placedMark } = instanceFilesOf(nova, instance);
+  const header = (await readMark(placedMark))?.header;
+  const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
+  for (let attempts = 0; await isPending(); attempts += 1) {
+    if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error('qemu-img does not remove its backing file');
+    const endMs = clock.now() + WATCH_MS;
+    while ((await isPending()) && clock.now() < endMs) await clock.sleep(CHECK_MS, { signal });
+    if (!(await isPending())) break;
+    logger.warn('Nova has not rebased a prepared disk, so the placer removes its backing file', { instance });
+    const flattening = promisify(execFile)('qemu-img', ['rebase', '-f', 'qcow2', '-b', '', disk], { signal });
+    await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
+  }
+  // The mark of a later disk has its own watcher.
+  if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });
+}
+
+async function stageOf(nova: NovaConfig, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {
+  const { part, converted, base } = baseFilesOf(nova, snapshot);
+  // In the order in which Nova renames them.
+  if ((await exists(part)) || (await exists(converted))) return 'downloading';
+  return (await exists(base)) ? 'accepted' : 'failed';
+}
+
+/** The mark of a disk that is as the placer wrote it, and whose snapshot Nova has not accepted yet. */
+async function findUntouched(nova: NovaConfig, instance: string): Promise<Mark | undefined> {
+  const { disk, unusedMark } = instanceFilesOf(nova, instance);
+  const mark = await readMark(unusedMark);
+  return mark && mark.state === (await stateOf(disk)) ? mark : undefined;
+}
+
+/** A power cut may leave an incomplete mark, but then no disk. */
+function readMark(path: string): Promise<Mark | undefined> {
+  return readFile(path, 'utf8')
+    .then(fromJson(markSchema))
+    .catch(() => undefined);
+}
+
+/**
+ * Changes when the disk is replaced or rebased, but not when it is resized or gets data. A rebase to the same backing
+ * file also changes it, because qemu-img adds its table of feature names. Undefined if there is no disk.
+ */
+async function headerOf(disk: string): Promise<string | undefined> {
+  await using file = await open(disk, 'r').catch(ignoreMissing);
+  if (!file) return undefined;
+  const { buffer } = await file.read({
+    buffer: Buffer.alloc(EXTENSIONS.to - EXTENSIONS.from),
+    position: EXTENSIONS.from,
+  });
+  const { ino } = await file.stat({ bigint: true });
+  return `${ino} ${createHash('sha256').update(buffer).digest('hex')}`;
 }

@@ -45,7 +45,7 @@ export async function placeDisk(
     await using opened = await open(copy, constants.O_NOFOLLOW);
     await fillFromCopy(deps, whole, { copy: opened, ranges: unchanged }, { signal });
   };
-  const idle = { copy, bringsRest: copy !== undefined || unchanged.every((range) => snapshot.has(range)) };
+  const idle = { copy, isLocal: copy !== undefined || unchanged.every((range) => snapshot.has(range)) };
   const wanted = { image: image.ref, view, lazyObstacle, idle, prefill };
   const provided = await provideBaseFile(deps, wanted, (file) => place(file, { ...disk, bytes: bytes() }), { signal });
 
