@@ -32,7 +32,7 @@ export interface LazyImages {
 }
 
 export interface KeptView {
-  /** Resolves to true as soon as a seeder keeps the whole view, and to false if none did at the first request. */
+  /** Resolves to true as soon as a seeder keeps the whole view. False: all have said no, or do not answer in time. */
   isKept(options?: AbortOptions): Promise<boolean>;
   release(): void;
 }

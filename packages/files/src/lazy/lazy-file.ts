@@ -85,7 +85,7 @@ export class LazyFile {
     }
   };
 
-  /** Whether no owner needs the complete file. */
+  /** Whether no owner needs the complete file. True for a new file, which has no owner. */
   get isIdle(): boolean {
     const { owners, idleOwners } = this.state;
     return owners.keys().every((label) => idleOwners.includes(label));
@@ -96,7 +96,7 @@ export class LazyFile {
     const { view, directory, owners } = this.state;
     const others = this.state.idleOwners.filter((other) => other !== label);
     const idleOwners = idle ? [...others, label] : others;
-    const copy = idle?.bringsRest ? idle.copy : this.state.copy;
+    const copy = idle?.isLocal ? idle.copy : this.state.copy;
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
@@ -165,8 +165,7 @@ export class LazyFile {
     const wasComplete = this.isComplete;
     this.isComplete = await exists(raw);
     if (!this.isComplete) {
-      if (this.isIdle) await this.#checkLinks(options);
-      if (this.isIdle) return; // no link is in use
+      if (this.isIdle && !(await this.#findUse(options))) return;
       await this.#begin(options);
       await this.#fill(options);
       await rename(await this.#open().link(options), raw);
@@ -195,10 +194,9 @@ export class LazyFile {
   }
 
   /** An idle owner begins to need the file when its link is used, and ends when its link is gone. */
-  async #checkLinks(options: Abortable): Promise<void> {
+  async #findUse(options: Abortable): Promise<boolean> {
     const { clock, host } = this.#deps;
     const { directory, owners } = this.state;
-    if (!this.#hasBegun) await this.#begin(options);
     await this.#noteDeletion();
     const mayRemove = this.state.isDeleted || host.isDraining();
     for (const [label, openedAtMs] of owners) {
@@ -208,6 +206,9 @@ export class LazyFile {
       const isGone = found === 'removed' || (found === 'missing' && clock.wallMs() - openedAtMs >= LINK_WITHIN_MS);
       if (isGone) this.#deps.onDone(this, label, openedAtMs);
     }
+    // This comes last, because it fails for ever if the image is deleted and the store has lost its descriptors.
+    if (!this.#hasBegun) await this.#begin(options);
+    return !this.isIdle;
   }
 
   #open(): ImageFile {
@@ -223,8 +224,8 @@ export class LazyFile {
   async #begin(options: Abortable, owner?: IdleOptions): Promise<KeptView | undefined> {
     const { store, images } = this.#deps;
     const { view } = this.state;
-    // A seeder that serves Glance's files in place would copy each snapshot in order to keep it.
-    const hasAll = owner?.bringsRest === true || this.state.copy !== undefined || isHere(store, view.manifest);
+    // An idle file that can be filled from this host asks no seeder, which might have to copy the image to keep it.
+    const hasAll = owner?.isLocal === true || this.state.copy !== undefined || isHere(store, view.manifest);
     if (!(this.isIdle && hasAll)) this.#keptView ??= images.keep(view);
     await store.pin(view.manifest.packs, this.#pinReason());
     await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;

@@ -24,11 +24,8 @@ interface OpenOptions extends LazyOwner, AbortOptions {
 }
 
 export interface IdleOptions {
-  /**
-   * Before it makes its link, the caller brings all chunks into the store that `copy` lacks. So no seeder has to keep
-   * them.
-   */
-  readonly bringsRest: boolean;
+  /** Before the caller makes its link, each chunk is in the store or in `copy`. So no seeder has to keep them. */
+  readonly isLocal: boolean;
   /** The path of a raw file that has some of the chunks at their offsets, and stays as long as the link. */
   readonly copy?: string | undefined;
 }

@@ -91,7 +91,7 @@ test.for([false, true])('an idle file is filled only if its link is used: %s', a
     directory,
     label: 'base',
     timeoutMs: 1000,
-    idle: { bringsRest: false },
+    idle: { isLocal: false },
   });
   expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
   await host.restart();
@@ -112,8 +112,8 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, isKept: false });
   const options = { directory, label: 'base', timeoutMs: 1000 };
-  await expect(host.daemon.files.open(view, { ...options, idle: { bringsRest: false } })).rejects.toThrow('no seeder');
-  const { name } = await host.daemon.files.open(view, { ...options, idle: { bringsRest: true } });
+  await expect(host.daemon.files.open(view, { ...options, idle: { isLocal: false } })).rejects.toThrow('no seeder');
+  const { name } = await host.daemon.files.open(view, { ...options, idle: { isLocal: true } });
   for (let at = 0; at < view.bytes.length; at += CHUNK) await host.read(name, at, CHUNK);
   expect(world.references).toBe(0);
   await host.restart();
@@ -134,7 +134,7 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
   const copy = join(host.root, 'original');
   const changedBytes = isDamaged ? view.bytes.length : CHUNK;
   await writeFile(copy, Buffer.from(view.bytes).fill(7, 0, changedBytes));
-  const idle = { bringsRest: true, copy };
+  const idle = { isLocal: true, copy };
   const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, idle });
   await host.read(name, 0, CHUNK);
   await host.restart();
