@@ -109,6 +109,8 @@ describe('quarry join', () => {
     expect(await written()).toContain(`[nova]\nurl = "${origin}/compute/v2.1"`);
     await runQuarry([...words, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
     expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
+    const moved = await runQuarry([...words, '--glance', 'http://other:9292']);
+    expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('another Glance') });
   });
 
   test('refuses a host of another cluster, unless it shall leave that', async () => {

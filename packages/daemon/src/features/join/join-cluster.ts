@@ -64,21 +64,21 @@ export async function joinCluster(session: Session, word: string | undefined, op
 
   const { bootstrap } = before.network;
   const known = key === undefined ? { bootstrap: [], publishers: [] } : { bootstrap, ...before.trust };
-  const settings = joinedSettings(
-    token,
-    known,
-    { ...chosenSettings(session.flags(), before), ...found },
-    await readJoinedSettings(file),
-  );
+  const chosen = { ...chosenSettings(session.flags(), before), ...found };
+  const earlier = await readJoinedSettings(file);
+  refuseOldNova(earlier, chosen);
+  const settings = joinedSettings(token, known, chosen, earlier);
   const isChanged = await writeNodeConfig(file, before, { clusterKey, settings });
   const written = joinFileOf(file);
   terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
+  const needsPlacer = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
+  if (needsPlacer && !options.start)
+    terminal.note('Fast unshelves also need "systemctl enable --now quarry-placer.socket quarry-files".');
   if (!options.start)
     return terminal.result({ isChanged }, () => {
       const command = file === packagedConfig.node ? `systemctl restart ${NODE_SERVICE}` : `quarry node -c ${file}`;
       return `To use it, start the daemon, or restart it if it runs: ${command}`;
     });
-  const needsPlacer = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   await start(session, { file, isChanged, needsPlacer });
 }
 
@@ -96,10 +96,20 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
   if (url === undefined)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
-      `the Nova API is not on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1". Nothing was changed on this host`,
+      `the Nova API does not answer on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1". Nothing was changed on this host`,
     );
   terminal.note(`The Nova API is at ${url}.`);
   return { [novaKeyOf('url')]: url };
+}
+
+/** The daemon would send the tokens of the new cloud to the Nova of the old one. */
+function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void {
+  const isOtherGlance = 'gateway.glance' in chosen && chosen['gateway.glance'] !== gateway?.glance;
+  if (!isOtherGlance || !nova?.url || novaKeyOf('url') in chosen) return;
+  throw new CliError(
+    'CLI_BAD_ARGUMENT',
+    'this host gets another Glance, so name its Nova API too: add --unshelve-nova URL. Nothing was changed on this host',
+  );
 }
 
 /** The settings from the command line. Paths become absolute, because the daemon has another working directory. */
@@ -219,18 +229,21 @@ async function startService({ isRestart }: { readonly isRestart: boolean }): Pro
   }
 }
 
-/** Starts the services for base files and disks, now and at each boot. The node has created their directory. */
+/** Starts the services for base files and disks, now and at each boot. */
 async function startNovaServices({ terminal }: Session): Promise<void> {
   terminal.note('Starting quarry-placer.socket and quarry-files ...');
   await run('systemctl', ['enable', '--now', 'quarry-placer.socket']).catch((cause: unknown) => {
     const message = 'this host has joined, but the placer did not start. Run "systemctl status quarry-placer.socket"';
     throw new CliError('CLI_INCOMPLETE', message, { cause });
   });
-  await run('systemctl', ['enable', '--now', 'quarry-files']).catch(() =>
-    terminal.note(
-      'quarry-files did not start, so all base files are whole. The log is in "journalctl -u quarry-files".',
-    ),
-  );
+  // Without FUSE, systemd skips the service and reports success.
+  await run('systemctl', ['enable', '--now', 'quarry-files'])
+    .then(() => run('systemctl', ['is-active', 'quarry-files']))
+    .catch(() =>
+      terminal.note(
+        'quarry-files did not start, so all base files are whole. The log is in "journalctl -u quarry-files".',
+      ),
+    );
 }
 
 type Settings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
