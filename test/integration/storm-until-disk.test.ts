@@ -87,18 +87,17 @@ describeWithNetwork('a storm of shelved instances', () => {
 
 describeWithNetwork('the storm without a scenario', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
-  test.runIf(canRun)('makes right disks from changed file systems, with less from the store than Glance', async () => {
+  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 900_000 }, async () => {
     const { code, out, err } = await runStorm(['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s', '--json']);
     expect(code, out + err).toBe(0);
-    const { played, uniqueBytes, contestants } = JSON.parse(out) as StormResult;
+    const { played, contestants } = JSON.parse(out) as StormResult;
     const [quarry, direct] = contestants as readonly ContestantResult[];
-    expect(played.join('\n')).toMatch(/12 different images.*12 snapshots.*ext4.*hosts have no image data/s);
+    expect(played.join('\n')).toMatch(/300 different images.*300 snapshots.*ext4.*have shelved 300 snapshots/s);
+    expect(err).toContain('quarry prepared 300 of 300 disks');
     for (const contestant of [quarry, direct]) {
-      expect(contestant).toMatchObject({ right: 12, wrongBytes: 0 });
+      expect(contestant).toMatchObject({ right: 300, wrongBytes: 0 });
       expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
-      // The hosts began empty, so each unique byte had to leave the store. Originals have a few chunks in common.
-      expect(contestant?.originPlainBytes).toBeGreaterThan(0.9 * uniqueBytes);
     }
-    expect(quarry?.originBytes).toBeLessThan(direct?.originBytes ?? 0);
+    expect(quarry?.originBytes).toBeLessThan(0.01 * (direct?.originBytes ?? 0));
   });
 });

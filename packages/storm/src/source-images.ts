@@ -8,7 +8,7 @@ import { countChunks } from './images/count-chunks.ts';
 import type { ChunkCount, ChunkIndex } from './images/count-chunks.ts';
 import { makeChangedDisk, makeOriginalDisk } from './images/ext4-disks.ts';
 import type { OriginalDisk } from './images/ext4-disks.ts';
-import { addRepeats, BOOT_SIGNATURE_AT, randomData, SECTOR_BYTES, writePartitionTable } from './images/guest-data.ts';
+import { addRepeats, randomData, SECTOR_BYTES, writePartitionTable } from './images/guest-data.ts';
 import { countWrongBytes } from './toolkit/images.ts';
 import { runToEnd } from './toolkit/processes.ts';
 
@@ -190,7 +190,7 @@ async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }
 
 /**
  * Writes a new file with these chunks, which depend only on seed, pack and chunk number. The first chunk of a pack has
- * the signature of a boot sector, so that Quarry recognizes a raw disk.
+ * a partition table, so that Quarry and Nova accept the disk.
  */
 export async function writeRuns(
   path: string,
@@ -209,8 +209,7 @@ export async function writeRuns(
   for (const { pack, firstChunk, chunkCount } of runs) {
     for (let chunk = firstChunk; chunk < firstChunk + chunkCount; chunk += 1) {
       const bytes = randomData(CHUNK, [seed, pack, chunk]);
-      if (chunk === 0) bytes.writeUInt16BE(0x55aa, BOOT_SIGNATURE_AT);
-      if (chunk === 0 && isCompressed) writePartitionTable(bytes, 2 ** 20);
+      if (chunk === 0) writePartitionTable(bytes, 2 ** 20);
       if (isCompressed) addRepeats(bytes, SECTOR_BYTES);
       if (batch.push(bytes) === CHUNKS_PER_WRITE) await flush();
     }

@@ -114,10 +114,10 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
   return cluster;
 }
 
-/** Seeders make the guest views of compressed images in the background. In a cloud that is done long before a storm. */
+/** Seeders make the guest views of qcow2 images in the background. In a cloud that is done long before a storm. */
 async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void> {
   const { storm, images, glance } = stage;
-  const ids = seededImages(storm).flatMap((image) => (images.files[image]?.rawPath ? [glance.requireId(image)] : []));
+  const ids = seededImages(storm).flatMap((image) => (images.files[image]?.md5 ? [glance.requireId(image)] : []));
   for (const seeder of seeders)
     await awaitLogged(stage, seeder, { message: 'guest view published', refusal: 'gets no guest view', ids });
 }

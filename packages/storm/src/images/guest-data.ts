@@ -23,7 +23,7 @@ export function addRepeats(bytes: Buffer, from: number): void {
 export const SECTOR_BYTES = 512;
 export const PARTITION_AT: number = 2 ** 20;
 const PARTITIONS_AT = 446;
-export const BOOT_SIGNATURE_AT = 510;
+const BOOT_SIGNATURE_AT = 510;
 
 /** Writes a partition table that Nova accepts: one bootable Linux partition of this size at `PARTITION_AT`. */
 export function writePartitionTable(sector: Buffer, partitionBytes: number): void {
