@@ -62,7 +62,7 @@ test('no socket of root or Nova lies in a directory of the daemon, which could p
   expect(ofDaemon).toContain('/run/quarry');
   expect(sockets).toHaveLength(1);
   const defaults = loadConfig({ file: join(deploy, 'quarry.toml'), flags: {} });
-  expect(defaults).toMatchObject({ unshelve: { placer: sockets[0] } });
+  expect(defaults).toMatchObject({ nova: { placer: sockets[0] } });
   expect(sockets.filter((socket) => ofDaemon.some((directory) => socket.startsWith(`${directory}/`)))).toEqual([]);
 });
 

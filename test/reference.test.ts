@@ -69,7 +69,7 @@ function block(text: string): string {
 /** Error codes are declared as `/** meaning *\/ | 'CODE'`. */
 function errorsPage(): string {
   const rows = globSync(
-    'packages/{content,daemon,download,files,gateway,image,network,origin,seeder,store,tracker,transfer}/src/**/*.ts',
+    'packages/{content,daemon,download,files,gateway,image,network,nova,origin,seeder,store,tracker,transfer}/src/**/*.ts',
     {
       cwd: root,
     },
