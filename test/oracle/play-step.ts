@@ -201,12 +201,14 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const original = pathInBase(host.instancesPath, server.original);
   const isCached = (await kindOf(original)) !== undefined;
   const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
+  const disk = join(world.directoryOf(instance, index), 'disk');
   // Nova's rebase reads the original image, so the disk is right even if that is damaged. About half of the steps try it.
-  await using damage = step.host === step.retryHost ? await damageFile(original) : undefined;
+  // A disk that the first try has finished is used again, and no disk survives later damage to its backing file.
+  const isFinished = existsSync(disk) && (await kindOf(pathInBase(host.instancesPath, image))) !== undefined;
+  await using damage = step.host === step.retryHost && !isFinished ? await damageFile(original) : undefined;
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
   if (damage) {
-    const disk = join(world.directoryOf(instance, index), 'disk');
     await checkQcow2('the disk on a damaged base file', disk, shelved.content, world.site);
     tally.damaged += 1;
   }
