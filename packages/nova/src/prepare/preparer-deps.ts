@@ -1,4 +1,4 @@
-/** What the preparation of base files and disks needs of the daemon. */
+/** The services of the daemon that the preparation of base files and disks uses. */
 import type { BytesBySource, ImageRef, Manifest, Swarm } from '@quarry/content';
 import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
