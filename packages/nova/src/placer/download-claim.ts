@@ -13,8 +13,11 @@ import { PlacerError, refused } from './placer.ts';
 
 const TEXT = 'Quarry prepares this image.\n';
 const WRITE_ONLY = 0o200;
-/** Maximum time that Nova may take to open the file after the headers are sent. */
-const OPEN_MS = 20_000;
+/**
+ * Maximum time that Nova may take to open the file after the headers are sent. Its download fails after that, so this
+ * is twice the time after which Nova counts a silent compute service as down (`service_down_time`).
+ */
+const OPEN_MS = 120_000;
 const POLL_MS = 5;
 
 export interface DownloadClaim extends AsyncDisposable {
