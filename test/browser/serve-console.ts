@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net';
 import { answerControl } from '../../packages/daemon/src/control/answer-control.ts';
 import { createRouteTable } from '../../packages/daemon/src/control/answer-control.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
-import { securityHeaders } from '../../packages/daemon/src/control/remote-control.ts';
+import { securityHeaders } from '../../packages/daemon/src/control/loopback-console.ts';
 import { loadPage, pageRoutes } from '../../packages/daemon/src/features/console/views.ts';
 
 export interface ServedConsole {
@@ -11,12 +11,11 @@ export interface ServedConsole {
   close(): Promise<void>;
 }
 
-/** Serves the real page with sample data on loopback. It sends the real headers, but needs neither TLS nor a token. */
+/** Serves the real page with sample data on loopback. It sends the real headers, but needs no token. */
 export async function serveConsole(routes: readonly ControlRoute[], port = 0): Promise<ServedConsole> {
   const table = createRouteTable([...pageRoutes(loadPage), ...routes]);
   const closing = new AbortController();
   const access = {
-    isRemote: false,
     headers: securityHeaders,
     admit: () => ({ via: 'socket', ownerUid: 0, claimedUser: 'tester' }) as const,
   };

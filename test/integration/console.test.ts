@@ -1,4 +1,5 @@
-// The console as an operator opens it: over HTTPS with a token, in a real browser, from a seeder with nodes that fetch.
+// The console as an operator opens it: with the address that `quarry console` prints,
+// in a real browser, from a seeder with nodes that fetch.
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,7 +11,6 @@ import type { Browser, BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { stormReport } from '../../packages/storm/src/watch/storm-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
 import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
@@ -90,7 +90,7 @@ describeWithChromium('the console', () => {
   beforeAll(async () => {
     inspector = await readFile(new URL('../browser/inspect-page.js', import.meta.url), 'utf8');
     browser = await chromium.launch(CHROMIUM_LAUNCH);
-    context = await browser.newContext({ ignoreHTTPSErrors: true });
+    context = await browser.newContext();
     await context.newPage(); // keeps the window open
   });
   afterAll(() => browser?.close());
@@ -100,8 +100,7 @@ describeWithChromium('the console', () => {
     let seeder: Member;
     let fetching: Promise<unknown>;
     const stopFetching = new AbortController();
-    const urls = { seeder: '', node: '' };
-    const tokens = { view: '', control: '' };
+    const urls = { view: '', control: '', node: '' };
 
     /** `quarry` with a daemon's data directory. */
     async function say(name: string, ...words: string[]): Promise<Readonly<Record<string, unknown>>> {
@@ -110,27 +109,17 @@ describeWithChromium('the console', () => {
       return JSON.parse(said.out) as Readonly<Record<string, unknown>>;
     }
 
-    async function remoteFlags(name: 'seeder' | 'node'): Promise<string[]> {
-      const directory = join(cluster.root, name);
-      await mkdir(directory, { recursive: true, mode: 0o700 });
-      await say(name, 'token', 'certificate', '--name', '127.0.0.1');
-      const address = `127.0.0.1:${await findFreePort()}`;
-      urls[name] = `https://${address}/`;
-      const files = ['--control-cert-file', join(directory, 'control.crt')];
-      return ['--control-listen', address, ...files, '--control-key-file', join(directory, 'control.key')];
-    }
-
     beforeAll(async () => {
       cluster = await createCluster();
       const store = join(cluster.root, 'images');
       await mkdir(store);
       const random = createSeededRandom(4);
       for (const name of ['base', 'other']) await writeFile(join(store, name), random.bytes(IMAGE_BYTES));
-      seeder = await cluster.startSeeder([store], await remoteFlags('seeder'));
+      seeder = await cluster.startSeeder([store]);
       for (const role of ['view', 'control'] as const)
-        tokens[role] = String((await say('seeder', 'token', 'create', '--name', role, '--role', role)).token);
+        urls[role] = String((await say('seeder', 'console', '--name', role, '--role', role)).address);
       const joins = ['--bootstrap', seeder.address, '--trust', seeder.id];
-      const node = await cluster.startNode('node', [...joins, ...(await remoteFlags('node')), '--zone', 'rack-1']);
+      const node = await cluster.startNode('node', [...joins, '--zone', 'rack-1']);
       const other = await cluster.startNode('other', [...joins, '--zone', 'rack-2']);
       for (const member of [node, other]) await meets(member, seeder.id);
       await fetchImage(other.client, { image: 'base', destination: join(cluster.root, 'base.img') });
@@ -146,8 +135,7 @@ describeWithChromium('the console', () => {
       ).catch(() => {});
       await beginning;
       await seeder.client.call(changeLimits, { originBytesPerSecond: 20e6 });
-      const made = await say('node', 'token', 'create', '--name', 'looker', '--role', 'view');
-      urls.node += `#token=${String(made.token)}`;
+      urls.node = String((await say('node', 'console')).address);
     });
     afterAll(async () => {
       stopFetching.abort(new Error('the test is over'));
@@ -156,11 +144,11 @@ describeWithChromium('the console', () => {
     });
 
     test('it is painted, and asks nobody but the daemon', async () => {
-      expect(await open({ url: `${urls.seeder}#token=${tokens.view}` }, firstPaintMs)).toBeGreaterThan(0);
+      expect(await open({ url: urls.view }, firstPaintMs)).toBeGreaterThan(0);
     });
 
     test('a seeder shows its hosts by name and zone, its images, and what was read from Glance', async () => {
-      await open({ url: `${urls.seeder}#token=${tokens.view}` }, async (page) => {
+      await open({ url: urls.view }, async (page) => {
         expect(new URL(page.url()).hash).toBe('');
         await page.locator('header', { hasText: /seeder/i }).waitFor();
         await page.locator('text=limit: 19.1').waitFor();
@@ -185,12 +173,12 @@ describeWithChromium('the console', () => {
     });
 
     test('a token with the role view can change nothing; one with the role control sets a limit', async () => {
-      await open({ url: `${urls.seeder}#token=${tokens.view}` }, async (page) => {
+      await open({ url: urls.view }, async (page) => {
         await show(page, 'limits');
         await page.locator('text=can only read').waitFor();
         expect(await page.locator('main input:enabled, main button:enabled').count()).toBe(0);
       });
-      await open({ url: `${urls.seeder}#token=${tokens.control}` }, async (page) => {
+      await open({ url: urls.control }, async (page) => {
         await show(page, 'limits');
         const field = page.locator('#originBytesPerSecond');
         await field.fill('fast');
@@ -203,7 +191,7 @@ describeWithChromium('the console', () => {
     });
 
     test('a seeder is paused and resumed, and the audit log names the token', async () => {
-      await open({ url: `${urls.seeder}#token=${tokens.control}` }, async (page) => {
+      await open({ url: urls.control }, async (page) => {
         const press = async (name: string): Promise<void> => {
           await show(page, 'hosts');
           await page.locator('tbody tr', { hasText: 'seeder' }).locator('button').click();
@@ -217,12 +205,12 @@ describeWithChromium('the console', () => {
         await show(page, 'audit');
         const rows = page.locator('tbody tr');
         await rows.filter({ hasText: 'pause' }).first().waitFor();
-        expect(await rows.filter({ hasText: 'resume' }).first().innerText()).toContain('control from 127.0.0.1');
+        expect(await rows.filter({ hasText: 'resume' }).first().innerText()).toContain('control in the console');
       });
     });
 
     test('a seeder shows what nodes that trust it report, and their downloads', async () => {
-      await open({ url: `${urls.seeder}#token=${tokens.view}` }, async (page) => {
+      await open({ url: urls.view }, async (page) => {
         await show(page, 'hosts');
         await page.locator('tbody tr', { hasText: 'rack-1' }).filter({ hasText: 'MiB' }).waitFor();
         await show(page, 'downloads');
@@ -234,7 +222,7 @@ describeWithChromium('the console', () => {
     });
 
     test('an image is deleted only after a confirmation', async () => {
-      await open({ url: `${urls.seeder}#token=${tokens.control}` }, async (page) => {
+      await open({ url: urls.control }, async (page) => {
         const localBytes = async (): Promise<number | undefined> =>
           (await seeder.client.call(listImages)).find(({ image }) => image === 'base')?.localBytes;
         await show(page, 'images');
@@ -250,16 +238,16 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('without a token it asks for one; a token that is revoked is asked for anew', async () => {
-      const made = await say('seeder', 'token', 'create', '--name', 'brief', '--role', 'view');
+    test('without a token, and with a wrong one, it asks for a token', async () => {
+      const [url = '', token = ''] = urls.view.split('#token=');
       // a browser writes down each answer that is an error, whatever the page makes of it
-      await open({ url: urls.seeder, expected: /status of 401/ }, async (page) => {
-        await page.getByLabel('Token').fill(String(made.token));
+      await open({ url, expected: /status of 401/ }, async (page) => {
+        await page.getByLabel('Token').fill('quarry_guess');
+        await page.getByLabel('Token').press('Enter');
+        await page.getByRole('alert').filter({ hasText: 'is wrong' }).waitFor();
+        await page.getByLabel('Token').fill(token);
         await page.getByLabel('Token').press('Enter');
         await page.locator('.tile-value').first().waitFor();
-        await say('seeder', 'token', 'revoke', 'brief');
-        await page.getByRole('alert').filter({ hasText: 'revoked' }).waitFor();
-        await page.getByLabel('Token').waitFor();
       });
     });
   });

@@ -1,15 +1,13 @@
-// Changes to running daemons: on one host, on another one and on all, over the Unix socket and over HTTPS.
+// Changes to running daemons: on one host, on another one and on all, over the Unix socket and in the console.
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import type { AuditEntry } from '@quarry/console';
-import { createControlClient } from '../../packages/daemon/src/control/control-client.ts';
-import { createCluster, flagWords } from './support/cluster.ts';
+import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
-import { evictPacks, listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listBans, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 6e6;
 
@@ -18,7 +16,6 @@ describe('an operator', () => {
   let seeder: Member;
   let one: Member;
   let two: Member;
-  let url: string;
   const at = (...path: string[]): string => join(cluster.root, ...path);
   const quarry = async (member: Member, ...words: string[]): Promise<Outcome> => {
     const [command = '', ...rest] = words;
@@ -47,19 +44,7 @@ describe('an operator', () => {
     await mkdir(at('store'));
     const random = createSeededRandom(5);
     for (const name of ['base', 'late']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
-    expect(await cluster.run('token', 'certificate', '--directory', at('tls'), '--name', '127.0.0.1')).toMatchObject({
-      code: 0,
-    });
-    const port = await findFreePort();
-    url = `https://127.0.0.1:${port}`;
-    seeder = await cluster.startSeeder(
-      [at('store')],
-      flagWords({
-        'control-listen': `127.0.0.1:${port}`,
-        'control-cert-file': at('tls', 'control.crt'),
-        'control-key-file': at('tls', 'control.key'),
-      }),
-    );
+    seeder = await cluster.startSeeder([at('store')]);
     one = await started('one');
     two = await started('two');
     for (const member of [seeder, one, two]) await connected(member, 2);
@@ -167,43 +152,35 @@ describe('an operator', () => {
     await fetched(one, 'base');
   });
 
-  test('does the same over HTTPS with a token, sees it in the audit log, and is let in no more when it is revoked', async () => {
-    await done(seeder, 'token', 'create', '--name', 'alice', '--role', 'control', '--out', at('alice.token'));
-    const remote = ['--url', url, '--ca-file', at('tls', 'control.crt'), '--token-file', at('alice.token'), '--json'];
-    const set = await cluster.run(...remote, 'limits', '--upload-rate', '9MB/s', '--node', two.id);
-    expect(set).toMatchObject({ code: 0, err: '' });
-    expect((await two.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(9e6);
+  test('does the same in the console, and sees it in the audit logs of both hosts', async () => {
+    const signIn = async (name: string, role: string) => {
+      const { address } = await done(seeder, 'console', '--name', name, '--role', role);
+      const [url = '', token = ''] = String(address).split('#token=');
+      const headers = { authorization: `Bearer ${token}` };
+      const post = (path: string, body: object) =>
+        fetch(`${url}v1/${path}`, { method: 'POST', headers, body: JSON.stringify(body) });
+      return { token, post };
+    };
+    const lastChange = async (member: Member) =>
+      (JSON.parse((await quarry(member, 'audit', '--since', '1h')).out) as AuditEntry[]).at(-1);
 
-    const entries = (await cluster.run(...remote, 'audit', '--since', '1h')).out;
-    const last = (JSON.parse(entries) as AuditEntry[]).filter(({ action }) => action === 'limits').at(-1);
-    expect(last).toMatchObject({ phase: 'done', who: { via: 'https', token: 'alice' }, what: { node: two.id } });
-    const there = (JSON.parse((await quarry(two, 'audit')).out) as AuditEntry[]).at(-1);
-    expect(there).toMatchObject({
+    const alice = await signIn('alice', 'control');
+    await (await alice.post('limits', { uploadBytesPerSecond: 9e6, node: two.id })).text();
+    expect((await two.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(9e6);
+    const who = { via: 'console', name: 'alice' };
+    expect(await lastChange(seeder)).toMatchObject({ action: 'limits', phase: 'done', who, what: { node: two.id } });
+    expect(await lastChange(two)).toMatchObject({
       action: 'limits',
       phase: 'done',
-      who: { via: 'swarm', peer: seeder.id, for: 'token alice' },
+      who: { via: 'swarm', peer: seeder.id, for: 'alice in the console' },
       before: { uploadBytesPerSecond: null },
       after: { uploadBytesPerSecond: 9e6 },
     });
-    const text = await readFile(at('seeder', 'audit.jsonl'), 'utf8');
-    expect(text).not.toContain((await readFile(at('alice.token'), 'utf8')).trim());
+    expect(await readFile(at('seeder', 'audit.jsonl'), 'utf8')).not.toContain(alice.token);
+    expect((await alice.post('console', { name: 'eve', role: 'control' })).status).toBe(404);
 
-    await done(seeder, 'token', 'create', '--name', 'lena', '--out', at('lena.token'));
-    const looking = remote.with(remote.indexOf(at('alice.token')), at('lena.token'));
-    expect(await cluster.run(...looking, 'limits')).toMatchObject({ code: 0, err: '' });
-    expect((await cluster.run(...looking, 'pause')).err).toContain('CONTROL_ROLE_FORBIDDEN');
-    const tried = (JSON.parse((await quarry(seeder, 'audit')).out) as AuditEntry[]).at(-1);
-    expect(tried).toMatchObject({ action: 'pause', phase: 'failed', who: { token: 'lena', address: '127.0.0.1' } });
-
-    await done(seeder, 'token', 'revoke', 'alice');
-    expect((await cluster.run(...remote, 'status')).code).toBe(4);
-    const anonymous = createControlClient({
-      url,
-      token: 'quarry_none',
-      ca: await readFile(at('tls', 'control.crt'), 'utf8'),
-    });
-    await expect(anonymous.call(evictPacks, { maxBytes: 0 })).rejects.toMatchObject({
-      details: { codes: ['CONTROL_UNAUTHORIZED'] },
-    });
+    const lena = await signIn('lena', 'view');
+    expect(await (await lena.post('pause', {})).text()).toContain('CONTROL_ROLE_FORBIDDEN');
+    expect(await lastChange(seeder)).toMatchObject({ action: 'pause', phase: 'failed', who: { name: 'lena' } });
   });
 });

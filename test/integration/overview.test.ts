@@ -29,7 +29,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   const open = async (name: string) => {
     const { out } = await cluster.run('console', '--data', join(cluster.root, name));
     const [, origin, token] = /^(http:\/\/127\.0\.0\.1:\d+)\/#token=(\S+)\n[^]*ssh -L/.exec(out) ?? [];
-    expect((await fetch(`${origin}/healthz`)).status).toBe(401);
+    expect((await fetch(`${origin}/v1/status`)).status).toBe(401);
     const headers = { authorization: `Bearer ${token}` };
     return async <T>(path: string) => (await (await fetch(`${origin}${path}`, { headers })).json()) as T;
   };

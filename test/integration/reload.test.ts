@@ -1,11 +1,10 @@
 // What a daemon takes over from its configuration file while it runs, and how it says whether it is ready.
 import { readFile, writeFile } from 'node:fs/promises';
-import { request } from 'node:http';
 import { join } from 'node:path';
-import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, drain } from '../../packages/daemon/src/control/control-api.ts';
 import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
@@ -15,6 +14,7 @@ import type { Cluster } from './support/cluster.ts';
 describe('a daemon with a configuration file', () => {
   let cluster: Cluster;
   let daemon: RunningDaemon;
+  let metricsListen: string;
   const at = (name: string): string => join(cluster.root, name);
   const configure = (zone: string, more = ''): Promise<void> =>
     writeFile(
@@ -24,7 +24,9 @@ describe('a daemon with a configuration file', () => {
   beforeAll(async () => {
     cluster = await createCluster();
     await configure('a');
-    const command = nodeCommand(daemonScript, 'node', '--config', at('quarry.toml'), '--json');
+    metricsListen = `127.0.0.1:${await findFreePort()}`;
+    const flags = ['--config', at('quarry.toml'), '--metrics-listen', metricsListen, '--json'];
+    const command = nodeCommand(daemonScript, 'node', ...flags);
     daemon = await startDaemon('node', command, { logFile: at('log') });
   });
   afterAll(async () => {
@@ -52,14 +54,9 @@ describe('a daemon with a configuration file', () => {
   });
 
   test('answers /healthz with 200 until it is drained', async () => {
-    const health = async (): Promise<readonly [number | undefined, string]> => {
-      const { promise, resolve, reject } = Promise.withResolvers<readonly [number | undefined, string]>();
-      request({ socketPath: daemon.socket, path: '/healthz', headers: { host: 'localhost' } }, (response) => {
-        text(response).then((body) => resolve([response.statusCode, body]), reject);
-      })
-        .on('error', reject)
-        .end();
-      return await promise;
+    const health = async () => {
+      const answer = await fetch(`http://${metricsListen}/healthz`);
+      return [answer.status, await answer.text()];
     };
     expect(await health()).toEqual([200, 'ready\n']);
     await daemon.client.call(drain, {});

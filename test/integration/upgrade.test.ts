@@ -25,8 +25,7 @@ import { knows } from './support/gateway-node.ts';
 import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 2 ** 20 + 4321;
-const NAMES = ['seeder', 'a', 'b'] as const;
-type Name = (typeof NAMES)[number];
+type Name = 'seeder' | 'a' | 'b';
 type Build = 'previous' | 'current';
 type Host = Member & { readonly build: Build; readonly url: string };
 
@@ -72,8 +71,7 @@ function upgradeSuite(): void {
   async function stateOf({ client, directory }: Host) {
     const { nodeId, store, control } = await client.call(api.showStatus);
     const damaged = (await readdir(directory, { recursive: true })).filter((name) => name.endsWith('.damaged'));
-    const tokens = (await client.call(api.listTokens)).map(({ name }) => name);
-    return { nodeId, bytes: store.presentBytes, pinned: store.pinnedPacks, control, damaged, tokens };
+    return { nodeId, bytes: store.presentBytes, pinned: store.pinnedPacks, control, damaged };
   }
 
   /** Uses the command of the host's own build. */
@@ -128,7 +126,6 @@ function upgradeSuite(): void {
     expect(after.bytes).toBeGreaterThanOrEqual(bytes);
     for (const image of name === 'seeder' ? [] : publicImages)
       expect(await fetchPublic(hosts[name], image)).toMatchObject({ peer: 0, seeder: 0, origin: 0 });
-    await hosts[name].client.call(api.createToken, { name: `after-${publicImages.length}`, role: 'view' });
     await exchangeImages();
   }
 
@@ -142,7 +139,6 @@ function upgradeSuite(): void {
     await start('seeder', 'previous');
     await Promise.all([start('a', 'previous'), start('b', 'previous')]);
     await untilJoined();
-    for (const name of NAMES) await hosts[name].client.call(api.createToken, { name: 'first', role: 'view' });
     await exchangeImages();
   });
   afterAll(async () => {

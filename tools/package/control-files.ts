@@ -77,7 +77,7 @@ Architecture: ${architecture}
 Maintainer: ${maintainer}
 Installed-Size: ${installedKib}
 Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 12)
-Recommends: openssl, qemu-utils, systemd
+Recommends: qemu-utils, systemd
 Section: admin
 Priority: optional
 Description: ${summary}

@@ -105,7 +105,6 @@ Requires: libgcc
 Requires: libstdc++
 Requires(post): coreutils
 Requires(post): shadow-utils
-Recommends: openssl
 Recommends: qemu-img
 Recommends: systemd
 

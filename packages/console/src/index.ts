@@ -55,13 +55,8 @@ export interface LimitsView {
 export type Caller =
   /** Only the owner can open the socket. The user name is not verified. */
   | { readonly via: 'socket'; readonly ownerUid: number; readonly claimedUser: string | undefined }
-  /** The verified token, by name, and its role. */
-  | {
-      readonly via: 'https';
-      readonly token: string;
-      readonly role: 'public' | 'view' | 'control';
-      readonly address: string;
-    }
+  /** A user of the web console, with the name and the role of its token. */
+  | { readonly via: 'console'; readonly name: string; readonly role: 'public' | 'view' | 'control' }
   /** Another node, with its verified peer id. `for` is what that node says about its own caller. */
   | { readonly via: 'swarm'; readonly peer: string; readonly for?: string };
 
@@ -75,7 +70,7 @@ export interface AuditEntry {
   /** The same number in both lines of a change. It grows with each change. */
   readonly change: number;
   readonly phase: 'asked' | 'done' | 'failed';
-  /** `limits`, `ban`, `token/create`, ... */
+  /** `limits`, `ban`, `purge`, ... */
   readonly action: string;
   readonly who: Caller;
   /** The request without secrets. A long one is cut. */

@@ -103,10 +103,6 @@ function finish(config: Config): Config {
   if (config.gateway.listen !== '' && (glance !== '' || !publicImages))
     checkUrl('gateway.glance', glance, 'gateway.listen is set without gateway.publicImages');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
-  const { listen, certFile, keyFile } = config.control;
-  checkListen('control.listen', listen, '0.0.0.0:4749');
-  if (listen !== '' && certFile === '') throw incomplete('control.certFile', 'control.listen is set');
-  if (listen !== '' && keyFile === '') throw incomplete('control.keyFile', 'control.listen is set');
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.gateway;
   if (caFile !== '' && !isReadable(caFile)) {

@@ -8,7 +8,7 @@ import { writeClusterKey } from '../src/cluster/open-network.ts';
 import { startDaemon } from '../src/compose.ts';
 import type { RunningDaemon } from '../src/compose.ts';
 import { loadConfig } from '../src/load-config.ts';
-import { ban, createToken, pause, showStatus } from '../src/control/control-api.ts';
+import { ban, pause, showStatus } from '../src/control/control-api.ts';
 import { createControlClient } from '../src/control/control-client.ts';
 
 let directory: string;
@@ -38,7 +38,6 @@ function start(role: 'node' | 'seeder'): Promise<RunningDaemon> {
 async function changeEverything(): Promise<void> {
   const client = createControlClient(join(data(), 'control.sock'));
   const { peerId } = await createIdentity(systemRandom);
-  await client.call(createToken, { name: 'monitoring', role: 'view' });
   await client.call(pause, {});
   await client.call(ban, { peer: peerId, reason: 'a test', isClusterWide: true });
   await mkdir(join(data(), 'prefetch'), { recursive: true });
@@ -64,14 +63,7 @@ test.for([
 ] as const)('a node starts when every file that it wrote is %s, and says what it has lost', async ([, harm]) => {
   const files = await filesOfDaemon();
   expect(files.map((path) => relative(data(), path))).toEqual(
-    expect.arrayContaining([
-      'banned.json',
-      'control-tokens.json',
-      'identity.key',
-      'operator.json',
-      'orders.json',
-      'store/FORMAT',
-    ]),
+    expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'store/FORMAT']),
   );
   for (const path of files) await harm(path);
   const node = await start('node');

@@ -31,14 +31,9 @@ const SECTIONS: readonly Section[] = [
 
 const SESSION_EVERY_MS = 3000;
 
-/** A browser cannot sign in over TLS without a token, so the page asks for it first. */
-function mustSignIn(token: TokenStorage): boolean {
-  return location.protocol === 'https:' && token.get() === '';
-}
-
 export function App(props: { client: ApiClient; clock: PageClock; token: TokenStorage }): VNode {
   const { token, client, clock } = props;
-  const [refusal, setRefusal] = useState<string | undefined>(mustSignIn(token) ? '' : undefined);
+  const [refusal, setRefusal] = useState<string | undefined>(undefined);
   const [visit, setVisit] = useState(0);
   const onError = useCallback((error: ApiError): void => {
     if (error.kind === 'unauthorized') setRefusal(error.message);
@@ -167,8 +162,8 @@ function SignIn({ refusal, enter }: { refusal: string; enter: (token: string) =>
         />
         <button type="submit">Open the console</button>
         <p class="quiet">
-          Run {location.protocol === 'https:' ? <code>quarry console --name NAME</code> : <code>quarry console</code>}{' '}
-          on the host, and open the address that it prints. The browser keeps its token until this tab is closed.
+          Run <code>quarry console</code> on the host, and open the address that it prints. The browser keeps its token
+          until this tab is closed.
         </p>
       </form>
     </main>

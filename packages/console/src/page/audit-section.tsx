@@ -59,8 +59,8 @@ function latestLines(entries: readonly AuditEntry[]): readonly AuditEntry[] {
 
 function whoText(who: Caller): string {
   switch (who.via) {
-    case 'https':
-      return `${who.token} from ${who.address}`;
+    case 'console':
+      return `${who.name} in the console`;
     case 'socket':
       return `${who.claimedUser ?? `uid ${who.ownerUid}`} on the host`;
     case 'swarm':

@@ -252,7 +252,7 @@ export const madeLimits: LimitsView = {
   originReads: 8,
 };
 
-const who: Caller = { via: 'https', token: 'alice', role: 'control', address: '192.0.2.7' };
+const who: Caller = { via: 'console', name: 'alice', role: 'control' };
 
 export const madeAudit: readonly AuditEntry[] = [
   {

@@ -5,7 +5,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
   'Run:': ['seed', 'node', 'join'],
   'Images:': ['images', 'fetch', 'mount', 'prefetch', 'pin', 'purge', 'gc', 'watch'],
   'Understand:': ['status', 'doctor', 'explain', 'plan', 'rehearse', 'scan', 'console'],
-  'Operate:': ['config', 'limits', 'pause', 'resume', 'drain', 'undrain', 'ban', 'token', 'audit'],
+  'Operate:': ['config', 'limits', 'pause', 'resume', 'drain', 'undrain', 'ban', 'audit'],
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain', plan: 'rehearse' };
 
@@ -49,7 +49,7 @@ export function helpText(command: Command): string {
   return text;
 }
 
-/** For example `quarry token create`. */
+/** For example `quarry config show`. */
 export function fullName(command: Command): string {
   return command.parent ? `${fullName(command.parent)} ${command.name()}` : command.name();
 }

@@ -14,20 +14,11 @@ import type { ControlClient, SendCall } from '../control/control-client.ts';
 import { features } from '../features/index.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
-import { addAudit, addToken } from './access.ts';
+import { addAudit } from './audit.ts';
 import { addConfig, addKey } from './config.ts';
 import { addNode, addSeed, runNode } from './daemons.ts';
 import { addFetch } from './fetch.ts';
-import {
-  addClientFlags,
-  addConfigFlags,
-  addRemoteFlags,
-  clientKeys,
-  clientOf,
-  configOf,
-  flagsOf,
-  isRemote,
-} from './flags.ts';
+import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags.ts';
 import { addBan, addDrain, addLimits, addPause } from './operator.ts';
 import { addScan } from './scan.ts';
 import { addStatus } from './status.ts';
@@ -75,7 +66,6 @@ export function createProgram(context: CliContext): Command {
     })
     .helpCommand(false)
     .exitOverride();
-  addRemoteFlags(program);
   const cli = createCli(program, context);
   for (const add of [
     addSeed,
@@ -91,7 +81,6 @@ export function createProgram(context: CliContext): Command {
     addDrain,
     addBan,
     addAudit,
-    addToken,
     addKey,
     addConfig,
   ])
@@ -128,10 +117,9 @@ function report(error: unknown, isJson: boolean): void {
 export function createCli(program: Command, context: CliContext): Cli {
   return {
     program,
-    run(command, action, { hasAllSettings, settings = [], isLocalOnly } = {}) {
-      const addFlags = isLocalOnly ? addConfigFlags : addClientFlags;
+    run(command, action, { hasAllSettings, settings = [] } = {}) {
       const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
-      addFlags(command, keys, ['node.dataDirectory', ...settings]).action(() =>
+      addConfigFlags(command, keys, ['node.dataDirectory', ...settings]).action(() =>
         action(createSession(command, context), command.opts(), command.args),
       );
     },
@@ -143,7 +131,7 @@ function createSession(command: Command, context: CliContext): Session {
   const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
   let client: ControlClient | undefined;
   const send: SendCall = async <Result>(call: ControlCall<Result>, args = {}, options = {}) => {
-    client ??= await clientOf(command); // only once, because --token-file can be a pipe
+    client ??= clientOf(command);
     return await client.call(call, args, { ...usual, ...options });
   };
   return {
@@ -155,7 +143,6 @@ function createSession(command: Command, context: CliContext): Session {
       const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
       terminal.result(result, (displayed) => toText(displayed, names));
     },
-    isRemote: isRemote(command),
     config: () => configOf(command),
     flags: () => flagsOf(command),
     runNode: (file) => runNode(() => loadConfig({ file }), context),

@@ -97,7 +97,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
     ...section('Problems', problemLines(problems, isVerbose)),
     ...section('Cluster', brokenHostLines(status.swarm.members)),
-    ...section('Console', [status.console ?? 'run "quarry console" to open it in a browser']),
+    ...section('Console', ['run "quarry console" to open it in a browser']),
     ...(isVerbose
       ? ['', ...detailLines(status)]
       : ['', 'quarry status --verbose shows addresses, limits and the other hosts.']),

@@ -127,8 +127,6 @@ export interface DaemonStatus {
   readonly lazyFiles: readonly LazyFileView[];
   /** Downloads that ended today. */
   readonly today: DownloadTotals;
-  /** Address of the console in a browser. Null: it is off, because `control.listen` is not set. */
-  readonly console: string | null;
   /** What is wrong with this daemon or its host, in sentences. */
   readonly warnings: readonly string[];
   readonly addresses: readonly string[];
@@ -292,11 +290,6 @@ export interface BannedPeer {
   readonly host?: string | undefined;
   /** Unix milliseconds. */
   readonly sinceMs: number;
-}
-
-/** Address of the console in a browser. Null: the daemon only listens on its unix socket. */
-export function consoleAddress(listen: string, host: string): string | null {
-  return listen === '' ? null : `https://${listen.replace(/^(?:0\.0\.0\.0|\[::\]|\*)(?=:)/, host)}/`;
 }
 
 export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetView | undefined {

@@ -16,8 +16,6 @@ export interface AccessControl {
    * must not learn that.
    */
   admit(request: IncomingMessage, route: ControlRoute | undefined): Caller;
-  /** Whether the caller is on another machine. */
-  readonly isRemote: boolean;
   /** Headers of every answer. */
   readonly headers: Readonly<Record<string, string>>;
 }
@@ -37,8 +35,7 @@ export async function answerControl(
     const { pathname, searchParams } = parsedUrl(request.url);
     const found = routes.find(request.method ?? '', pathname);
     const caller = access.admit(request, found?.route);
-    if (!found || (access.isRemote && found.route.isLocalOnly === true))
-      throw noRoute(request.method, pathname, !found);
+    if (!found) throw noRoute(request.method, pathname);
     const { route, rest } = found;
     const body = route.method === 'GET' ? {} : await readBody(request);
     const { headers } = request;
@@ -55,12 +52,10 @@ function parsedUrl(url: string | undefined): URL {
   throw new ControlError('CONTROL_BAD_REQUEST', 'the request has an invalid path');
 }
 
-function noRoute(method: string | undefined, pathname: string, isNowhere: boolean): ControlError {
+function noRoute(method: string | undefined, pathname: string): ControlError {
   return new ControlError(
     'CONTROL_NO_ROUTE',
-    isNowhere
-      ? `this daemon does not support the request ${method} ${pathname}. It may run another version of Quarry than this command`
-      : `${method} ${pathname} works only on the host of the daemon, because it uses files there`,
+    `this daemon does not support the request ${method} ${pathname}. It may run another version of Quarry than this command`,
   );
 }
 

@@ -11,22 +11,14 @@ export type ControlErrorCode =
   | 'CONTROL_LOST'
   /** The control interface does not understand the request. */
   | 'CONTROL_BAD_REQUEST'
-  /** The control interface has no such path, or not over the network. */
+  /** The control interface has no such path. */
   | 'CONTROL_NO_ROUTE'
   /** The request is too large. */
   | 'CONTROL_TOO_LARGE'
-  /** The request has no token, or an unknown one. */
+  /** The console got no valid token, or a host got a command from a host that it does not trust. */
   | 'CONTROL_UNAUTHORIZED'
-  /** The token may look, but not change anything. */
+  /** The token of the console may read, but not change anything. */
   | 'CONTROL_ROLE_FORBIDDEN'
-  /** The daemon has another certificate than expected. No token was sent. */
-  | 'CONTROL_CERTIFICATE_MISMATCH'
-  /** A token, certificate or key file cannot be read or created, or other users can read it. */
-  | 'CONTROL_FILE_UNUSABLE'
-  /** No token has this name. */
-  | 'CONTROL_TOKEN_NOT_FOUND'
-  /** A token with this name exists. */
-  | 'CONTROL_TOKEN_EXISTS'
   /** The audit log could not be written, so the change was not made. */
   | 'CONTROL_UNRECORDED'
   /** The daemon reported an error. `details.codes` has its codes, the outermost first. */

@@ -1,6 +1,5 @@
 import { chmod, unlink } from 'node:fs/promises';
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { join } from 'node:path';
 import process from 'node:process';
 import {
   codesOf,
@@ -14,21 +13,18 @@ import {
 } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
-import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { answerControl, createRouteTable } from './answer-control.ts';
 import type { AccessControl, RouteTable } from './answer-control.ts';
 import { audited, auditRoutes } from './audit-log.ts';
 import type { AuditLog } from './audit-log.ts';
-import { createToken, listTokens, openConsole, revokeToken, showMetrics } from './control-api.ts';
+import type { ConsoleUser } from './console-sessions.ts';
+import { openConsole, showMetrics } from './control-api.ts';
 import { routeOf, textOf } from './control-call.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { createLoopbackConsole } from './loopback-console.ts';
-import type { LoopbackConsole } from './loopback-console.ts';
 import { claimSocket, closeServer, http, listenAddress, listenOn, refuseForeignPage } from './sockets.ts';
-import { loadTokenTable } from './token-table.ts';
-import type { TokenTable, TokenRole } from './token-table.ts';
 
 interface ControlDeps {
   readonly routes: readonly ControlRoute[];
@@ -36,25 +32,22 @@ interface ControlDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  readonly warnings: Warnings;
   /** The result is aborted while the store cannot be used. */
   readonly storeLoss?: (() => AbortSignal) | undefined;
 }
 
 const DISK_ANSWER_MS = 1000;
 
-/** The same routes on the unix socket and, where it is configured, over HTTPS. */
+/** Serves the routes on the unix socket, and in the web console when an operator opens it. */
 export async function openControl(config: Config, deps: ControlDeps, lifecycle: Lifecycle): Promise<void> {
-  const { socket, listen, certFile, keyFile } = config.control;
-  const tokens = await loadTokenTable(join(config.node.dataDirectory, 'control-tokens.json'), deps);
+  const { socket } = config.control;
   const { audit } = deps;
-  // Other users of this host can reach the console's port. Without a token they get only the empty page.
-  const consoleRoutes = (): RouteTable => createRouteTable(all.filter(({ path }) => path !== HEALTH_PATH));
-  const loopback = createLoopbackConsole({ ...deps, routes: consoleRoutes }, lifecycle);
-  const all = [...tokenRoutes(tokens, loopback), ...auditRoutes(audit), ...deps.routes].map((route) =>
-    audited(route, audit),
+  const recorded = [...auditRoutes(audit), ...deps.routes].map((route) => audited(route, audit));
+  const loopback = createLoopbackConsole({ ...deps, routes: recorded }, lifecycle);
+  const consoleRoute = routeOf(openConsole, ({ args }) =>
+    loopback.open({ name: textOf(args, 'name'), role: roleOf(args) }),
   );
-  const routes = createRouteTable(all);
+  const routes = createRouteTable([audited(consoleRoute, audit), ...recorded]);
   try {
     // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
     const tryDisk = (options: AbortOptions) =>
@@ -75,32 +68,9 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
       });
     deps.logger.warn('cannot create the control socket. Commands find the daemon at another path', { spare, error });
   }
-  if (listen === '') return;
-  const { serveRemoteControl } = await import('./remote-control.ts');
-  const address = await serveRemoteControl({ ...deps, routes, tokens }, { listen, certFile, keyFile }, lifecycle);
-  deps.logger.info('the HTTPS server for the console and remote commands listens', {
-    url: `https://${address}`,
-    tokens: tokens.list().length,
-  });
-  if (tokens.list().length === 0)
-    deps.logger.warn('the console needs a token to sign in. Create one with "quarry token create"');
 }
 
-/** Only the unix socket has these calls, so the holder of a token cannot make another one. */
-function tokenRoutes(tokens: TokenTable, loopback: LoopbackConsole): readonly ControlRoute[] {
-  return [
-    routeOf(createToken, async ({ args }) => ({ token: await tokens.create(textOf(args, 'name'), roleOf(args)) })),
-    routeOf(revokeToken, ({ args }) => {
-      const name = textOf(args, 'name');
-      const ended = loopback.revoke(name);
-      return ended && !tokens.list().some((token) => token.name === name) ? ended : tokens.revoke(name);
-    }),
-    routeOf(openConsole, ({ args }) => loopback.open(textOf(args, 'name'), roleOf(args))),
-    routeOf(listTokens, () => tokens.list()),
-  ];
-}
-
-function roleOf({ role }: { readonly role?: unknown }): TokenRole {
+function roleOf({ role }: { readonly role?: unknown }): ConsoleUser['role'] {
   if (role === 'view' || role === 'control') return role;
   throw new ControlError('CONTROL_BAD_REQUEST', '"role" must be "view" or "control"');
 }
@@ -113,7 +83,6 @@ const MAX_USER_LENGTH = 64;
  * forwarded port.
  */
 const socketAccess: AccessControl = {
-  isRemote: false,
   headers: {},
   admit(request) {
     refuseForeignPage(request);
@@ -142,11 +111,6 @@ export async function serveControl(routes: RouteTable, socketPath: string, lifec
 const HEALTH_PATH = '/healthz';
 
 export type HealthCheck = () => Extract<ControlAnswer, { kind: 'bytes' }>;
-
-/** The health check on the control interface. It needs no token, so that a load balancer can call it. */
-export function healthRoute(checkHealth: HealthCheck): ControlRoute {
-  return { method: 'GET', path: HEALTH_PATH, role: 'public', handle: checkHealth };
-}
 
 /** Serves /metrics and /healthz over TCP, without a token. */
 export async function serveMetrics(

@@ -1,64 +1,119 @@
 /**
- * The console without a certificate: plain HTTP on 127.0.0.1, from the first `quarry console` until the daemon stops.
- * Its tokens exist only in memory and work only on this port. So a program that gets the port after the daemon has
- * stopped receives only worthless tokens from open browsers.
+ * Serves the web console: plain HTTP on 127.0.0.1, from the first `quarry console` until the daemon stops. Other users
+ * of this host can reach the port, so each call needs a token. Without one they get only the empty page.
  */
-import { createSemaphore } from '@quarry/runtime';
-import type { Lifecycle, Random } from '@quarry/runtime';
-import type { RouteTable } from './answer-control.ts';
-import type { TokenServerDeps } from './remote-control.ts';
-import { http, refuseForeignPage } from './sockets.ts';
-import { findToken, makeToken, tokenView } from './token-table.ts';
-import type { TokenEntry, TokenRole, TokenView } from './token-table.ts';
+import type { IncomingMessage, ServerOptions } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { createClientConnections, createSemaphore } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import { answerControl, createRouteTable } from './answer-control.ts';
+import type { AccessControl } from './answer-control.ts';
+import { actionOf } from './audit-log.ts';
+import type { AuditLog } from './audit-log.ts';
+import { createConsoleSessions } from './console-sessions.ts';
+import type { ConsoleSessions, ConsoleUser } from './console-sessions.ts';
+import type { Caller, ControlRoute } from './control-call.ts';
+import { ControlError } from './control-error.ts';
+import { closeServer, http, listenOn, refuseForeignPage } from './sockets.ts';
 
 /** The same port each time lets operators keep their tunnel. */
 const USUAL_PORT = 9748;
-export const SESSION_HOURS = 12;
-const SESSION_MS = SESSION_HOURS * 3_600_000;
-/** A further token replaces the oldest one. */
-const MAX_SESSIONS = 64;
+const ANY_PORT = 0;
 
-export interface LoopbackConsole {
-  /** Rejects with ControlError. */
-  open(name: string, role: TokenRole): Promise<{ port: number; token: string; expiresAtMs: number }>;
-  /** Ends all tokens with this name. Returns the last of them. */
-  revoke(name: string): TokenView | undefined;
+/** A slow or silent client costs a connection only for these times. */
+const SERVER_LIMITS: ServerOptions = {
+  headersTimeout: 10_000,
+  requestTimeout: 30_000,
+  keepAliveTimeout: 10_000,
+  maxHeaderSize: 16 * 1024,
+};
+const CONNECTIONS = { maxConnections: 512, fileShare: 1 / 8, requestMs: 1000 };
+
+/**
+ * The page may not load other sites, run inline scripts, be framed or be cached. The browser sends a token only where
+ * the page's own script adds it, so no other site can make the browser send a valid request.
+ */
+export const securityHeaders: Readonly<Record<string, string>> = Object.freeze({
+  'content-security-policy':
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+  'x-content-type-options': 'nosniff',
+  'x-frame-options': 'DENY',
+  'referrer-policy': 'no-referrer',
+  'cross-origin-opener-policy': 'same-origin',
+  'cross-origin-resource-policy': 'same-origin',
+  'cache-control': 'no-store',
+});
+
+interface ConsoleDeps {
+  /** The console answers those that are not `isLocalOnly`. */
+  readonly routes: readonly ControlRoute[];
+  readonly audit: Pick<AuditLog, 'refused'>;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
 }
 
-export function createLoopbackConsole(
-  deps: Omit<TokenServerDeps, 'routes' | 'tokens'> & { readonly routes: () => RouteTable; readonly random: Random },
-  lifecycle: Lifecycle,
-): LoopbackConsole {
-  const { clock } = deps;
+export interface LoopbackConsole {
+  /** Begins a session. The first one opens the port. Rejects with ControlError. */
+  open(user: ConsoleUser): Promise<{ port: number; token: string; expiresAtMs: number }>;
+}
+
+export function createLoopbackConsole(deps: ConsoleDeps, lifecycle: Lifecycle): LoopbackConsole {
+  const sessions = createConsoleSessions(deps);
+  const routes = createRouteTable(deps.routes.filter(({ isLocalOnly }) => isLocalOnly !== true));
   const opening = createSemaphore(1);
-  let sessions: readonly (TokenEntry & { readonly endsAtMs: number })[] = [];
   let port: number | undefined;
-  const valid = () => sessions.filter(({ endsAtMs }) => clock.now() < endsAtMs);
+
   const listen = async (wanted: number): Promise<number> => {
-    const { serverLimits, serveWithTokens } = await import('./remote-control.ts');
-    return await serveWithTokens(
-      { ...deps, routes: deps.routes(), tokens: { find: (token) => findToken(valid(), token) } },
-      http.createServer(serverLimits),
-      {
-        host: '127.0.0.1',
-        port: wanted,
-        check: (request, route) => refuseForeignPage(request, { mayLink: route?.role === 'public' }),
-      },
-      lifecycle,
-    );
+    const server = http.createServer(SERVER_LIMITS);
+    const clients = createClientConnections(deps.clock, CONNECTIONS);
+    clients.guard(server);
+    server.on('request', (request, response) => {
+      const admit: AccessControl['admit'] = (_, route) => {
+        refuseForeignPage(request, { mayLink: route?.role === 'public' });
+        if (route?.role === 'public') return { via: 'console', name: '', role: 'public' };
+        const caller = { via: 'console', ...userOf(request, sessions) } as const;
+        if (route?.role === 'control' && caller.role !== 'control') throw refusal(caller, route, deps.audit);
+        clients.accept(response, caller.name);
+        return caller;
+      };
+      const answering = { routes, access: { admit, headers: securityHeaders }, closing: lifecycle.signal };
+      clients.answer(response, () => void answerControl(answering, request, response));
+    });
+    await listenOn(server, wanted, '127.0.0.1');
+    lifecycle.onClose('the console', () => closeServer(server, clients));
+    return (server.address() as AddressInfo).port;
   };
+  const listenOnFreePort = (error: unknown): Promise<number> => {
+    deps.logger.info('the usual port of the console is taken, so it uses another one', { error });
+    return listen(ANY_PORT);
+  };
+
   return {
-    open: (name, role) =>
+    open: (user) =>
       opening.run(async () => {
-        const { token, entry } = makeToken(deps, name, role);
-        port ??= await listen(USUAL_PORT).catch(() => listen(0));
-        sessions = [...valid(), { ...entry, endsAtMs: clock.now() + SESSION_MS }].slice(-MAX_SESSIONS);
-        return { port, token, expiresAtMs: entry.createdMs + SESSION_MS };
+        const session = sessions.begin(user);
+        port ??= await listen(USUAL_PORT).catch(listenOnFreePort);
+        return { port, ...session };
       }),
-    revoke(name) {
-      const last = valid().findLast((session) => session.name === name);
-      sessions = sessions.filter((session) => session.name !== name);
-      return last && tokenView(last);
-    },
   };
+}
+
+/** @throws ControlError CONTROL_UNAUTHORIZED */
+function userOf({ headers }: IncomingMessage, sessions: ConsoleSessions): ConsoleUser {
+  const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1];
+  if (token === undefined) throw new ControlError('CONTROL_UNAUTHORIZED', 'the console needs a token');
+  const user = sessions.find(token);
+  if (!user) throw new ControlError('CONTROL_UNAUTHORIZED', 'the token is wrong, or has expired');
+  return user;
+}
+
+/** Records that a caller who may only read has tried to change something, and returns the error for it. */
+function refusal(who: Caller, route: ControlRoute, audit: ConsoleDeps['audit']): ControlError {
+  const error = new ControlError(
+    'CONTROL_ROLE_FORBIDDEN',
+    'this token can only read. For changes, run "quarry console --role control"',
+  );
+  audit.refused({ action: actionOf(route.path), who, error });
+  return error;
 }

@@ -3,7 +3,7 @@ import { digestBackend, imageRef } from '@quarry/content';
 import type { ImageRef, PackId } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';
-import { consoleAddress, limitsOf, originBudgetOf } from '../common/call-types.ts';
+import { limitsOf, originBudgetOf } from '../common/call-types.ts';
 import type { ActivityView, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { groupByVersion } from '../common/host-versions.ts';
@@ -80,7 +80,6 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         activity: activityView(deps),
         lazyFiles,
         today: deps.history.totals.today(),
-        console: consoleAddress(deps.config.control.listen, self.host),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
         addresses: network.addresses(),
         digest: `${digestBackend.kind}, ${digestBackend.name}`,

@@ -134,8 +134,8 @@ function whoText(caller: Caller): string {
   switch (caller.via) {
     case 'socket':
       return `user ${caller.claimedUser ?? ''} on the unix socket`;
-    case 'https':
-      return `token ${caller.token}`;
+    case 'console':
+      return `${caller.name} in the console`;
     case 'swarm':
       return `member ${caller.peer}`;
   }

@@ -75,7 +75,7 @@ printf '%s\\n' "\${COMPREPLY[@]}"`;
 
 test('bash completes commands, their subcommands and their options', () => {
   expect(complete('quarry', 'pr')).toEqual(['prefetch']);
-  expect(complete('quarry', 'token', 'c')).toEqual(['create', 'certificate']);
-  expect(complete('quarry', 'token', 'create', '--ro')).toEqual(['--role']);
+  expect(complete('quarry', 'config', 's')).toEqual(['show']);
+  expect(complete('quarry', 'config', 'show', '--js')).toEqual(['--json']);
   expect(complete('quarry', 'purge', 'debian-12', '--dr')).toEqual(['--dry-run']);
 });

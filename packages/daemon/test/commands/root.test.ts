@@ -1,12 +1,11 @@
 // Root often types what the daemon's own user will have to read: as root only can it be tested.
-import { chown, lchown, mkdir, mkdtemp, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { chown, lchown, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { describeIf } from '../../../../test/setup/describe-with.ts';
 import { openImageTarget } from '../../src/commands/image-target.ts';
 import { refusePlantedLinks } from '../../src/commands/data-directory.ts';
-import { makeCertificate } from '../../src/control/certificate.ts';
 
 const USER = 65_534;
 let directory: string;
@@ -34,10 +33,4 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
       await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
     },
   );
-
-  test('a certificate and its key belong to whom their directory belongs to', async () => {
-    const { certFile, keyFile } = await makeCertificate({ directory, names: ['localhost'], days: 1 });
-    for (const path of [certFile, keyFile]) expect(await stat(path)).toMatchObject({ uid: USER, gid: USER });
-    expect((await stat(keyFile)).mode & 0o777).toBe(0o600);
-  });
 });

@@ -24,7 +24,6 @@ const newNode: DaemonStatus = {
   uptimeMs: 90_000,
   activity: { downloads: [], reads: [], sentBytesPerSecond: 0, receivedBytesPerSecond: 0, originBytesPerSecond: 0 },
   today: { sinceMs: midnightMs, images: 0, failed: 0, bytesBySource: none },
-  console: 'https://compute-07:4749/',
   warnings: [],
   addresses: [`/ip4/10.0.0.7/tcp/4747/p2p/${ownId}`],
   digest: 'native, blake3-napi',
@@ -71,7 +70,7 @@ Today      no images downloaded yet
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   none
-Console    https://compute-07:4749/
+Console    run "quarry console" to open it in a browser
 
 quarry status --verbose shows addresses, limits and the other hosts.`);
 });
@@ -119,7 +118,7 @@ Today      9 images downloaded, 83.0 GiB: 50.0 GiB from this disk, 30.0 GiB from
 Tracker    storage-1
 Versions   0.1.0 on all 2 hosts
 Problems   none
-Console    https://compute-07:4749/
+Console    run "quarry console" to open it in a browser
 
 quarry status --verbose shows addresses, limits and the other hosts.`);
   expect(statusLine({ status: busyNode, health: well })).toBe(
@@ -141,7 +140,6 @@ test('a seeder that reads an image', () => {
       sentBytesPerSecond: 900 * MIB,
     },
     network: { ...newNode.network, bulk: { sentBytes: 84 * GIB, receivedBytes: 0 } },
-    console: null,
   };
   expect(textOf(seeder)).toBe(`\
 storage-1 is healthy. Seeder in zone store, running for 3.0 h, with 2 other hosts.
@@ -188,7 +186,7 @@ Problems   ERROR: the disk is full
            warning: an operator paused reads from Glance
              To continue, run "quarry resume".
            warning: 1 file or image cannot be used: notes.txt: it is not a disk image
-Console    https://compute-07:4749/
+Console    run "quarry console" to open it in a browser
 
 quarry status --verbose shows addresses, limits and the other hosts.`);
 });

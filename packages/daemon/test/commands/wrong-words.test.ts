@@ -43,7 +43,7 @@ test('a command without a daemon says how to start one, and creates nothing', as
   const directory = await mkdtemp(join(tmpdir(), 'quarry-idle-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const data = join(directory, 'data');
-  for (const words of [['fetch', 'debian-12', '-'], ['images'], ['pin'], ['gc'], ['token', 'list'], ['audit']]) {
+  for (const words of [['fetch', 'debian-12', '-'], ['images'], ['pin'], ['gc'], ['console'], ['audit']]) {
     const { code, err } = await run(...words, '--data', data);
     expect(code, words[0]).toBe(4);
     expect(err).toContain('no daemon');

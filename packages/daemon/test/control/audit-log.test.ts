@@ -6,12 +6,12 @@ import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { audited, createAuditLog } from '../../src/control/audit-log.ts';
 import type { AuditLog, AuditLogOptions } from '../../src/control/audit-log.ts';
-import { createToken } from '../../src/control/control-api.ts';
+import { openConsole } from '../../src/control/control-api.ts';
 import { routeOf } from '../../src/control/control-call.ts';
 import type { Caller } from '../../src/control/control-call.ts';
 import { ControlError } from '../../src/control/control-error.ts';
 
-const who: Caller = { via: 'https', token: 'carl', role: 'control', address: '192.0.2.1' };
+const who: Caller = { via: 'console', name: 'carl', role: 'control' };
 const everything = { sinceMs: 0, limit: 1000 };
 let directory: string;
 let path: string;
@@ -124,14 +124,14 @@ test('a file that others may read is closed to them before anything is written',
 
 test('refused attempts are recorded, and repeating them does not fill the log', async () => {
   const log = openLog();
-  const lena: Caller = { via: 'https', token: 'lena', role: 'view', address: '192.0.2.2' };
+  const lena: Caller = { via: 'console', name: 'lena', role: 'view' };
   const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'the token "lena" may look, not change');
   for (let i = 0; i < 1000; i += 1) log.refused({ action: 'purge', who: lena, error });
   log.refused({ action: 'ban', who: lena, error });
   const entries = await log.read(everything);
   expect(entries.map(({ action, phase }) => `${action} ${phase}`)).toEqual(['purge failed', 'ban failed']);
   expect(entries.at(-1)).toMatchObject({ who: lena, error: { code: 'CONTROL_ROLE_FORBIDDEN' } });
-  for (let i = 0; i < 1000; i += 1) log.refused({ action: 'ban', who: { ...lena, address: `${i}` }, error });
+  for (let i = 0; i < 1000; i += 1) log.refused({ action: 'ban', who: { ...lena, name: `${i}` }, error });
   expect((await log.read(everything)).length).toBe(64);
   await clock.advance(3_600_000);
   log.refused({ action: 'purge', who: lena, error });
@@ -142,15 +142,15 @@ test('refused attempts are recorded, and repeating them does not fill the log', 
 test('a route that changes something is recorded without saying so, and what it returns is not', async () => {
   const log = openLog();
   const route = audited(
-    routeOf(createToken, () => ({ token: 'secret' })),
+    routeOf(openConsole, () => ({ port: 1, token: 'secret', expiresAtMs: 0 })),
     log,
   );
   const signal = new AbortController().signal;
   const request = { rest: '', query: new URLSearchParams(), headers: {}, body: { name: 'alice' }, caller: who, signal };
   const answer = await route.handle(request);
-  expect(answer.kind === 'work' && (await answer.run({ signal }))).toEqual({ token: 'secret' });
+  expect(answer.kind === 'work' && (await answer.run({ signal }))).toMatchObject({ token: 'secret' });
   const text = await readFile(path, 'utf8');
-  expect(text).toContain('"action":"token/create"');
+  expect(text).toContain('"action":"console"');
   expect(text).toContain('alice');
   expect(text).not.toContain('secret');
 });

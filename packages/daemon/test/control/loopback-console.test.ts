@@ -4,29 +4,39 @@ import type { IncomingMessage } from 'node:http';
 import { connect } from 'node:net';
 import { createLifecycle, createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { createRouteTable } from '../../src/control/answer-control.ts';
-import { evictPacks, openConsole } from '../../src/control/control-api.ts';
-import { routeOf, view } from '../../src/control/control-call.ts';
+import type { RefusedAttempt } from '../../src/control/audit-log.ts';
+import { routeOf, view, work } from '../../src/control/control-call.ts';
 import { createLoopbackConsole } from '../../src/control/loopback-console.ts';
 
 function start() {
-  const [clock, lifecycle] = [createVirtualClock(), createLifecycle()];
+  const clock = createVirtualClock();
+  const lifecycle = createLifecycle();
   onTestFinished(() => lifecycle.close());
-  const routes = () =>
-    createRouteTable([
-      routeOf(view('/', { role: 'public' }), () => 'page'),
-      routeOf(view('/v1/thing'), () => 'secret'),
-      routeOf(evictPacks, () => ({}) as never),
-      routeOf(openConsole, () => ({}) as never),
-    ]);
-  const deps = { routes, clock, random: systemRandom, logger: silentLogger, audit: { refused() {} } };
-  return { clock, ...createLoopbackConsole(deps, lifecycle) };
+  const changes: unknown[] = [];
+  const refusals: RefusedAttempt[] = [];
+  const routes = [
+    routeOf(view('/', { role: 'public' }), () => 'page'),
+    routeOf(view('/v1/thing'), () => 'secret'),
+    routeOf(work('/v1/gc'), ({ caller }) => changes.push(caller)),
+    routeOf(work('/v1/seed', { isLocalOnly: true }), ({ caller }) => changes.push(caller)),
+  ];
+  const audit = { refused: (attempt: RefusedAttempt) => void refusals.push(attempt) };
+  const loopback = createLoopbackConsole(
+    { routes, clock, random: systemRandom, logger: silentLogger, audit },
+    lifecycle,
+  );
+  return { clock, changes, refusals, open: (name: string, role: 'view' | 'control') => loopback.open({ name, role }) };
 }
 
-async function statusOf({ port, token }: { port: number; token?: string }, line = 'GET /v1/thing', more = {}) {
+async function statusOf(
+  { port, token }: { port: number; token?: string },
+  line = 'GET /v1/thing',
+  more = {},
+  body = '',
+) {
   const [method, path] = line.split(' ');
   const headers = { ...(token && { authorization: `Bearer ${token}` }), ...more };
-  const sent = request({ host: '127.0.0.1', port, method, path, headers, agent: false }).end();
+  const sent = request({ host: '127.0.0.1', port, method, path, headers, agent: false }).end(body);
   const [answer] = (await once(sent, 'response')) as [IncomingMessage];
   await once(answer.resume(), 'end');
   return answer.statusCode;
@@ -40,7 +50,9 @@ test('a token works at once, also through a tunnel with another port, and only w
     expect(await statusOf(looker, undefined, { host, origin: `http://${host}` })).toBe(200);
   expect(await statusOf(looker, 'POST /v1/gc')).toBe(403);
   expect(await statusOf(changer, 'POST /v1/gc')).toBe(200);
-  expect(await statusOf(changer, 'POST /v1/console')).toBe(404);
+  expect(await statusOf(changer, 'POST /v1/seed')).toBe(404);
+  expect(daemon.changes).toEqual([{ via: 'console', name: 'b', role: 'control' }]);
+  expect(daemon.refusals).toMatchObject([{ action: 'gc', who: { name: 'a' } }]);
 });
 
 test('other users, other sites and other addresses get no data', async () => {
@@ -59,17 +71,49 @@ test('other users, other sites and other addresses get no data', async () => {
   await expect(once(connect(port, '127.0.0.2'), 'connect')).rejects.toThrow('ECONNREFUSED');
 });
 
+test('without a valid token, nothing changes, and no answer shows whether a path exists', async () => {
+  const daemon = start();
+  const { port } = await daemon.open('a', 'control');
+  for (const authorization of [
+    '',
+    'Basic bGVuYTpsZW5h',
+    `Bearer quarry_${'A'.repeat(43)}`,
+    `Bearer ${'q'.repeat(1e4)}`,
+  ])
+    for (const line of ['POST /v1/gc', 'GET /v1/thing', 'POST /v1/seed', 'POST /v1/nothing'])
+      expect(await statusOf({ port }, line, { authorization }), line).toBe(401);
+  expect(daemon.changes).toEqual([]);
+});
+
+test('a request that is too large, or no JSON object, changes nothing', async () => {
+  const daemon = start();
+  const session = await daemon.open('a', 'control');
+  const post = (body: string) => statusOf(session, 'POST /v1/gc', {}, body);
+  expect(await post(JSON.stringify({ x: 'y'.repeat(2 ** 20) }))).toBe(413);
+  expect(await post('[1]')).toBe(400);
+  expect(await post('{')).toBe(400);
+  expect(daemon.changes).toEqual([]);
+});
+
+test('the page may load nothing from elsewhere, and other sites may not read it', async () => {
+  const { port } = await start().open('a', 'view');
+  const { headers } = await fetch(`http://127.0.0.1:${port}/`, { headers: { connection: 'close' } });
+  expect(headers.get('content-security-policy')).toContain("default-src 'none'");
+  expect(headers.get('cache-control')).toBe('no-store');
+  expect(headers.get('x-content-type-options')).toBe('nosniff');
+  expect(headers.get('access-control-allow-origin')).toBeNull();
+});
+
 test('a second daemon gets another port, and refuses the tokens of the first', async () => {
   const [first, second] = [await start().open('a', 'view'), await start().open('a', 'view')];
   expect(await statusOf(second)).toBe(200);
   expect(await statusOf({ ...second, token: first.token })).toBe(401);
 });
 
-test('a token ends after 12 hours, when it is revoked, or after 64 later ones', async () => {
+test('a token ends after 12 hours, or after 64 later ones', async () => {
   const daemon = start();
-  const [oldest, revoked] = [await daemon.open('a', 'view'), await daemon.open('b', 'view')];
-  expect(daemon.revoke('b')).toMatchObject({ name: 'b' });
-  expect([await statusOf(oldest), await statusOf(revoked)]).toEqual([200, 401]);
+  const oldest = await daemon.open('a', 'view');
+  expect(await statusOf(oldest)).toBe(200);
   let latest = oldest;
   for (let made = 0; made < 64; made += 1) latest = await daemon.open('a', 'view');
   await daemon.clock.advance(12 * 3_600_000 - 1);

@@ -6,11 +6,11 @@ import { createLifecycle } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
-import { consoleAddress, limitsOf } from '../../common/call-types.ts';
-import { createToken, openConsole } from '../../control/control-api.ts';
+import { limitsOf } from '../../common/call-types.ts';
+import { SESSION_HOURS } from '../../control/console-sessions.ts';
+import type { ConsoleUser } from '../../control/console-sessions.ts';
+import { openConsole } from '../../control/control-api.ts';
 import { view } from '../../control/control-call.ts';
-import { SESSION_HOURS } from '../../control/loopback-console.ts';
-import type { TokenRole } from '../../control/token-table.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
@@ -64,38 +64,28 @@ function addCommands(cli: Cli): void {
   const command = cli.program
     .command('console')
     .description('Print an address that opens the web console, here or through an SSH tunnel')
-    .option('--name <name>', 'Name in the audit log. With control.listen: create a lasting token for that port')
+    .option('--name <name>', 'Your name, for the audit log', 'console')
     .addOption(
       new Option('--role <role>', '"view" can look, "control" can also change settings')
         .choices(['view', 'control'])
         .default('view'),
     )
     .addHelpText('after', examples('quarry console', 'quarry console --name alice --role control'));
-  cli.run(
-    command,
-    async ({ config, send, terminal }, { name: given, role }: { name?: string; role: TokenRole }) => {
-      const https = consoleAddress(config().control.listen, hostname());
-      const name = given ?? 'console';
-      // browsers do not send the part after # to the server
-      if (https !== null && given !== undefined) {
-        const address = `${https}#token=${(await send(createToken, { name, role })).token}`;
-        return terminal.result({ url: https, name, role, address }, () => address);
-      }
-      const { port, token, expiresAtMs } = await send(openConsole, { name, role });
-      // Not "localhost": another user could listen on the same port of ::1.
-      const url = `http://127.0.0.1:${port}/`;
-      const address = `${url}#token=${token}`;
-      const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
-      terminal.result({ url: https ?? url, name, role, address, tunnel, expiresAtMs }, () =>
-        [
-          address,
-          '',
-          `On another machine, first run: ${tunnel}`,
-          `Whoever has this address can ${role === 'view' ? 'look' : 'look and change settings'}, for ${SESSION_HOURS} hours or until the daemon restarts.`,
-          ...(https === null ? [] : [`For ${https}, "quarry console --name NAME" creates a token.`]),
-        ].join('\n'),
-      );
-    },
-    { settings: ['control.listen'], isLocalOnly: true },
-  );
+  cli.run(command, async ({ send, terminal }, { name, role }: ConsoleUser) => {
+    const { port, token, expiresAtMs } = await send(openConsole, { name, role });
+    // Not "localhost": another user could listen on the same port of ::1.
+    const url = `http://127.0.0.1:${port}/`;
+    // Browsers do not send the part after # to the server.
+    const address = `${url}#token=${token}`;
+    const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
+    const rights = role === 'view' ? 'read' : 'read and change settings';
+    terminal.result({ url, name, role, address, tunnel, expiresAtMs }, () =>
+      [
+        address,
+        '',
+        `On another machine, first run: ${tunnel}`,
+        `Anyone with this address can ${rights}, for ${SESSION_HOURS} hours or until the daemon restarts.`,
+      ].join('\n'),
+    );
+  });
 }

@@ -8,11 +8,11 @@ import type { BannedPeer } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
 
-/** The caller by the name of its token, or as the command line claims. Over HTTPS, the role of the token decides. */
+/** The name of the caller, and whether it may change anything. */
 export function rightsOf(caller: Caller): Pick<SessionView, 'caller' | 'mayControl'> {
   switch (caller.via) {
-    case 'https':
-      return { caller: caller.token, mayControl: caller.role === 'control' };
+    case 'console':
+      return { caller: caller.name, mayControl: caller.role === 'control' };
     case 'socket':
       return { caller: caller.claimedUser ?? `uid ${caller.ownerUid}`, mayControl: true };
     case 'swarm':

@@ -100,7 +100,7 @@ function addCommands(cli: Cli): void {
       const { terminal } = session;
       const isThorough = quick !== true;
       const findings = [...(await runChecks(session, isThorough)).findings];
-      if (!session.isRemote) findings.push(...(await examineNova(session)));
+      findings.push(...(await examineNova(session)));
       if (verify) findings.push(await examineChunks(session));
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
@@ -111,11 +111,11 @@ function addCommands(cli: Cli): void {
 }
 
 /** Runs the checks in the daemon, or in this process if no daemon runs. */
-async function runChecks({ send, isRemote, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
+async function runChecks({ send, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
   try {
     return await send(examineHost, { isThorough });
   } catch (error) {
-    if (isRemote || !codesOf(error).includes('CONTROL_NO_DAEMON')) throw error;
+    if (!codesOf(error).includes('CONTROL_NO_DAEMON')) throw error;
   }
   const checks = await import('./examine.ts');
   const host = {

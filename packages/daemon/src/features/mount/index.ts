@@ -37,22 +37,17 @@ function addCommands(cli: Cli): void {
     .description('Use an image as a disk while it still downloads')
     .option('--timeout <duration>', 'A read fails if no host sends its bytes within this time', '2m')
     .addHelpText('after', `${MOUNT_HELP}\n${examples(...MOUNT_EXAMPLES)}`);
-  cli.run(
-    mountCommand,
-    async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
-      const timeoutMs = duration.parse(timeout) ?? 0;
-      if (!(timeoutMs >= 1 && timeoutMs < Infinity)) throw badOption('--timeout', timeout, duration.description);
-      const { mountImage } = await import('./commands.ts');
-      await mountImage(session, { image, path, timeoutMs });
-    },
-    { isLocalOnly: true },
-  );
+  cli.run(mountCommand, async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
+    const timeoutMs = duration.parse(timeout) ?? 0;
+    if (!(timeoutMs >= 1 && timeoutMs < Infinity)) throw badOption('--timeout', timeout, duration.description);
+    const { mountImage } = await import('./commands.ts');
+    await mountImage(session, { image, path, timeoutMs });
+  });
   const filesCommand = cli.program
     .command('files')
     .description('Serve the lazy base files of Nova, as root')
     .addHelpText('after', examples('systemctl enable --now quarry-files', 'sudo quarry files'));
   cli.run(filesCommand, async (session) => await (await import('./commands.ts')).serveFiles(session), {
-    isLocalOnly: true,
     hasAllSettings: true,
   });
 }

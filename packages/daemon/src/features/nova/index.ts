@@ -81,15 +81,11 @@ function addCommands(cli: Cli): void {
       'after',
       examples('sudo quarry base-directory', 'sudo quarry base-directory --config /etc/quarry/quarry.toml'),
     );
-  cli.run(
-    command,
-    async (session, options: { readonly user: string; readonly link: string }) => {
-      const given = novaSectionOf(session.config());
-      const { provideBaseDirectory } = await import('@quarry/nova/host');
-      await provideBaseDirectory(resolve(given.instancesPath, '_base'), { ...options, isOn: writesNovaFiles(given) });
-    },
-    { isLocalOnly: true },
-  );
+  cli.run(command, async (session, options: { readonly user: string; readonly link: string }) => {
+    const given = novaSectionOf(session.config());
+    const { provideBaseDirectory } = await import('@quarry/nova/host');
+    await provideBaseDirectory(resolve(given.instancesPath, '_base'), { ...options, isOn: writesNovaFiles(given) });
+  });
 }
 
 function addPlacerCommand(cli: Cli): void {
@@ -106,12 +102,8 @@ function addPlacerCommand(cli: Cli): void {
         'sudo -u nova quarry placer --listen /var/lib/nova/quarry-placer.sock',
       ),
     );
-  cli.run(
-    command,
-    async (session, options: PlacerOptions) => {
-      const { runPlacer } = await import('./run-placer.ts');
-      await runPlacer(options, session);
-    },
-    { isLocalOnly: true },
-  );
+  cli.run(command, async (session, options: PlacerOptions) => {
+    const { runPlacer } = await import('./run-placer.ts');
+    await runPlacer(options, session);
+  });
 }

@@ -93,9 +93,9 @@ describe('fetches', () => {
   });
 });
 
-test('only a token with the role control may change anything over HTTPS', () => {
+test('only a token with the role control may change anything in the console', () => {
   const mayControl = (role: 'view' | 'control' | 'public'): boolean =>
-    rightsOf({ via: 'https', token: 't', role, address: 'x' }).mayControl;
+    rightsOf({ via: 'console', name: 't', role }).mayControl;
   expect([mayControl('view'), mayControl('control'), mayControl('public')]).toEqual([false, true, false]);
   expect(rightsOf({ via: 'socket', ownerUid: 0, claimedUser: undefined })).toEqual({
     caller: 'uid 0',

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { createServer as createHttpsServer } from 'node:https';
@@ -7,7 +8,6 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { SwarmError } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { makeCertificate } from '../../../src/control/certificate.ts';
 import { checkDisk } from '../../../src/features/doctor/checks/disk.ts';
 import { checkBudget, describeGlance } from '../../../src/features/doctor/checks/glance.ts';
 import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
@@ -36,7 +36,10 @@ describe('the doctor', () => {
   });
 
   test('trusts origin.caFile when no daemon runs', async () => {
-    const { certFile, keyFile } = await makeCertificate({ directory: ward.directory, names: ['127.0.0.1'], days: 1 });
+    const certFile = join(ward.directory, 'glance.crt');
+    const keyFile = join(ward.directory, 'glance.key');
+    const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1'.split(' ');
+    execFileSync('openssl', [...request, '-keyout', keyFile, '-out', certFile], { stdio: 'ignore' });
     const keys = { cert: await readFile(certFile), key: await readFile(keyFile) };
     const server = createHttpsServer(keys, (_, response) => response.writeHead(300).end());
     onTestFinished(() => void server.close());

@@ -186,7 +186,6 @@ function portsOf({ network, gateway, control }: ExaminedHost['config']): Port[] 
     ...multiaddrs('network.bulkListen', network.bulkListen),
     ...plain('gateway.listen', gateway.listen),
     ...plain('control.metricsListen', control.metricsListen),
-    ...plain('control.listen', control.listen),
   ];
 }
 

@@ -1,0 +1,56 @@
+/**
+ * The tokens of the web console. They exist only in memory, so a program that gets the console's port after the daemon
+ * has stopped receives only worthless tokens from open browsers.
+ */
+import { createHash } from 'node:crypto';
+import { setRecent } from '@quarry/runtime';
+import type { Clock, Random } from '@quarry/runtime';
+import { ControlError } from './control-error.ts';
+
+export const SESSION_HOURS = 12;
+const SESSION_MS = SESSION_HOURS * 3_600_000;
+/** A further session replaces the oldest one. */
+const MAX_SESSIONS = 64;
+const TOKEN_BYTES = 32;
+const NAME = /^[\w.@-]{1,64}$/;
+
+export interface ConsoleUser {
+  /** For the audit log. */
+  readonly name: string;
+  readonly role: 'view' | 'control';
+}
+
+export interface ConsoleSessions {
+  /**
+   * `expiresAtMs` is in Unix milliseconds.
+   * @throws ControlError CONTROL_BAD_REQUEST
+   */
+  begin(user: ConsoleUser): { readonly token: string; readonly expiresAtMs: number };
+  /** Undefined if the token is wrong or has expired. */
+  find(token: string): ConsoleUser | undefined;
+}
+
+export function createConsoleSessions({ clock, random }: { clock: Clock; random: Random }): ConsoleSessions {
+  // The keys are hashes, so that the duration of a look-up reveals nothing about a token.
+  const sessions = new Map<string, { readonly user: ConsoleUser; readonly endsAtMs: number }>();
+  return {
+    begin(user) {
+      if (!NAME.test(user.name))
+        throw new ControlError(
+          'CONTROL_BAD_REQUEST',
+          `a name must have 1 to 64 letters, digits or _ . @ -, not ${JSON.stringify(user.name)}`,
+        );
+      const token = `quarry_${Buffer.from(random.bytes(TOKEN_BYTES)).toString('base64url')}`;
+      setRecent(sessions, hashOf(token), { user, endsAtMs: clock.now() + SESSION_MS }, MAX_SESSIONS);
+      return { token, expiresAtMs: Math.floor(clock.wallMs()) + SESSION_MS };
+    },
+    find(token) {
+      const session = sessions.get(hashOf(token));
+      return session && clock.now() < session.endsAtMs ? session.user : undefined;
+    },
+  };
+}
+
+function hashOf(token: string): string {
+  return createHash('sha256').update(token).digest('hex');
+}
