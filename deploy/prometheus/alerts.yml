@@ -56,7 +56,6 @@ groups:
           runbook: |
             1. The log of the node has a line "image uploaded" with `status` and `reason`.
             2. GATEWAY_GLANCE_UNREACHABLE, 502 or 503: check Glance and its load balancer. 413 or 507: the store of Glance is full.
-            3. With `gateway.spool = true` a node keeps snapshots until Glance accepts them.
 
   - name: quarry-nodes
     rules:

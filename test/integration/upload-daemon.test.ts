@@ -45,8 +45,8 @@ describe('an upload through a daemon', () => {
       bytes: [DATA],
     });
 
-  test.for([['false'], ['true']] as const)('is in its chunks and with Glance; with a spool: %s', async ([spool]) => {
-    const host = await start('--spool', spool);
+  test('is in its chunks and with Glance', async () => {
+    const host = await start();
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
     expect(glance.data.get(id)?.equals(DATA)).toBe(true);

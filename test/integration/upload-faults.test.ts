@@ -25,7 +25,7 @@ const SHA512 = createHash('sha512').update(DATA).digest('hex');
 const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
 
-type Setup = 'direct' | 'spool' | 'haproxy' | 'nginx';
+type Setup = 'direct' | 'haproxy' | 'nginx';
 type Outcome = 'whole' | 'failed' | 'damaged';
 /** May return `reset`, which breaks the connections of Nova. */
 type Fault = () => Promise<'reset' | undefined | void>;
@@ -57,8 +57,8 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
     await cluster?.stop();
   });
 
-  async function startNode(setup: Setup): Promise<void> {
-    const flags = { gateway: `127.0.0.1:${gatewayPort}`, glance: glance.url, spool: `${setup === 'spool'}` };
+  async function startNode(): Promise<void> {
+    const flags = { gateway: `127.0.0.1:${gatewayPort}`, glance: glance.url };
     node = await cluster.startNode('host', flagWords({ ...flags, 'gateway-drain': '1ms' }));
   }
 
@@ -93,8 +93,8 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
 
   /** Returns the port that Nova uses. */
   async function start(setup: Setup): Promise<number> {
-    await startNode(setup);
-    if (setup === 'direct' || setup === 'spool') return gatewayPort;
+    await startNode();
+    if (setup === 'direct') return gatewayPort;
     await startProxy(setup);
     return proxyPort;
   }
@@ -150,7 +150,6 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
   test.for([
     ['direct', 'SIGKILL'],
     ['direct', 'SIGTERM'],
-    ['spool', 'SIGKILL'],
     ['haproxy', 'SIGKILL'],
     ['haproxy', 'SIGTERM'],
     ['nginx', 'SIGKILL'],
@@ -158,7 +157,7 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
     const port = await start(setup);
     await expectNoDamage(port, async () => {
       await node?.kill(signal);
-      await startNode(setup);
+      await startNode();
     });
   });
 
@@ -178,7 +177,7 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
     await expectNoDamage(port, async () => {
       await node?.kill();
       await expect.poll(isAnswered).toBe(true);
-      restarted = systemClock.sleep(3000).then(() => startNode('haproxy')); // later than the first retry of Nova
+      restarted = systemClock.sleep(3000).then(() => startNode()); // later than the first retry of Nova
       return 'reset';
     });
     await restarted;

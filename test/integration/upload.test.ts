@@ -6,9 +6,9 @@ import http from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
-import { createGateway, openSpool, type Gateway, type Spool } from '../../packages/gateway/src/index.ts';
+import { createGateway, type Gateway } from '../../packages/gateway/src/index.ts';
 import {
   createIngestingImages,
   type IngestingImages,
@@ -47,10 +47,10 @@ describeWithGlance('an upload through the gateway', () => {
     await rm(dir, { recursive: true, force: true });
   });
 
-  async function open(spool?: Spool): Promise<void> {
+  async function open(): Promise<void> {
     images = createIngestingImages();
     const observer = { answered: () => {}, served: () => {}, uploaded: () => {} };
-    const deps = { images, observer, clock: systemClock, random: systemRandom, logger: silentLogger, spool };
+    const deps = { images, observer, clock: systemClock, logger: silentLogger };
     gateway = createGateway(deps, { glance: { url: glance.url } });
     const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
     url = `http://127.0.0.1:${port}`;
@@ -150,20 +150,6 @@ describeWithGlance('an upload through the gateway', () => {
     while (images.ingesting > 0) await new Promise((resolve) => setImmediate(resolve));
     expect(images.published.size).toBe(0);
     expect((await put(url, id, MIB)).status).toBe(204); // Glance is ready for another
-  });
-
-  test('that is spooled outlives a Glance that is down when it comes', async () => {
-    const directory = join(dir, 'spool');
-    const spool = await openSpool({ logger: silentLogger }, { directory, maxBytes: 64 * MIB, reserveBytes: 0 });
-    await open(spool);
-    const id = await createQueued();
-    await glance.stop();
-    const answer = put(url, id, 5 * MIB);
-    while (spool.usedBytes === 0) await new Promise((resolve) => setImmediate(resolve));
-    glance = await startGlance({ dir, extraConfig, port: Number(new URL(glance.url).port) });
-    expect((await answer).status).toBe(204);
-    expect(await statusOf(id)).toBe('active');
-    expect(images.published.get(id)?.bytes.length).toBe(5 * MIB);
   });
 });
 

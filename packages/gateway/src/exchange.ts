@@ -1,7 +1,7 @@
 // One request to the gateway: its route, what its handler receives, and the head of its answer.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
-import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
 import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
@@ -51,11 +51,8 @@ export function hasBody(request: IncomingMessage): boolean {
 export interface GatewayDeps {
   readonly images: ImageService;
   readonly clock: Clock;
-  readonly random: Random;
   readonly logger: Logger;
   readonly observer: GatewayObserver;
-  /** Where uploads are kept until Glance has taken them; without one they stream. See openSpool. */
-  readonly spool?: Spool | undefined;
   /** Holds the data of a passing image until it is stored. Without it, an image that comes too fast is not stored. */
   readonly overflow?: Spool | undefined;
   readonly preparedDisks?: PreparedDisks | undefined;

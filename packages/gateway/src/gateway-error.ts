@@ -19,7 +19,7 @@ export type GatewayErrorCode =
   | 'GATEWAY_NOT_TAKEN'
   /** A snapshot was rejected, because Nova may have sent only the rest of its file. Repeat the action. */
   | 'GATEWAY_UPLOAD_CUT'
-  /** No space is left for uploads, or their directory cannot be used. */
+  /** No space is left for an image that waits to be stored, or the directory for it cannot be used. */
   | 'GATEWAY_NO_SPOOL'
   /** The listen address or the URL of Glance cannot be used. */
   | 'GATEWAY_BAD_ADDRESS'

@@ -9,7 +9,7 @@
  *   upload/             handles uploads. Start at `upload-handler.ts`
  *   glance/             the HTTP client for Glance, and the metadata of an image
  *   tee                 gives one stream to two readers, so that storing chunks never delays Nova or Glance
- *   spool               temporary files for data that Glance or the store has not taken yet
+ *   spool               temporary files for data that the store has not taken yet
  *   token-expiry        sends a request to Glance before the token of a long transfer expires
  */
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';

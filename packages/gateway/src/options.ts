@@ -58,12 +58,6 @@ export const gatewayDefaults = {
   publishMs: 250,
   /** The answer does not wait if more than this is not ingested yet: hashing it takes longer than `publishMs`. */
   publishBytes: 134_217_728,
-  /** How long a spooled upload is tried again where Glance cannot be reached, breaks off, or answers 503. */
-  spoolRetryMs: 600_000,
-  /** Upper end of the first pause between two tries; doubles each time. */
-  spoolFirstDelayMs: 500,
-  /** Longest pause between two tries. */
-  spoolMaxDelayMs: 10_000,
   /** Largest record of an image that is read, after long strings are cut. A usual one has about 1 KiB. */
   maxRecordBytes: 1_048_576,
   /**

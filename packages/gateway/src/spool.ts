@@ -4,21 +4,20 @@ import { join } from 'node:path';
 import { allocateBlock, errorCode, formatBytes, type BufferPool, type Logger } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 
-/** Where uploads are kept until Glance has taken them. */
+/** Temporary files for images that pass the gateway faster than this host stores them. See `Tee`. */
 export interface Spool {
   /**
-   * Creates the file for one upload.
-   * @throws GatewayError GATEWAY_NO_SPOOL if there is no space for `expectedBytes`
+   * Creates the file for one image.
+   * @throws GatewayError GATEWAY_NO_SPOOL if there is no space
    */
-  create(expectedBytes: number | undefined): Promise<SpoolFile>;
+  create(): Promise<SpoolFile>;
 }
 
 /**
- * The bytes of one upload. The file is deleted as soon as it is open, so that it disappears with its process in any
+ * The bytes of one image. The file is deleted as soon as it is open, so that it disappears with its process in any
  * case. `ls` does not show it, `df` does.
  */
 export interface SpoolFile {
-  readonly writtenBytes: number;
   /**
    * Appends data. Calls must not overlap.
    * @throws GatewayError GATEWAY_NO_SPOOL if the disk is full or fails. Earlier data can still be read.
@@ -40,7 +39,7 @@ export interface SpoolFile {
 export interface SpoolOptions {
   /** Created with mode 0700 if it is missing. */
   readonly directory: string;
-  /** Maximum disk space of all uploads together. */
+  /** Maximum disk space of all files together. */
   readonly maxBytes: number;
   /** Space that must stay free on the file system. */
   readonly reserveBytes: number;
@@ -48,8 +47,8 @@ export interface SpoolOptions {
 
 /** Bytes per read from a file. */
 export const READ_BYTES: number = 2 ** 20;
-/** An upload of unknown length reserves disk space in steps of this size. */
-const CLAIM_BYTES = 16 * 2 ** 20;
+/** A file reserves disk space in steps of this size. */
+const RESERVATION_BYTES = 16 * 2 ** 20;
 const FILE_NAME = /^upload-\d+-\d+\.spool$/;
 
 /**
@@ -68,25 +67,23 @@ export async function openSpool(
     for (const name of await readdir(directory)) if (FILE_NAME.test(name)) await unlink(join(directory, name));
   } catch (cause) {
     throw noSpool(
-      `cannot use the directory for uploads, ${directory} (${errorCode(cause)}). The user of Quarry must own it`,
+      `cannot use the directory for temporary files, ${directory} (${errorCode(cause)}). The user of Quarry must own it`,
       cause,
     );
   }
 
-  const claim = async (bytes: number): Promise<void> => {
-    usedBytes += bytes; // before the await, so that two uploads cannot reserve the same space
+  const reserve = async (bytes: number): Promise<void> => {
+    usedBytes += bytes; // before the await, so that two files cannot reserve the same space
     try {
       if (usedBytes > maxBytes) {
-        throw noSpool(
-          `other uploads use all of the ${formatBytes(maxBytes)} for uploads. Raise gateway.spoolMaxBytes, or wait`,
-        );
+        throw noSpool(`images that wait to be stored use all of the ${formatBytes(maxBytes)} for temporary files`);
       }
       const { bavail, bsize } = await statfs(directory).catch((cause: unknown) => {
         throw noSpool(`cannot read the free space of ${directory} (${errorCode(cause)})`, cause);
       });
-      const promisedBytes = usedBytes - writtenBytes; // reserved by all uploads, but not written yet
+      const promisedBytes = usedBytes - writtenBytes; // reserved by all files, but not written yet
       if (bavail * bsize - promisedBytes < reserveBytes) {
-        const message = `${directory} has ${formatBytes(bavail * bsize)} free, but other uploads need ${formatBytes(promisedBytes)}, and ${formatBytes(reserveBytes)} are reserved. Free some space`;
+        const message = `${directory} has ${formatBytes(bavail * bsize)} free, but temporary files need ${formatBytes(promisedBytes)}, and ${formatBytes(reserveBytes)} are reserved. Free some space`;
         throw noSpool(message);
       }
     } catch (error) {
@@ -99,26 +96,25 @@ export async function openSpool(
     get usedBytes() {
       return usedBytes;
     },
-    async create(expectedBytes) {
-      await claim(expectedBytes ?? 0);
+    async create() {
+      await reserve(0); // fails if the disk is full already
       const path = join(directory, `upload-${process.pid}-${made++}.spool`);
       try {
         const flags = constants.O_RDWR | constants.O_CREAT | constants.O_EXCL;
         const handle = await open(path, flags, 0o600);
         await unlink(path);
-        return createSpoolFile(handle, expectedBytes ?? 0, {
-          claim,
+        return createSpoolFile(handle, {
+          reserve,
           wrote(bytes) {
             writtenBytes += bytes;
           },
-          giveBack(claimed, written) {
-            usedBytes -= claimed;
+          giveBack(reserved, written) {
+            usedBytes -= reserved;
             writtenBytes -= written;
           },
           logger,
         });
       } catch (cause) {
-        usedBytes -= expectedBytes ?? 0;
         throw noSpool(
           `cannot create a file in ${directory} (${errorCode(cause)}). Check its owner and its free space`,
           cause,
@@ -128,15 +124,15 @@ export async function openSpool(
   };
 }
 
-interface Room {
-  claim(bytes: number): Promise<void>;
+interface DiskSpace {
+  reserve(bytes: number): Promise<void>;
   wrote(bytes: number): void;
-  giveBack(claimedBytes: number, writtenBytes: number): void;
+  giveBack(reservedBytes: number, writtenBytes: number): void;
   readonly logger: Logger;
 }
 
-function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room): SpoolFile {
-  let claimedBytes = firstClaimBytes;
+function createSpoolFile(handle: FileHandle, space: DiskSpace): SpoolFile {
+  let reservedBytes = 0;
   let writtenBytes = 0;
   let hasEnded = false;
   let failed: { readonly reason: unknown } | undefined;
@@ -156,8 +152,7 @@ function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room
       // Readers limit their memory by the length of the data, so a short read must not hold a large buffer.
       const buffer = pool && length >= pool.bufferBytes / 4 ? pool.take() : allocateBlock(length);
       const { bytesRead } = await handle.read(buffer, 0, length, at);
-      if (bytesRead === 0)
-        throw new Error(`the file of a saved upload became shorter (${at} of ${writtenBytes} bytes)`);
+      if (bytesRead === 0) throw new Error(`a temporary file became shorter (${at} of ${writtenBytes} bytes)`);
       return buffer.subarray(0, bytesRead);
     } finally {
       reads -= 1;
@@ -166,21 +161,21 @@ function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room
   };
 
   return {
-    get writtenBytes() {
-      return writtenBytes;
-    },
     async append(buffers) {
       const bytes = buffers.reduce((sum, { length }) => sum + length, 0);
-      if (writtenBytes + bytes > claimedBytes) {
-        const more = Math.max(CLAIM_BYTES, bytes);
-        await room.claim(more);
-        claimedBytes += more;
+      if (writtenBytes + bytes > reservedBytes) {
+        const more = Math.max(RESERVATION_BYTES, bytes);
+        await space.reserve(more);
+        reservedBytes += more;
       }
       await writeAll(handle, buffers, writtenBytes).catch((cause: unknown) => {
-        throw noSpool(`saving the upload failed after ${formatBytes(writtenBytes)} (${errorCode(cause)})`, cause);
+        throw noSpool(
+          `writing a temporary file failed after ${formatBytes(writtenBytes)} (${errorCode(cause)})`,
+          cause,
+        );
       });
       writtenBytes += bytes;
-      room.wrote(bytes);
+      space.wrote(bytes);
       wakeAll();
     },
     end() {
@@ -205,13 +200,13 @@ function createSpoolFile(handle: FileHandle, firstClaimBytes: number, room: Room
     async release() {
       if (isReleased) return;
       isReleased = true;
-      failed ??= { reason: new GatewayError('GATEWAY_NO_SPOOL', 'the saved upload was deleted') };
+      failed ??= { reason: new GatewayError('GATEWAY_NO_SPOOL', 'the temporary file was deleted') };
       wakeAll();
       while (reads > 0) await changed();
       await handle.close().catch((error: unknown) => {
-        room.logger.warn('cannot close the file of an upload', { code: errorCode(error) });
+        space.logger.warn('cannot close a temporary file', { code: errorCode(error) });
       });
-      room.giveBack(claimedBytes, writtenBytes);
+      space.giveBack(reservedBytes, writtenBytes);
     },
   };
 }

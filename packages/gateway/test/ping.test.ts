@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { createGateway, type Gateway } from '../src/create-gateway.ts';
 import type { GatewayObserver, ImageService } from '../src/ports.ts';
@@ -24,7 +24,7 @@ beforeEach(async () => {
   });
   await once(glance.listen(0, '127.0.0.1'), 'listening');
   const url = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
-  const deps = { images, observer, clock: createVirtualClock(), random: systemRandom, logger: silentLogger };
+  const deps = { images, observer, clock: createVirtualClock(), logger: silentLogger };
   gateway = createGateway(deps, { glance: { url } });
   ({ port } = await gateway.listen({ host: '127.0.0.1', port: 0 }));
 });

@@ -19,7 +19,7 @@ beforeEach(async () => {
 
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
-const withFile = { openFile: () => spool.create(undefined) };
+const withFile = { openFile: () => spool.create() };
 
 async function* chunksOf(count: number, bytes = 1000): AsyncGenerator<Uint8Array> {
   for (let i = 0; i < count; i += 1) yield Buffer.alloc(bytes, i);
@@ -66,7 +66,6 @@ describe('a tee', () => {
   test('saves a source that never waits in writes of medium size, without falling behind', async () => {
     const writes: number[] = [];
     const openFile = async (): Promise<SpoolFile> => ({
-      writtenBytes: 0,
       async append(buffers) {
         writes.push(buffers.length);
         await turn();
@@ -118,7 +117,6 @@ describe('a tee', () => {
     const saved: Uint8Array[] = [];
     const ended = Promise.withResolvers<void>();
     const openFile = async (): Promise<SpoolFile> => ({
-      writtenBytes: 0,
       append: (buffers) => clock.sleep(writeMs).then(() => void saved.push(...buffers)),
       end: ended.resolve,
       fail() {},
@@ -148,7 +146,7 @@ describe('a tee', () => {
 
   test('leaves the second reader behind if there is no room for the file', async () => {
     const full = await openSpool({ logger: silentLogger }, { directory, maxBytes: 0, reserveBytes: 0 });
-    const tee = new Tee(chunksOf(100), { openFile: () => full.create(undefined) }, OPTIONS);
+    const tee = new Tee(chunksOf(100), { openFile: () => full.create() }, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
     await expect(drain(tee.second)).rejects.toThrow();
   });

@@ -1,4 +1,4 @@
-import { codesOf, createLifecycle, isDiskFault, messageOf, systemClock, systemRandom } from '@quarry/runtime';
+import { codesOf, createLifecycle, isDiskFault, messageOf, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -31,7 +31,7 @@ export async function startWithGateway(
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
-  const gateway = await openGateway(named, { clock: systemClock, random: systemRandom, logger });
+  const gateway = await openGateway(named, { clock: systemClock, logger });
   const waiting = createLifecycle();
   let problem: string | undefined;
   const report = (reason: string): void => {

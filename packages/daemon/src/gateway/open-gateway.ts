@@ -10,7 +10,7 @@ import type {
   Spool,
 } from '@quarry/gateway';
 import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
@@ -41,7 +41,9 @@ export interface StartingGateway {
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'gateway';
-/** Disk space that saved uploads leave free for the host. */
+/** Maximum disk space for images that a busy host has not stored yet. */
+const SPOOL_MAX_BYTES = 50 * 2 ** 30;
+/** Disk space that these images leave free for the host. */
 const SPOOL_RESERVE_BYTES = 2 ** 30;
 /** Time after the start of the gateway for which downloads wait for the node. */
 const START_MS = 10_000;
@@ -52,10 +54,10 @@ const START_MS = 10_000;
  */
 export async function openGateway(
   config: Config,
-  base: { readonly clock: Clock; readonly random: Random; readonly logger: Logger },
+  base: { readonly clock: Clock; readonly logger: Logger },
 ): Promise<StartingGateway | undefined> {
   const { clock, logger } = base;
-  const { listen, glance, stallMs, drainMs, spool, spoolMaxBytes, publicImages } = config.gateway;
+  const { listen, glance, stallMs, drainMs, publicImages } = config.gateway;
   const caFile = config.gateway.caFile || config.origin.caFile;
   const { dataDirectory } = config.node;
   const hasBaseFiles = writesNovaFiles(novaSectionOf(config));
@@ -87,16 +89,16 @@ export async function openGateway(
   const ownLimit = createRateLimit(clock, config.limits.originBytesPerSecond);
   const spoolOptions = {
     directory: join(dataDirectory, 'spool'),
-    maxBytes: spoolMaxBytes,
+    maxBytes: SPOOL_MAX_BYTES,
     reserveBytes: SPOOL_RESERVE_BYTES,
   };
   // Opened with its first use, and again after a failure: the gateway must listen whatever the disk does.
   let spoolOpening: Promise<Spool> | undefined;
   const overflow: Spool = {
-    async create(expectedBytes) {
+    async create() {
       spoolOpening ??= openSpool(base, spoolOptions);
       spoolOpening.catch(() => (spoolOpening = undefined));
-      return await (await spoolOpening).create(expectedBytes);
+      return await (await spoolOpening).create();
     },
   };
   const gateway = createGateway(
@@ -121,7 +123,6 @@ export async function openGateway(
         : undefined,
       observer: laterObserver(observe),
       overflow,
-      spool: spool ? overflow : undefined,
       preparedDisks: {
         async plan(image, options) {
           // A snapshot waits for the node, which has to look for a disk that an earlier unshelve has left.

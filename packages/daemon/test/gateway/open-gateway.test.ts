@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ImageService } from '@quarry/gateway';
-import { createLifecycle, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { loadConfig } from '../../src/load-config.ts';
@@ -51,7 +51,7 @@ async function starting(): Promise<{
   });
   let port: unknown;
   const logger = { ...silentLogger, info: (_: string, fields?: LogFields) => void (port ??= fields?.port) };
-  const gateway = await openGateway(config, { clock: systemClock, random: systemRandom, logger });
+  const gateway = await openGateway(config, { clock: systemClock, logger });
   if (!gateway) throw new Error('no gateway');
   return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
 }

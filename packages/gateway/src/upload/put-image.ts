@@ -1,44 +1,36 @@
 import { errorCode } from '@quarry/runtime';
 import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { GatewayError } from '../gateway-error.ts';
-import type { GlanceMetadata, ImageDetails } from '../glance/image-metadata.ts';
+import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import type { GlanceDeps, UpstreamAnswer } from '../glance/upstream.ts';
 import { endToEndHeaders } from '../headers.ts';
 import { freeBuffer, Tee } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
 import type { Seeding } from './seeding.ts';
 
-/** The state of one upload, for streamUpload and spoolUpload. */
-export interface Upload {
+/** Starts to ingest an upload. `onDone` releases each buffer. */
+type Seed = (record: GlanceMetadata, bytes: AsyncIterable<Uint8Array>, onDone: (bytes: Uint8Array) => void) => Seeding;
+
+interface Upload {
   readonly exchange: Exchange;
   readonly client: ClientBody;
-  /** The metadata before the upload. Undefined if Glance did not answer. */
-  readonly imageDetails: ImageDetails | undefined;
-  /** Gets the current metadata from Glance, with the client's headers. */
-  readonly show: (options: { readonly signal: AbortSignal }) => Promise<ImageDetails>;
-  /** Starts to ingest the upload. An earlier ingest of this upload must have ended. */
-  readonly seed: (
-    record: GlanceMetadata,
-    bytes: AsyncIterable<Uint8Array>,
-    onDone?: (bytes: Uint8Array) => void,
-  ) => Seeding;
-  /** Runs when the client has its answer and the seeding has ended. */
-  readonly onEnd: (run: () => Promise<void>) => void;
+  /** The metadata before the upload. Undefined if Glance did not show it. The image is then not ingested. */
+  readonly record: GlanceMetadata | undefined;
+  readonly seed: Seed;
 }
 
-/** Passes the data on as it comes. */
-export async function streamUpload(deps: HandlerDeps, upload: Upload, source: UploadSource): Promise<PutAnswer> {
-  const { exchange, client, imageDetails, seed } = upload;
+/** Passes the data on to Glance as it comes, and to the ingest. */
+export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
   const { overflow, load, clock, numbers } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
-  const openFile = overflow && (() => overflow.create(undefined));
+  const openFile = overflow && (() => overflow.create());
   const teeOptions = { maxAheadBytes: numbers.teeBytes, diskWaitMs: numbers.diskWaitMs, onDone: freeBuffer };
-  const tee = imageDetails?.record && new Tee(source.read(), { openFile, load, clock }, teeOptions);
-  if (tee && imageDetails?.record) void seed(imageDetails.record, tee.second, tee.done).ended.then(() => tee.close());
+  const tee = record && new Tee(client.read(), { openFile, load, clock }, teeOptions);
+  if (tee && record) void seed(record, tee.second, tee.done).ended.then(() => tee.close());
   try {
     return await putImage(deps, exchange, {
-      read: () => tee?.first ?? source.read(),
-      stop: (reason) => source.stop(reason),
+      read: () => tee?.first ?? client.read(),
+      stop: (reason) => client.stop(reason),
       onDone: tee?.done ?? freeBuffer,
     });
   } finally {
@@ -46,11 +38,11 @@ export async function streamUpload(deps: HandlerDeps, upload: Upload, source: Up
   }
 }
 
-/** The data of an image, wherever it comes from. */
-export interface UploadSource {
+/** The data of an upload. */
+interface UploadSource {
   /** Called with each buffer that is sent and no longer needed here. */
   readonly onDone?: (bytes: Uint8Array) => void;
-  /** Reads the data. Only a spooled upload can be read more than once. */
+  /** Reads the data, once. */
   read(): AsyncIterable<Uint8Array>;
   /** Ends a `read` that waits: it rejects with `reason`. */
   stop(reason: unknown): void;
@@ -69,7 +61,7 @@ export interface PutAnswer {
  * @throws GatewayError as Upstream.request and readAnswer; GATEWAY_BAD_ANSWER if Glance reports success without having
  * received all; GATEWAY_STALLED if it does not answer within `uploadAnswerMs`; the error of the source
  */
-export async function putImage(
+async function putImage(
   deps: GlanceDeps,
   exchange: Exchange,
   source: UploadSource | undefined,

@@ -12,16 +12,15 @@ import { tryShowImage } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { showImage, type GlanceMetadata } from '../glance/image-metadata.ts';
 import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
-import { streamUpload, type PutAnswer, type Upload } from './put-image.ts';
-import { startSeeding, type Seeding, type SeedingEnd } from './seeding.ts';
-import { spoolUpload } from './spool-upload.ts';
+import { streamUpload, type PutAnswer } from './put-image.ts';
+import { startSeeding, type Seeding, type SeedingDeps, type SeedingEnd } from './seeding.ts';
 import { uploadAnswer } from './upload-answer.ts';
 import { findDoubt, HEAD_BYTES, needsPermit, type UploadPermit, type UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
-  const { images, clock, numbers, logger, observer, spool } = deps;
+  const { images, clock, numbers, logger, observer } = deps;
   // Glance reports the algorithm only with the data. It is the same for all images unless an operator changes
   // [DEFAULT]hashing_algorithm.
   let algorithm: ImageHash['algorithm'] = 'sha512';
@@ -31,7 +30,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     const ref = route.image;
     if (ref === undefined) throw new TypeError('an upload belongs to an image');
     const client = createClientBody(request, response, { clock }, { idleMs: numbers.clientIdleMs });
-    const show: Upload['show'] = async (options) => {
+    const show: SeedingDeps['show'] = async (options) => {
       const imageDetails = await showImage(deps, ref, request.rawHeaders, options);
       algorithm = imageDetails.record?.hash?.algorithm ?? algorithm;
       return imageDetails;
@@ -39,22 +38,19 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     let seeding: Seeding | undefined;
     let failure: unknown;
     const permit = permits.take(exchange);
-    const endings: (() => Promise<void>)[] = [];
     try {
-      const imageDetails = await tryShowImage(deps, exchange);
-      if (imageDetails?.record) exchange.accept();
-      if (needsPermit(exchange, imageDetails?.record))
-        await requireFirstTry(exchange, client, permit, imageDetails?.record);
-      const upload: Upload = {
+      const record = (await tryShowImage(deps, exchange))?.record;
+      if (record) exchange.accept();
+      if (needsPermit(exchange, record)) await requireFirstTry(exchange, client, permit, record);
+      const put = await streamUpload(deps, {
         exchange,
         client,
-        imageDetails,
-        show,
-        seed: (record, bytes, onDone) =>
-          (seeding = startSeeding({ images, logger, show }, record, bytes, algorithm, onDone)),
-        onEnd: (run) => void endings.push(run),
-      };
-      const put = await (spool ? spoolUpload({ ...deps, spool }, upload) : streamUpload(deps, upload, client));
+        record,
+        seed(image, bytes, onDone) {
+          seeding = startSeeding({ images, logger, show }, image, bytes, algorithm, onDone);
+          return seeding;
+        },
+      });
       if (put.answer.status < 300) {
         seeding?.accept();
         if (seeding && client.readBytes - seeding.readBytes() <= numbers.publishBytes) await published(deps, seeding);
@@ -66,7 +62,6 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
       answerFailure(exchange, client, error);
     }
     const { isSeeded, reason } = await leave(deps, exchange, client, seeding);
-    for (const run of endings) await run();
     observer.uploaded({
       image: ref,
       status: response.headersSent ? response.statusCode : 0,

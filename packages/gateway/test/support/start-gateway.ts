@@ -1,6 +1,6 @@
 import http from 'node:http';
 import { connect, type Socket } from 'node:net';
-import { createSeededRandom, systemClock, type Clock, type LogFields, type Logger } from '@quarry/runtime';
+import { systemClock, type Clock, type LogFields, type Logger } from '@quarry/runtime';
 import {
   createGateway,
   type ServedDownload,
@@ -54,7 +54,6 @@ export async function startGateway(
   const deps = {
     images,
     clock,
-    random: createSeededRandom(1),
     logger: recordingLogger(log),
     observer,
     preparedDisks,

@@ -30,7 +30,7 @@ async function readAll(bytes: AsyncIterable<Uint8Array>): Promise<Buffer> {
 describe('a spool', () => {
   test('is for its user alone, and shows nothing of what it holds', async () => {
     const spool = await open();
-    const file = await spool.create(undefined);
+    const file = await spool.create();
     await file.append([Buffer.alloc(MIB)]);
     expect((await stat(directory)).mode & 0o777).toBe(0o700);
     expect(await readdir(directory)).toEqual([]); // so it is gone with its process, however that ends
@@ -49,7 +49,7 @@ describe('a spool', () => {
   test('gives each reader everything, however early or late it comes', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fc.integer({ min: 0, max: 200_000 }), { maxLength: 12 }), async (sizes) => {
-        const file = await (await open()).create(undefined);
+        const file = await (await open()).create();
         const early = readAll(file.read());
         for (const [i, size] of sizes.entries()) await file.append([Buffer.alloc(size, i + 1)]);
         const between = readAll(file.read());
@@ -64,7 +64,7 @@ describe('a spool', () => {
   });
 
   test('lets nobody take a part for the whole', async () => {
-    const file = await (await open()).create(undefined);
+    const file = await (await open()).create();
     await file.append([Buffer.alloc(10)]);
     const reading = readAll(file.read());
     const failed = expect(reading).rejects.toThrow('the client left');
@@ -76,18 +76,20 @@ describe('a spool', () => {
 
   test('that is released ends its readers, and gives its room to others', async () => {
     const spool = await open({ maxBytes: 20 * MIB });
-    const file = await spool.create(20 * MIB);
+    const file = await spool.create();
+    const other = await spool.create();
     await file.append([Buffer.alloc(10)]);
     const reading = expect(readAll(file.read())).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
-    await expect(spool.create(1)).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
+    await expect(other.append([Buffer.alloc(10)])).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
     await file.release();
     await reading;
-    await (await spool.create(20 * MIB)).release();
+    await other.append([Buffer.alloc(10)]);
+    await other.release();
   });
 
   test('holds no more than it may, and keeps what it has', async () => {
     const spool = await open({ maxBytes: 16 * MIB });
-    const file = await spool.create(undefined);
+    const file = await spool.create();
     await file.append([Buffer.alloc(16 * MIB, 7)]);
     await expect(file.append([Buffer.alloc(1)])).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
     file.end();
@@ -97,7 +99,7 @@ describe('a spool', () => {
 
   test('leaves the file system what it must', async () => {
     const spool = await open({ reserveBytes: Number.MAX_SAFE_INTEGER });
-    await expect(spool.create(1)).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
+    await expect(spool.create()).rejects.toMatchObject({ code: 'GATEWAY_NO_SPOOL' });
     expect(spool.usedBytes).toBe(0);
   });
 

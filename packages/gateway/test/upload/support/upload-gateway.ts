@@ -1,11 +1,5 @@
-import { silentLogger, systemClock, systemRandom, type Clock } from '@quarry/runtime';
-import {
-  createGateway,
-  type Gateway,
-  type GatewayObserver,
-  type GatewayOptions,
-  type Spool,
-} from '../../../src/index.ts';
+import { silentLogger, systemClock, type Clock } from '@quarry/runtime';
+import { createGateway, type Gateway, type GatewayObserver, type GatewayOptions } from '../../../src/index.ts';
 import { createIngestingImages, type IngestingImages } from './ingesting-images.ts';
 import { startUploadGlance, type UploadGlance } from './upload-glance.ts';
 import { uploadLikeNova, type RawAnswer } from './upload-like-nova.ts';
@@ -27,16 +21,15 @@ export interface UploadGateway {
 export async function startUploadGateway(
   options: Partial<GatewayOptions> & {
     readonly clock?: Clock;
-    readonly spool?: Spool;
   } = {},
 ): Promise<UploadGateway> {
   const glance = await startUploadGlance();
   const images = createIngestingImages();
   const ended = Promise.withResolvers<Uploaded>();
   const observer: GatewayObserver = { answered: () => {}, served: () => {}, uploaded: (entry) => ended.resolve(entry) };
-  const { clock = systemClock, spool, ...numbers } = options;
+  const { clock = systemClock, ...numbers } = options;
   const gateway = createGateway(
-    { images, observer, clock, random: systemRandom, logger: silentLogger, spool },
+    { images, observer, clock, logger: silentLogger },
     { continueMs: 100, ...numbers, glance: { url: glance.url } },
   );
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });
