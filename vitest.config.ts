@@ -68,9 +68,9 @@ const projects = [
 export default defineConfig({
   test: {
     coverage: {
-      // Sources that no test loads count too. Only `storm` is not shipped: `quarry plan` uses the simulator.
+      // Sources that no test loads count too. The packages of the laboratory are not shipped.
       include: ['packages/*/src/**/*.{ts,tsx}'],
-      exclude: ['packages/storm/**', '**/*.d.ts'],
+      exclude: ['packages/{scenario,simulator,storm}/**', '**/*.d.ts'],
       autoAttachSubprocess: true,
       reporter: ['html', 'lcovonly', 'json-summary'],
       reportOnFailure: true,

@@ -1,11 +1,11 @@
 /**
  * Storms as declarative files. `loadScenario` reads a file (format/). `expandScenario` creates a `Storm` for the
- * programs that run it (expand/). `boundOf` computes the minimum time (bound/). docs/simulator-and-storm.md describes
+ * programs that run it (expand/). `boundOf` computes the minimum time. docs/simulator-and-storm.md describes
  * the files.
  */
 export type * from './storm.ts';
-export { awaitedUnshelves, bindingPart, boundOf } from './bound/bound-of.ts';
-export type { Bound, BoundParts } from './bound/bound-of.ts';
+export { awaitedUnshelves, bindingPart, boundOf } from '@quarry/content/bound';
+export type { Bound, BoundParts } from '@quarry/content/bound';
 export { describeShelved, shelvedBytesOf } from './bound/shelved-bytes.ts';
 export type { ShelvedBytes } from './bound/shelved-bytes.ts';
 export * from './command-line.ts';

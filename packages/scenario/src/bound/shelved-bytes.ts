@@ -1,9 +1,8 @@
 import { addPackSets, minusPackSets } from '@quarry/content';
+import { bytesOf, commonPackSets, demandOf, packSetsOf } from '@quarry/content/bound';
+import type { PackSets } from '@quarry/content/bound';
 import { formatBytes } from '@quarry/runtime';
-import { bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
-import type { PackSets } from '../pack-sets.ts';
 import type { Storm } from '../storm.ts';
-import { demandOf } from './storm-demand.ts';
 
 /** The bytes that hosts need in a storm with shelved snapshots, and the limit for the link of the store. */
 export interface ShelvedBytes {

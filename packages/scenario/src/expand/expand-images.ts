@@ -2,8 +2,8 @@ import { chunksPerSegment, limits } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { CachedTable, ImagesTable, Scenario } from '../format/scenario.ts';
-import { addPackRun, packSetsOf, runsOf } from '../pack-sets.ts';
-import type { PackSets } from '../pack-sets.ts';
+import { addPackRun, packSetsOf, runsOf } from '@quarry/content/bound';
+import type { PackSets } from '@quarry/content/bound';
 import type { StormHolding, StormImage, StormPack, StormRun, StormUnshelve } from '../storm.ts';
 import { impossible, randomIndex, scenarioRandom } from './scales.ts';
 

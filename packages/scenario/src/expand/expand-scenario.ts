@@ -1,6 +1,6 @@
 import { limits } from '@quarry/content';
 import { shuffled } from '@quarry/runtime';
-import { boundOf } from '../bound/bound-of.ts';
+import { boundOf } from '@quarry/content/bound';
 import type { Scenario } from '../format/scenario.ts';
 import type { Storm, StormControl, StormFault, StormHost, StormOrigin, StormUnshelve, StormZone } from '../storm.ts';
 import { expandFaults, expandWave, livingCountOf } from './expand-events.ts';

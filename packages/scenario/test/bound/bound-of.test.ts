@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { awaitedUnshelves } from '../../src/bound/bound-of.ts';
-import { boundOf } from '../../src/index.ts';
+import { awaitedUnshelves, boundOf } from '../../src/index.ts';
 import type { Storm } from '../../src/index.ts';
 import { chunkBytes, host, imageOf, stormOf } from '../storms.ts';
 

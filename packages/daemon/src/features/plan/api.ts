@@ -1,8 +1,7 @@
 /**
  * What other programs see of this feature: control calls, and what they send and return.
  *
- * The daemon only reports facts. The command line makes the forecast and runs the simulator, so that a busy seeder
- * has nothing to compute.
+ * The daemon only reports facts. The command line makes the forecast, so that a busy seeder has nothing to compute.
  */
 import type { LimitsView } from '@quarry/console';
 import type { Role } from '@quarry/tracker';

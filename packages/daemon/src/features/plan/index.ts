@@ -126,7 +126,7 @@ function addCommands(cli: Cli): void {
       );
     if (name === 'rehearse') command.option('--cancel', 'Stop the rehearsal that runs');
     cli.run(command, async (session, flags: PlanFlags, args) => {
-      const { runPlan, rehearse } = await import('./run-plan.ts'); // imports the simulator
+      const { runPlan, rehearse } = await import('./run-plan.ts');
       await (name === 'plan' ? runPlan : rehearse)(session, flags, args);
     });
   }

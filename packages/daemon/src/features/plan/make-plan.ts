@@ -1,12 +1,12 @@
-import type { Clock } from '@quarry/runtime';
-import { bindingPart, boundOf } from '@quarry/scenario';
-import type { BoundParts } from '@quarry/scenario';
+import { bindingPart, boundOf } from '@quarry/content/bound';
+import type { BoundParts } from '@quarry/content/bound';
 import { finiteOrNull } from '../../common/call-types.ts';
 import { batchNeeds, bestHosts } from './batch-needs.ts';
 import type { HostNeed, ImageHosts } from './batch-needs.ts';
 import type { PlanInput, PlanLinks } from './batch.ts';
-import { expectedTime, planStorm } from './expected-time.ts';
-import type { ExpectedBy } from './expected-time.ts';
+import { expectedEndsMs } from './expected-time.ts';
+import type { PlanOptions } from './expected-time.ts';
+import { planWorkload } from './plan-workload.ts';
 
 /**
  * The forecast. Bytes are uncompressed, times are seconds after the start of the batch. Null: it never ends, or there
@@ -30,7 +30,7 @@ export interface Plan {
     readonly by: string;
     readonly parts: Readonly<Record<keyof BoundParts, number | null>>;
   };
-  readonly expected: { readonly seconds: number | null; readonly how: ExpectedBy };
+  readonly expected: { readonly seconds: number | null };
   /** Links of the store and of each zone. */
   readonly links: { readonly originBytesPerSecond: number | null; readonly zoneBytesPerSecond: number | null };
   /** Assumptions about unknown values, one sentence each. */
@@ -64,24 +64,17 @@ interface PlanConditions {
   readonly links: PlanLinks;
   readonly assumptions: readonly string[];
   readonly options: PlanOptions;
-  readonly clock: Clock;
-  /** Simulate every n-th chunk. If undefined, n is chosen so that the simulation finishes in time. */
-  readonly parts?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
 }
 
-/**
- * Makes the forecast. Imports the simulator, so a daemon should not call it.
- * @throws the signal's reason
- */
-export async function makePlan(input: PlanInput, conditions: PlanConditions): Promise<Plan> {
+/** Makes the forecast. Pure. A large batch takes seconds, so a daemon should not call it. */
+export function makePlan(input: PlanInput, conditions: PlanConditions): Plan {
   const { facts, unshelves } = input;
-  const { links, options, clock, parts, signal } = conditions;
+  const { links, options } = conditions;
   const needs = batchNeeds(input);
-  const storm = planStorm(input, links, options);
-  const bound = boundOf(storm);
+  const workload = planWorkload(input, links);
+  const bound = boundOf(workload);
   const sizes = facts.images.map(({ imageBytes }) => imageBytes);
-  const { how, endMs } = await expectedTime(storm, sizes, { ...options, clock, parts, signal });
+  const endMs = expectedEndsMs(workload, sizes, options);
   const endOf = (host: number): number =>
     Math.max(0, ...unshelves.flatMap((one, i) => (one.host === host ? [endMs[i] ?? Infinity] : [])));
   return {
@@ -120,7 +113,7 @@ export async function makePlan(input: PlanInput, conditions: PlanConditions): Pr
         arrivalMs: finiteOrNull(bound.parts.arrivalMs),
       },
     },
-    expected: { seconds: secondsOf(Math.max(0, ...endMs)), how },
+    expected: { seconds: secondsOf(Math.max(0, ...endMs)) },
     links: {
       originBytesPerSecond: finiteOrNull(links.originBytesPerSecond),
       zoneBytesPerSecond: finiteOrNull(links.zoneBytesPerSecond),
@@ -148,38 +141,3 @@ function warningsOf({ facts, unshelves }: PlanInput): readonly string[] {
 function secondsOf(ms: number): number | null {
   return ms < Infinity ? ms / 1000 : null;
 }
-
-/** Assumptions of the forecast. */
-export const planDefaults = {
-  /** Headers per byte of content: 66 bytes for each segment of 1,448 bytes, and 66 for every second acknowledgement. */
-  headerPart: 0.069,
-  /** Time from the request of a client to the first stream: Glance, the tracker and peers are asked. */
-  startMs: 250,
-  /** Time from the last received chunk until the client has the last byte. */
-  endMs: 50,
-  /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
-  rebuildBytesPerSecond: 250e6,
-  /** Uncompressed bytes that the transfer thread of a daemon can receive or send: TLS, BLAKE3 and the file. */
-  transferBytesPerSecond: 300e6,
-  /** One-way delay of a message, and time to verify a piece. The scenarios use the same values. */
-  hopMs: 1.1,
-  verifyMs: 1.1,
-  readDelayMs: 18,
-  /** Maximum number of pieces in a simulation. Each takes about 150 µs of a core. */
-  maxPieces: 60_000,
-  /** Maximum number of hosts in a simulation. Their messages grow with the square of this number. */
-  maxHosts: 150,
-  /** Minimum number of pieces that the largest image must keep. With fewer, their size distorts the time. */
-  leastPieces: 256,
-  /** Maximum duration of a simulation in real time. */
-  simulationMs: 20_000,
-  /** Duration relative to the lower bound, by number of hosts. Used if there are too many to simulate. */
-  factors: [
-    [20, 1.05],
-    [100, 1.1],
-    [300, 1.12],
-    [1000, 1.13],
-  ] as readonly (readonly [hosts: number, factor: number])[],
-};
-
-export type PlanOptions = Readonly<typeof planDefaults>;

@@ -11,8 +11,9 @@ import type { PlanFacts } from './api.ts';
 import type { ImageHosts } from './batch-needs.ts';
 import { pairUp, parseBatch, planLinks, resolveBatch } from './batch.ts';
 import type { NamedHost } from './batch.ts';
+import { planDefaults } from './expected-time.ts';
 import type { PlanFlags } from './index.ts';
-import { makePlan, planDefaults } from './make-plan.ts';
+import { makePlan } from './make-plan.ts';
 import type { Plan } from './make-plan.ts';
 import { rehearsalText, reportOf } from './rehearsal-report.ts';
 
@@ -49,7 +50,7 @@ export async function rehearse(session: Session, options: PlanFlags, args: reado
 }
 
 /** Gathers facts from the daemon, and makes the forecast. */
-async function forecast({ send, clock, signal }: Session, options: PlanFlags, args: readonly string[]): Promise<Plan> {
+async function forecast({ send }: Session, options: PlanFlags, args: readonly string[]): Promise<Plan> {
   const { file, hosts, zone, allZones, images: named, shelved } = options;
   const [hasImages, hasHosts] = [named?.length || args.length || shelved, hosts?.length || zone?.length || allZones];
   if (file === undefined ? !hasImages || !hasHosts : hasImages || hasHosts)
@@ -71,7 +72,7 @@ async function forecast({ send, clock, signal }: Session, options: PlanFlags, ar
     facts,
   );
   const given = { host: options.link, origin: options.originLink, zone: options.zoneLink };
-  return await makePlan({ facts, unshelves }, { ...planLinks(facts, given), options: planDefaults, clock, signal });
+  return makePlan({ facts, unshelves }, { ...planLinks(facts, given), options: planDefaults });
 }
 
 async function readBatch(file: string): Promise<string> {
@@ -103,13 +104,12 @@ const MAX_LISTED_HOSTS = 5;
 
 /** The forecast as text: the result, then tables, then the assumptions. */
 export function planText(plan: Plan, names: Pick<Names, 'host'>): string {
-  const { expected, bound, unshelves, hosts } = plan;
+  const { bound, unshelves, hosts } = plan;
   return [
     `${counted(unshelves.length, 'unshelve')} on ${counted(hosts.length, 'host')}: ${expectedWords(plan)}`,
     plan.neededBytes === 0
       ? 'Nothing to download: the hosts have these images.'
       : `${formatBytes(plan.neededBytes)} to download${originText(plan)}. It takes at least ${timeText(bound.seconds)}, because of ${bound.by}`,
-    howText(expected.how),
     '',
     textTable(
       ['host', 'zone', 'unshelves', 'held', 'from hosts', 'from seeder', 'from Glance', 'done after'],
@@ -158,13 +158,6 @@ function originText({ storeBytes, glanceBytes }: Plan): string {
     { bytes: glanceBytes, from: 'Glance' },
   ];
   return parts.map(({ bytes, from }) => (bytes > 0 ? `, ${formatBytes(bytes)} of it from ${from}` : '')).join('');
-}
-
-function howText(how: Plan['expected']['how']): string {
-  if (how.kind === 'formula') return 'the time is estimated, because there is too much to simulate';
-  return how.parts === 1
-    ? 'the time comes from a simulation of all chunks'
-    : `the time comes from a simulation of every ${how.parts}th chunk`;
 }
 
 function bestText(images: readonly ImageHosts[], names: Pick<Names, 'host'>): string {

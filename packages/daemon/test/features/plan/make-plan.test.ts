@@ -1,10 +1,9 @@
-import { systemClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import type { PlanFacts } from '../../../src/features/plan/api.ts';
 import { planLinks } from '../../../src/features/plan/batch.ts';
 import type { GivenLinks } from '../../../src/features/plan/batch.ts';
-import { factorFor, partsFor, planStorm } from '../../../src/features/plan/expected-time.ts';
-import { makePlan, planDefaults } from '../../../src/features/plan/make-plan.ts';
+import { factorFor, planDefaults } from '../../../src/features/plan/expected-time.ts';
+import { makePlan } from '../../../src/features/plan/make-plan.ts';
 import type { Plan } from '../../../src/features/plan/make-plan.ts';
 import { planText } from '../../../src/features/plan/run-plan.ts';
 import { factsOf, image, link, node, seeder } from './support/sample-facts.ts';
@@ -19,31 +18,29 @@ function planOf(
   facts: PlanFacts,
   unshelves: [image: number, host: number, atMs?: number][],
   said: GivenLinks = {},
-  parts?: number,
-): Promise<Plan> {
+): Plan {
   return makePlan(
     { facts, unshelves: unshelves.map(([i, host, atMs = 0]) => ({ image: i, host, atMs })) },
-    { ...planLinks(facts, { host: 125e6, ...said }), options: planDefaults, clock: systemClock, parts },
+    { ...planLinks(facts, { host: 125e6, ...said }), options: planDefaults },
   );
 }
 
 describe('a plan', () => {
-  test('is bound by the store where nobody has anything, and says a little more than the bound', async () => {
+  test('is bound by the store where nobody has anything, and says a little more than the bound', () => {
     const facts = factsOf({ members: [seeder(), node('a1'), node('a2')], images: [image('base', [whole])] });
-    const plan = await planOf(facts, [
+    const plan = planOf(facts, [
       [0, 1],
       [0, 2],
     ]);
     expect(plan.bound).toMatchObject({ by: 'the origin’s link' });
     expect(plan.bound.seconds).toBeCloseTo(PACK_SECONDS, 6);
-    expect(plan.expected.how).toEqual({ kind: 'simulated', parts: 1 });
     const fixed = (planDefaults.startMs + planDefaults.endMs) / 1000;
     expect(plan.expected.seconds).toBeGreaterThan(PACK_SECONDS * (1 + planDefaults.headerPart) + fixed);
     expect(plan.expected.seconds).toBeLessThan(PACK_SECONDS * 1.3 + fixed);
     expect(plan.hosts.map(({ endSeconds }) => endSeconds)).toEqual(plan.unshelves.map(({ endSeconds }) => endSeconds));
   });
 
-  test('is limited by the only host that has the snapshot', async () => {
+  test('is limited by the only host that has the snapshot', () => {
     const facts = factsOf({
       members: [
         seeder([whole]),
@@ -52,7 +49,7 @@ describe('a plan', () => {
       ],
       images: [1, 2, 3].map(snapshot),
     });
-    const plan = await planOf(facts, [
+    const plan = planOf(facts, [
       [0, 2],
       [1, 3],
       [2, 4],
@@ -63,7 +60,7 @@ describe('a plan', () => {
     expect(plan.images[0]?.hosts[0]).toMatchObject({ peer: 'a1', missingBytes: 0 });
   });
 
-  test('follows today’s limit on what leaves the store, which counts no headers', async () => {
+  test('follows today’s limit on what leaves the store, which counts no headers', () => {
     const limits = {
       uploadBytesPerSecond: null,
       downloadBytesPerSecond: null,
@@ -71,7 +68,7 @@ describe('a plan', () => {
       originReads: null,
     };
     const facts = factsOf({ members: [seeder(), node('a1'), node('a2')], images: [image('base', [whole])], limits });
-    const plan = await planOf(facts, [
+    const plan = planOf(facts, [
       [0, 1],
       [0, 2],
     ]);
@@ -79,30 +76,27 @@ describe('a plan', () => {
     expect((plan.expected.seconds ?? 0) / (10 * PACK_SECONDS)).toBeCloseTo(1.06, 1);
   });
 
-  test('counts with each node’s own link and limits, unless a link is said', async () => {
+  test('counts with each node’s own link and limits, unless a link is said', () => {
     const slow = { linkBytesPerSecond: 12.5e6, uploadBytesPerSecond: null, downloadBytesPerSecond: null };
     const limited = { ...link, downloadBytesPerSecond: 1.25e6 };
     const facts = factsOf({
       members: [seeder(), { ...node('a1'), link: slow }, { ...node('a2'), link: limited }],
       images: [image('base', [whole])],
     });
-    const ends = async (said: GivenLinks): Promise<(number | null)[]> =>
-      (
-        await planOf(
-          facts,
-          [
-            [0, 1],
-            [0, 2],
-          ],
-          said,
-        )
+    const ends = (said: GivenLinks): (number | null)[] =>
+      planOf(
+        facts,
+        [
+          [0, 1],
+          [0, 2],
+        ],
+        said,
       ).unshelves.map(({ endSeconds }) => endSeconds);
-    const [slower, limitedEnd] = await ends({ host: undefined });
+    const [slower, limitedEnd] = ends({ host: undefined });
     expect(slower).toBeGreaterThan(10 * PACK_SECONDS);
     expect(slower).toBeLessThan(14 * PACK_SECONDS);
     expect(limitedEnd).toBeGreaterThan(100 * PACK_SECONDS);
-    const [faster, limitedStill] = await ends({ host: 125e6 });
-    // The tracker needs more than a second to notice that the limited host relays slowly.
+    const [faster, limitedStill] = ends({ host: 125e6 });
     expect(faster).toBeLessThan(2.5);
     expect(limitedStill).toBeGreaterThan(100 * PACK_SECONDS);
     const { assumptions, links } = planLinks(facts, {});
@@ -110,18 +104,18 @@ describe('a plan', () => {
     expect(links.hosts[2]).toEqual({ upBytesPerSecond: 125e6, downBytesPerSecond: 1.25e6 });
   });
 
-  test('counts what is encoded as short as it is on links', async () => {
+  test('counts what is encoded as short as it is on links', () => {
     const members = [seeder(), node('a1')];
     const images = [image('base', [whole])];
-    const plain = await planOf(factsOf({ members, images }), [[0, 1]]);
-    const encoded = await planOf(factsOf({ members, images, wireRatio: 0.4 }), [[0, 1]]);
+    const plain = planOf(factsOf({ members, images }), [[0, 1]]);
+    const encoded = planOf(factsOf({ members, images, wireRatio: 0.4 }), [[0, 1]]);
     expect(encoded.bound.seconds).toBeCloseTo(0.4 * (plain.bound.seconds ?? 0), 6);
     expect(encoded.neededBytes).toBe(plain.neededBytes);
   });
 
-  test('without missing data takes the time to write the image', async () => {
+  test('without missing data takes the time to write the image', () => {
     const facts = factsOf({ members: [seeder(), node('a1', [whole])], images: [image('base', [whole], 1e9)] });
-    const plan = await planOf(facts, [[0, 1]]);
+    const plan = planOf(facts, [[0, 1]]);
     expect(plan.neededBytes).toBe(0);
     expect(plan.bound).toMatchObject({ seconds: 0, by: expect.stringContaining('nothing') });
     expect(plan.expected.seconds).toBeCloseTo(
@@ -130,18 +124,16 @@ describe('a plan', () => {
     );
   });
 
-  test('has later ends for later arrivals, and zones count where their links are said', async () => {
+  test('has later ends for later arrivals, and zones count where their links are said', () => {
     const members = [seeder(), node('a1'), node('b2')];
     const facts = factsOf({ members, images: [image('base', [whole])] });
-    const [first, second] = (
-      await planOf(facts, [
-        [0, 1],
-        [0, 2, 10_000],
-      ])
-    ).unshelves;
+    const [first, second] = planOf(facts, [
+      [0, 1],
+      [0, 2, 10_000],
+    ]).unshelves;
     expect(second?.endSeconds).toBeGreaterThan(10);
     expect(first?.endSeconds).toBeLessThan(2);
-    const narrow = await planOf(
+    const narrow = planOf(
       facts,
       [
         [0, 1],
@@ -152,7 +144,7 @@ describe('a plan', () => {
     expect(narrow.bound.by).toBe('the busiest zone’s link');
   });
 
-  test('says what it rests on, and what an operator should look at', async () => {
+  test('says what it rests on, and what an operator should look at', () => {
     const unmade = {
       image: 'odd',
       kind: 'unmade',
@@ -167,7 +159,7 @@ describe('a plan', () => {
       ],
       images: [unmade],
     });
-    const plan = await planOf(facts, [[0, 1]], { host: undefined });
+    const plan = planOf(facts, [[0, 1]], { host: undefined });
     expect(plan.assumptions.join('\n')).toMatch(
       /speed of their link[^]*2 of 2 hosts did not report[^]*image store[^]*between zones/,
     );
@@ -179,30 +171,30 @@ describe('a plan', () => {
     for (const said of [...plan.assumptions, ...plan.warnings, 'host of b2', 'odd']) expect(text).toContain(said);
   });
 
-  test('names the seeder as the source of what it holds, and Glance only for the rest', async () => {
-    const planFrom = async (held: Parameters<typeof seeder>[0]): Promise<string> =>
+  test('names the seeder as the source of what it holds, and Glance only for the rest', () => {
+    const planFrom = (held: Parameters<typeof seeder>[0]): string =>
       planText(
-        await planOf(factsOf({ members: [seeder(held), node('a1')], images: [image('base', [whole])] }), [[0, 1]]),
+        planOf(factsOf({ members: [seeder(held), node('a1')], images: [image('base', [whole])] }), [[0, 1]]),
         names,
       );
-    const all = await planFrom([whole]);
+    const all = planFrom([whole]);
     expect(all).toContain('64.0 MiB to download, 64.0 MiB of it from the seeder. ');
     expect(all).toContain('no compute host has any of it yet');
-    expect(await planFrom([{ pack: 0, runs: [0, 512] }])).toContain(
+    expect(planFrom([{ pack: 0, runs: [0, 512] }])).toContain(
       ', 32.0 MiB of it from the seeder, 32.0 MiB of it from Glance. ',
     );
-    expect(await planFrom([])).toContain('64.0 MiB to download, 64.0 MiB of it from Glance. ');
+    expect(planFrom([])).toContain('64.0 MiB to download, 64.0 MiB of it from Glance. ');
   });
 
-  test('expects no gain from links that are faster than a daemon', async () => {
+  test('expects no gain from links that are faster than a daemon', () => {
     const facts = factsOf({ members: [seeder([whole]), node('a1')], images: [image('base', [whole], 2 ** 26)] });
-    const secondsAt = async (bytesPerSecond: number): Promise<number | null> => {
+    const secondsAt = (bytesPerSecond: number): number | null => {
       const links = planLinks(facts, { host: bytesPerSecond, origin: bytesPerSecond });
       const options = { ...planDefaults, rebuildBytesPerSecond: Infinity };
       const unshelves = [{ image: 0, host: 1, atMs: 0 }];
-      return (await makePlan({ facts, unshelves }, { ...links, options, clock: systemClock })).expected.seconds;
+      return makePlan({ facts, unshelves }, { ...links, options }).expected.seconds;
     };
-    expect(await secondsAt(12e9)).toBe(await secondsAt(1.2e9));
+    expect(secondsAt(12e9)).toBe(secondsAt(1.2e9));
   });
 
   test('assumes the speed of 10 Gbit/s for unknown links, like the log of the daemon', () => {
@@ -212,9 +204,9 @@ describe('a plan', () => {
     expect(assumptions).toContainEqual(expect.stringContaining('assumes 1.16 GiB/s for the link of the image store'));
   });
 
-  test('that nobody can fulfil says so instead of a time', async () => {
+  test('that nobody can fulfil says so instead of a time', () => {
     const facts = factsOf({ members: [seeder(), node('a1')], images: [image('base', [whole])] });
-    const plan = await makePlan(
+    const plan = makePlan(
       { facts, unshelves: [{ image: 0, host: 1, atMs: 0 }] },
       {
         links: {
@@ -224,7 +216,6 @@ describe('a plan', () => {
         },
         assumptions: [],
         options: planDefaults,
-        clock: systemClock,
       },
     );
     expect(plan.expected.seconds).toBeNull();
@@ -232,53 +223,8 @@ describe('a plan', () => {
   });
 });
 
-describe('what is too much to be simulated whole', () => {
-  const facts = (hosts: number): PlanFacts =>
-    factsOf({
-      members: [seeder(), ...Array.from({ length: hosts }, (_, i) => node(`a${i}`))],
-      images: [
-        image(
-          'base',
-          [0, 1, 2, 3].map((pack) => ({ pack, runs: [0, 4096] })),
-        ),
-      ],
-      packs: Array.from({ length: 4 }, () => ({ chunkCount: 4096, lengths: null, lastBytes: 65_536 })),
-    });
-  const unshelves = (hosts: number): [number, number][] => Array.from({ length: hosts }, (_, i) => [0, i + 1]);
-  const stormOf = (hosts: number) => {
-    const links = planLinks(facts(hosts), { host: 125e6 }).links;
-    return planStorm(
-      { facts: facts(hosts), unshelves: unshelves(hosts).map(([i, host]) => ({ image: i, host, atMs: 0 })) },
-      links,
-      planDefaults,
-    );
-  };
-
-  test('is simulated in every n-th chunk, which comes to about the same', async () => {
-    const [full, part] = [await planOf(facts(4), unshelves(4), {}, 1), await planOf(facts(4), unshelves(4), {}, 16)];
-    expect(part.expected.how).toEqual({ kind: 'simulated', parts: 16 });
-    expect((part.expected.seconds ?? 0) / (full.expected.seconds ?? 1)).toBeGreaterThan(0.95);
-    expect((part.expected.seconds ?? 0) / (full.expected.seconds ?? 1)).toBeLessThan(1.1);
-    expect(part.bound).toEqual(full.bound);
-  });
-
-  test('in as few parts as there is time for, and not at all with too many hosts or too few pieces', () => {
-    const bounds = { maxHosts: 50, maxPieces: 21_000, leastPieces: 200 };
-    expect(partsFor(stormOf(4), bounds)).toBe(1);
-    expect(partsFor(stormOf(40), bounds)).toBe(8);
-    expect(partsFor(stormOf(40), { ...bounds, maxPieces: 5000 })).toBeUndefined();
-    expect(partsFor(stormOf(60), bounds)).toBeUndefined();
-  });
-
-  test('is the bound by a factor otherwise, and so it is when the time is over', async () => {
-    const plan = await makePlan(
-      { facts: facts(4), unshelves: unshelves(4).map(([i, host]) => ({ image: i, host, atMs: 0 })) },
-      { ...planLinks(facts(4), { host: 125e6 }), options: { ...planDefaults, maxHosts: 2 }, clock: systemClock },
-    );
-    expect(plan.expected.how).toEqual({ kind: 'formula', factor: 1.05 });
-    const simulated = await planOf(facts(4), unshelves(4));
-    expect((plan.expected.seconds ?? 0) / (simulated.expected.seconds ?? 1)).toBeCloseTo(1, 1);
-    expect(factorFor(60, planDefaults.factors)).toBeCloseTo(1.075, 3);
-    expect(factorFor(5000, planDefaults.factors)).toBe(1.13);
-  });
+test('the factor grows with the number of hosts, and stays the same beyond the last entry', () => {
+  expect(factorFor(2, planDefaults.factors)).toBe(1.05);
+  expect(factorFor(60, planDefaults.factors)).toBeCloseTo(1.075, 3);
+  expect(factorFor(5000, planDefaults.factors)).toBe(1.13);
 });

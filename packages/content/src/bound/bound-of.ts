@@ -1,11 +1,11 @@
-import { addPackSets, minusPackSets } from '@quarry/content';
-import { bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
-import type { PackSets } from '../pack-sets.ts';
-import type { Storm, StormFault, StormPack } from '../storm.ts';
-import { demandOf, holdingsOf, originRateOf, ownBounds } from './storm-demand.ts';
-import type { StormDemand } from './storm-demand.ts';
+import { addPackSets, minusPackSets } from '../chunk-set.ts';
+import { bytesOf, commonPackSets, packSetsOf } from './pack-sets.ts';
+import type { PackSets } from './pack-sets.ts';
+import type { Workload, WorkloadFault, WorkloadPack } from './workload.ts';
+import { demandOf, holdingsOf, originRateOf, ownBounds } from './demand.ts';
+import type { Demand } from './demand.ts';
 
-/** Times in milliseconds from the start of the storm. Infinity if no one has the data. */
+/** Times in milliseconds from the start. Infinity if no one has the data. */
 export interface Bound {
   /** T*, the largest part. */
   readonly boundMs: number;
@@ -41,43 +41,43 @@ export interface BoundParts {
  * peer has. The origin could help a busy holder, by sending data again. Holders with faults are excluded, because the
  * origin may have to help them.
  */
-export function boundOf(storm: Storm): Bound {
-  const demands = demandOf(storm);
-  const parts = partsOf(storm, demands);
+export function boundOf(workload: Workload): Bound {
+  const demands = demandOf(workload);
+  const parts = partsOf(workload, demands);
   let uniqueBytes = 0;
   for (const { unique } of demands) uniqueBytes += bytesOf(unique);
   return {
     boundMs: Math.max(...Object.values(parts)),
     parts,
     uniqueBytes,
-    ownMs: ownBounds(storm, demands),
+    ownMs: ownBounds(workload, demands),
   };
 }
 
-function partsOf(storm: Storm, demands: readonly StormDemand[]): BoundParts {
-  const everStored = everStoredBy(storm);
+function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
+  const everStored = everStoredBy(workload);
   const union = (hosts: readonly number[]): PackSets => {
     const sets: PackSets = new Map();
     for (const host of hosts) addPackSets(sets, everStored[host] ?? new Map());
     return sets;
   };
-  const gate = (bytesPerSecond: number): Gate => createGate(bytesPerSecond, storm.packs);
-  const originRate = originRateOf(storm);
-  const allUplinks = storm.hosts.reduce((sum, host) => sum + host.upBytesPerSecond, originRate);
-  const hosts = storm.hosts.map((host) => gate(host.downBytesPerSecond));
-  const zones = storm.zones.map((zone) => gate(zone.downBytesPerSecond));
-  const insideOf = storm.zones.map((_, zone) =>
-    union([...storm.hosts.keys()].filter((h) => storm.hosts[h]?.zone === zone)),
+  const gate = (bytesPerSecond: number): Gate => createGate(bytesPerSecond, workload.packs);
+  const originRate = originRateOf(workload);
+  const allUplinks = workload.hosts.reduce((sum, host) => sum + host.upBytesPerSecond, originRate);
+  const hosts = workload.hosts.map((host) => gate(host.downBytesPerSecond));
+  const zones = workload.zones.map((zone) => gate(zone.downBytesPerSecond));
+  const insideOf = workload.zones.map((_, zone) =>
+    union([...workload.hosts.keys()].filter((h) => workload.hosts[h]?.zone === zone)),
   );
   const origin = gate(originRate);
-  const anywhere = union([...storm.hosts.keys()]);
+  const anywhere = union([...workload.hosts.keys()]);
   const swarm = createFluidQueue(allUplinks);
-  const holders = soleHolders(storm, everStored).map(({ host, sole }) => ({
+  const holders = soleHolders(workload, everStored).map(({ host, sole }) => ({
     sole,
-    uplink: gate(storm.hosts[host]?.upBytesPerSecond ?? Infinity),
+    uplink: gate(workload.hosts[host]?.upBytesPerSecond ?? Infinity),
   }));
 
-  const isAwaited = awaitedUnshelves(storm);
+  const isAwaited = awaitedUnshelves(workload);
   let arrivalMs = 0;
   for (const { unshelve, host, atMs, missing } of demands) {
     if (!isAwaited[unshelve]) continue;
@@ -87,7 +87,7 @@ function partsOf(storm: Storm, demands: readonly StormDemand[]): BoundParts {
     swarm.add(atMs, fresh);
     if (fresh === 0) continue;
     origin.pass(atMs, minusPackSets(needed, anywhere));
-    const zone = storm.hosts[host]?.zone ?? 0;
+    const zone = workload.hosts[host]?.zone ?? 0;
     zones[zone]?.pass(atMs, minusPackSets(needed, insideOf[zone] ?? new Map()));
     for (const { sole, uplink } of holders) uplink.pass(atMs, commonPackSets(sole, needed));
   }
@@ -109,7 +109,7 @@ interface Gate {
   finishMs(): number;
 }
 
-function createGate(bytesPerSecond: number, packs: readonly StormPack[]): Gate {
+function createGate(bytesPerSecond: number, packs: readonly WorkloadPack[]): Gate {
   const queue = createFluidQueue(bytesPerSecond);
   const requested: PackSets = new Map();
   return {
@@ -125,10 +125,10 @@ function createGate(bytesPerSecond: number, packs: readonly StormPack[]): Gate {
 }
 
 /** For each host, what it has at the start or shelves at any time. */
-function everStoredBy(storm: Storm): PackSets[] {
-  const stored = holdingsOf(storm);
-  for (const { host, image } of storm.shelves)
-    addPackSets(stored[host] ?? new Map(), packSetsOf(storm.images[image]?.runs ?? [], storm.packs));
+function everStoredBy(workload: Workload): PackSets[] {
+  const stored = holdingsOf(workload);
+  for (const { host, image } of workload.shelves)
+    addPackSets(stored[host] ?? new Map(), packSetsOf(workload.images[image]?.runs ?? [], workload.packs));
   return stored;
 }
 
@@ -159,14 +159,14 @@ interface SoleHolder {
 }
 
 /** The hosts with data that no other host has. Excludes hosts with faults. `stored`: the data of each host. */
-function soleHolders(storm: Storm, stored: readonly PackSets[]): SoleHolder[] {
+function soleHolders(workload: Workload, stored: readonly PackSets[]): SoleHolder[] {
   const once: PackSets = new Map();
   const twice: PackSets = new Map();
   for (const sets of stored) {
     addPackSets(twice, commonPackSets(sets, once));
     addPackSets(once, sets);
   }
-  const touched = new Set(storm.faults.flatMap(hostsOf));
+  const touched = new Set(workload.faults.flatMap(hostsOf));
   return stored.flatMap((sets, host) => {
     if (touched.has(host)) return [];
     const sole = minusPackSets(sets, twice);
@@ -174,7 +174,7 @@ function soleHolders(storm: Storm, stored: readonly PackSets[]): SoleHolder[] {
   });
 }
 
-function hostsOf(fault: StormFault): readonly number[] {
+function hostsOf(fault: WorkloadFault): readonly number[] {
   if (fault.kind === 'partition') return fault.hosts;
   return 'host' in fault ? [fault.host] : [];
 }
@@ -184,15 +184,17 @@ function hostsOf(fault: StormFault): readonly number[] {
  * they restart. The program that runs the storm may or may not continue these unshelves, and the bound must hold in
  * both cases.
  */
-export function awaitedUnshelves(storm: Storm): boolean[] {
+export function awaitedUnshelves(workload: Workload): boolean[] {
   const liars = new Set<number>();
   const lastDeathMs = new Map<number, number>();
-  for (const fault of storm.faults) {
+  for (const fault of workload.faults) {
     if (fault.kind === 'lie') liars.add(fault.host);
     if (fault.kind === 'kill')
       lastDeathMs.set(fault.host, Math.max(fault.atMs, lastDeathMs.get(fault.host) ?? -Infinity));
   }
-  return storm.unshelves.map(({ host, atMs }) => !liars.has(host) && !((lastDeathMs.get(host) ?? -Infinity) >= atMs));
+  return workload.unshelves.map(
+    ({ host, atMs }) => !liars.has(host) && !((lastDeathMs.get(host) ?? -Infinity) >= atMs),
+  );
 }
 
 /** The name of each part of the bound in the output. */

@@ -1,11 +1,11 @@
-import { addPackSets, minusPackSets } from '@quarry/content';
-import { addPackRun, bytesOf, commonPackSets, packSetsOf } from '../pack-sets.ts';
-import type { PackSets } from '../pack-sets.ts';
-import type { Storm } from '../storm.ts';
+import { addPackSets, minusPackSets } from '../chunk-set.ts';
+import { addPackRun, bytesOf, commonPackSets, packSetsOf } from './pack-sets.ts';
+import type { PackSets } from './pack-sets.ts';
+import type { Workload } from './workload.ts';
 
 /** The chunks that one unshelve needs. */
-export interface StormDemand {
-  /** Index in `storm.unshelves`. */
+export interface Demand {
+  /** Index in `workload.unshelves`. */
   readonly unshelve: number;
   readonly host: number;
   readonly atMs: number;
@@ -20,17 +20,17 @@ export interface StormDemand {
 }
 
 /** The demand of all unshelves whose host is alive, in the order of their arrival. */
-export function demandOf(storm: Storm): StormDemand[] {
-  const images = storm.images.map((image) => packSetsOf(image.runs, storm.packs));
-  const stored = holdingsOf(storm);
+export function demandOf(workload: Workload): Demand[] {
+  const images = workload.images.map((image) => packSetsOf(image.runs, workload.packs));
+  const stored = holdingsOf(workload);
   const storedAnywhere: PackSets = new Map();
   for (const sets of stored) addPackSets(storedAnywhere, sets);
-  const requested: PackSets[] = storm.hosts.map(() => new Map());
+  const requested: PackSets[] = workload.hosts.map(() => new Map());
   const requestedAnywhere: PackSets = new Map();
-  const shelves = storm.shelves.toSorted((a, b) => a.atMs - b.atMs);
-  const arrivals = [...storm.unshelves.entries()].toSorted(([, a], [, b]) => a.atMs - b.atMs);
+  const shelves = workload.shelves.toSorted((a, b) => a.atMs - b.atMs);
+  const arrivals = [...workload.unshelves.entries()].toSorted(([, a], [, b]) => a.atMs - b.atMs);
 
-  const demands: StormDemand[] = [];
+  const demands: Demand[] = [];
   let shelved = 0;
   for (const [unshelve, { host, image, atMs }] of arrivals) {
     for (; (shelves[shelved]?.atMs ?? Infinity) <= atMs; shelved += 1) {
@@ -38,7 +38,7 @@ export function demandOf(storm: Storm): StormDemand[] {
       addPackSets(stored[shelve.host] ?? new Map(), images[shelve.image] ?? new Map());
       addPackSets(storedAnywhere, images[shelve.image] ?? new Map());
     }
-    if (isDead(storm, host, atMs)) continue;
+    if (isDead(workload, host, atMs)) continue;
     const missing = minusPackSets(images[image] ?? new Map(), stored[host] ?? new Map());
     const fresh = minusPackSets(missing, requested[host] ?? new Map());
     const unique = minusPackSets(minusPackSets(fresh, storedAnywhere), requestedAnywhere);
@@ -49,26 +49,26 @@ export function demandOf(storm: Storm): StormDemand[] {
   return demands;
 }
 
-/** For each host, what it has at the start. A host that is dead during the whole storm has nothing. */
-export function holdingsOf(storm: Storm): PackSets[] {
-  const stored: PackSets[] = storm.hosts.map(() => new Map());
-  const lost = lostHosts(storm);
-  for (const { host, run } of storm.holdings)
-    if (!lost.has(host)) addPackRun(stored[host] ?? new Map(), run, storm.packs);
+/** For each host, what it has at the start. A host that is dead all the time has nothing. */
+export function holdingsOf(workload: Workload): PackSets[] {
+  const stored: PackSets[] = workload.hosts.map(() => new Map());
+  const lost = lostHosts(workload);
+  for (const { host, run } of workload.holdings)
+    if (!lost.has(host)) addPackRun(stored[host] ?? new Map(), run, workload.packs);
   return stored;
 }
 
 /** The hosts that die at the start and never restart. */
-function lostHosts({ faults }: Storm): ReadonlySet<number> {
+function lostHosts({ faults }: Workload): ReadonlySet<number> {
   const lost = new Set(faults.flatMap((fault) => (fault.kind === 'kill' && fault.atMs === 0 ? [fault.host] : [])));
   for (const fault of faults) if (fault.kind === 'restart') lost.delete(fault.host);
   return lost;
 }
 
 /** Whether the host was killed and has not restarted. */
-function isDead(storm: Storm, host: number, atMs: number): boolean {
+function isDead(workload: Workload, host: number, atMs: number): boolean {
   let last: { readonly kind: string; readonly atMs: number } | undefined;
-  for (const fault of storm.faults) {
+  for (const fault of workload.faults) {
     if ((fault.kind !== 'kill' && fault.kind !== 'restart') || fault.host !== host || fault.atMs > atMs) continue;
     if (!last || fault.atMs >= last.atMs) last = fault;
   }
@@ -76,7 +76,7 @@ function isDead(storm: Storm, host: number, atMs: number): boolean {
 }
 
 /** The rate of the origin's link in bytes per second, limited by the budget. 0 if nothing can be read from it. */
-export function originRateOf({ origin }: Storm): number {
+export function originRateOf({ origin }: Workload): number {
   if (origin.seeders === 0 && !origin.isReadable) return 0;
   return Math.min(origin.bytesPerSecond, origin.budgetBytesPerSecond);
 }
@@ -92,12 +92,12 @@ export function originRateOf({ origin }: Storm): number {
  * For a single unshelve this is a lower bound. With several it is only a comparison, because an unshelve that is served
  * early is faster, and another one slower. Uplinks, zones and holders are ignored.
  */
-export function ownBounds(storm: Storm, demands: readonly StormDemand[]): number[] {
-  const ownMs = storm.unshelves.map(() => 0);
-  const raise = (demand: StormDemand, doneMs: number): void => {
+export function ownBounds(workload: Workload, demands: readonly Demand[]): number[] {
+  const ownMs = workload.unshelves.map(() => 0);
+  const raise = (demand: Demand, doneMs: number): void => {
     ownMs[demand.unshelve] = Math.max(ownMs[demand.unshelve] ?? 0, doneMs - demand.atMs);
   };
-  for (const [host, { downBytesPerSecond }] of storm.hosts.entries()) {
+  for (const [host, { downBytesPerSecond }] of workload.hosts.entries()) {
     const jobs = demands.filter((demand) => demand.host === host);
     waitForAll(
       jobs,
@@ -109,7 +109,7 @@ export function ownBounds(storm: Storm, demands: readonly StormDemand[]): number
   waitForAll(
     demands,
     ({ unique }) => unique,
-    (queue) => firstComeLink(queue, originRateOf(storm)),
+    (queue) => firstComeLink(queue, originRateOf(workload)),
     raise,
   );
   return ownMs;
@@ -117,10 +117,10 @@ export function ownBounds(storm: Storm, demands: readonly StormDemand[]): number
 
 /** Sends the new requests of each demand over a link, and reports when all its missing chunks have arrived. */
 function waitForAll(
-  demands: readonly StormDemand[],
-  requestsOf: (demand: StormDemand) => PackSets,
+  demands: readonly Demand[],
+  requestsOf: (demand: Demand) => PackSets,
   link: (queue: { readonly atMs: number; readonly bytes: number }[]) => LinkTimes,
-  raise: (demand: StormDemand, doneMs: number) => void,
+  raise: (demand: Demand, doneMs: number) => void,
 ): void {
   const queue = demands.map((demand) => ({
     atMs: demand.atMs,
@@ -131,7 +131,7 @@ function waitForAll(
   const requestedFor = new Map<number, number[]>();
   for (const [job, { chunks }] of queue.entries()) {
     for (const pack of chunks.keys()) requestedFor.set(pack, [...(requestedFor.get(pack) ?? []), job]);
-    const demand = demands[job] as StormDemand;
+    const demand = demands[job] as Demand;
     const suppliers = new Set([...demand.missing.keys()].flatMap((pack) => requestedFor.get(pack) ?? []));
     for (const supplier of suppliers) {
       const bytes = bytesOf(commonPackSets(demand.missing, queue[supplier]?.chunks ?? new Map()));

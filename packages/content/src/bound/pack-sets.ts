@@ -1,17 +1,18 @@
-import { addRun, countChunks, createChunkSet, hasChunk, intersect, limits } from '@quarry/content';
-import type { ChunkSet } from '@quarry/content';
-import type { StormPack, StormRun } from './storm.ts';
+import { addRun, countChunks, createChunkSet, hasChunk, intersect } from '../chunk-set.ts';
+import type { ChunkSet } from '../chunk-set.ts';
+import { limits } from '../limits.ts';
+import type { WorkloadPack, WorkloadRun } from './workload.ts';
 
 /** A set of chunks for each pack. */
 export type PackSets = Map<number, ChunkSet>;
 
-export function addPackRun(sets: PackSets, run: StormRun, packs: readonly StormPack[]): void {
+export function addPackRun(sets: PackSets, run: WorkloadRun, packs: readonly WorkloadPack[]): void {
   let set = sets.get(run.pack);
   if (!set) sets.set(run.pack, (set = createChunkSet(packs[run.pack]?.chunks ?? 0)));
   addRun(set, run.firstChunk, run.chunkCount);
 }
 
-export function packSetsOf(runs: Iterable<StormRun>, packs: readonly StormPack[]): PackSets {
+export function packSetsOf(runs: Iterable<WorkloadRun>, packs: readonly WorkloadPack[]): PackSets {
   const sets: PackSets = new Map();
   for (const run of runs) addPackRun(sets, run, packs);
   return sets;
@@ -28,7 +29,7 @@ export function commonPackSets(sets: PackSets, other: PackSets): PackSets {
 }
 
 /** Consecutive chunks as runs. */
-export function* runsOf(sets: PackSets): Generator<StormRun> {
+export function* runsOf(sets: PackSets): Generator<WorkloadRun> {
   for (const [pack, set] of sets) {
     for (let first = 0; first < set.chunkCount; first += 1) {
       if (!hasChunk(set, first)) continue;
@@ -41,7 +42,7 @@ export function* runsOf(sets: PackSets): Generator<StormRun> {
 }
 
 /** The plain size, or with `packs` the size after compression. */
-export function bytesOf(sets: PackSets, packs: readonly StormPack[] = []): number {
+export function bytesOf(sets: PackSets, packs: readonly WorkloadPack[] = []): number {
   let chunks = 0;
   for (const [pack, set] of sets) chunks += countChunks(set) * (packs[pack]?.compressedShare ?? 1);
   return chunks * limits.fixedChunkBytes;
