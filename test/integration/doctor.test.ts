@@ -84,8 +84,8 @@ describe('quarry doctor', () => {
       keyFile,
       '--listen',
       `/ip4/127.0.0.1/tcp/${port}`,
-      '--bulk',
-      'off',
+      '--bulk-listen',
+      '/ip4/127.0.0.1/tcp/0',
     ]);
     expect(code).toBe(2);
     expect(out).toContain('ERROR   cluster-key: ');

@@ -89,8 +89,6 @@ test('a node does not publish a file of Glance when it downloads from its own or
   expect(await offered(node)).toEqual([]);
 });
 
-test('files may be seeded for one project, and scanned', async () => {
-  const seeder = await cluster.startSeeder([at('glance/images')], ['--domain', 'project:alpha']);
-  expect(await seeder.client.call(listImages, {})).toMatchObject([{ image: ID, domain: 'project:alpha' }]);
+test('files of Glance may be scanned', async () => {
   expect((await cluster.run('scan', at('glance/images'))).code).toBe(0);
 });

@@ -104,11 +104,11 @@ function finish(config: Config): Config {
     checkUrl('gateway.glance', glance, 'gateway.listen is set without gateway.publicImages');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
-  const { caFile } = config.gateway;
+  const { caFile } = config.origin;
   if (caFile !== '' && !isReadable(caFile)) {
     throw badValue(
-      'gateway.caFile',
-      `cannot read gateway.caFile (${JSON.stringify(caFile)}). It must be a file with certificates in PEM form`,
+      'origin.caFile',
+      `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file with certificates in PEM form`,
     );
   }
   if (config.watch.everyMs > 0 && !['glance', 'glance-store', 'directory'].includes(kind))
@@ -154,8 +154,8 @@ function quarterOfDisk(directory: string): number {
 }
 
 /** One port higher than `network.listen`. Port 0 (any free port) stays 0. */
-function bulkListenOf({ bulk, bulkListen, listen }: Config['network']): readonly string[] {
-  if (bulk === 'off' || bulkListen.length > 0) return bulkListen;
+function bulkListenOf({ bulkListen, listen }: Config['network']): readonly string[] {
+  if (bulkListen.length > 0) return bulkListen;
   return listen.map((address) =>
     address.replace(/\/tcp\/(\d{1,5})/, (_, port: string) => {
       const next = port === '0' ? 0 : Number(port) + 1;

@@ -136,7 +136,7 @@ describe('configuration', () => {
     expect(errorOf(() => loadConfig({ flags: listen })).message).toContain('--glance');
     const nowhere = errorOf(() => loadConfig({ flags: { 'gateway.listen': '9292', ...glance } }));
     expect(nowhere.message).toContain('host:port');
-    const unread = errorOf(() => loadConfig({ flags: { ...listen, ...glance, 'gateway.caFile': '/nowhere.pem' } }));
+    const unread = errorOf(() => loadConfig({ flags: { ...listen, ...glance, 'origin.caFile': '/nowhere.pem' } }));
     expect(unread.message).toContain('/nowhere.pem');
     const { gateway } = loadConfig({
       flags: { ...listen, 'origin.kind': 'glance', 'origin.url': 'https://glance.example' },

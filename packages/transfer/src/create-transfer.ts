@@ -17,9 +17,8 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const { store, network, identity, admits, quota, clock, logger } = deps;
   const files = store.chunkFiles;
   if (!files) throw new TypeError('transfers need a store with files');
-  const usesDataPorts = options.mode === 'tls';
-  const announced = (usesDataPorts ? (options.announce ?? []) : []).map(parseEndpoint);
-  let listen = (usesDataPorts ? options.listen : []).map(parseEndpoint);
+  const announced = (options.announce ?? []).map(parseEndpoint);
+  let listen = options.listen.map(parseEndpoint);
   let rates = checkRates(options.rates ?? NO_LIMITS);
 
   const self = identity.peerId;
@@ -42,7 +41,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const arrivals = createArrivals(clock);
   const traffic = createTrafficTable(deps.isOtherZone);
   const shared = { self, files, thread, arrivals, traffic, clock, logger };
-  const client = createSegmentClient({ ...shared, network, dials: usesDataPorts });
+  const client = createSegmentClient({ ...shared, network });
   const server = createSegmentServer({ ...shared, store, admits, quota });
 
   const updateQuota = (): void => void (counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false));

@@ -47,8 +47,6 @@ export interface ClientDeps {
   readonly thread: Pick<TransferThread, 'begin' | 'send'>;
   readonly arrivals: Arrivals;
   readonly traffic: TrafficTable;
-  /** Whether this host opens data connections. */
-  readonly dials: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -165,7 +163,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
 async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): Promise<SegmentResult['outcome']> {
   const { request, signal } = stream;
   const { source, descriptor, segment, chunks, into } = request;
-  const endpoints = deps.dials ? endpointsOf(source, deps.network.hostOf(source.peer)) : [];
+  const endpoints = endpointsOf(source, deps.network.hostOf(source.peer));
   const wanted = { ...segmentChunks(descriptor.chunkCount, segment), chunks };
   let isLibp2p = endpoints.length === 0;
   while (!signal.aborted) {
@@ -218,7 +216,7 @@ async function probe(
     }).finally(() => state.jobs.delete(id));
   };
   if (signal.aborted) return 'unknown';
-  const endpoints = deps.dials ? endpointsOf(source, deps.network.hostOf(peer)) : [];
+  const endpoints = endpointsOf(source, deps.network.hostOf(peer));
   let outcome = endpoints.length > 0 ? await run(endpoints) : 'unreachable';
   if (outcome === 'complete') return 'ok';
   if (outcome === 'unreachable') {

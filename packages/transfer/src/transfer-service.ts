@@ -41,8 +41,6 @@ export interface TransferDeps {
 }
 
 export interface TransferOptions {
-  /** The setting `network.bulk`. With `off` this host has no data port, and reads from other hosts over libp2p. */
-  readonly mode: 'tls' | 'off';
   /** TCP multiaddrs of the data port. Port 0 means any free port. Empty: this host only opens connections. */
   readonly listen: readonly string[];
   /** TCP multiaddrs to announce instead of `listen`, for a host behind NAT. */

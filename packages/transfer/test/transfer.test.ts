@@ -631,23 +631,25 @@ describe('routes', () => {
     expect(b.transfer.figures().libp2p.receivedBytes).toBe(c.transfer.figures().libp2p.sentBytes);
   });
 
-  test('a host without a data port reads and serves private packs over libp2p, until it is closed', async () => {
-    const off = await startHost({ mode: 'off' });
+  test('hosts without a data port exchange private packs over libp2p, until one is closed', async () => {
+    const off = await startHost({ listen: [] });
+    const source = await startHost({ listen: [] });
     const [pack, endless] = [newPack({ domain: PROJECT }), newPack()];
-    await a.put(pack);
+    await source.put(pack);
     const child = await b.receive(off, pack);
-    await (await off.receive(a, pack)).done;
+    await (await off.receive(source, pack)).done;
     expect(await child.done).toMatchObject({ outcome: 'complete' });
     expect([off.transfer.addresses(), off.transfer.figures()]).toMatchObject([[], { connections: 0, fallbacks: 0 }]);
-    const streams = [await off.receive(a, endless), await b.receive(off, endless)];
+    const streams = [await off.receive(source, endless), await b.receive(off, endless)];
     await until(() => off.transfer.figures().servedStreams > 0);
     await off.close();
     expect(await Promise.all(streams.map(async ({ done }) => (await done).outcome))).toEqual(['aborted', 'failed']);
+    await source.close();
   });
 
   test('an address that is wrong or in use is reported', async () => {
     for (const address of ['/ip4/nonsense/tcp/1', `/ip4/127.0.0.1/tcp/${b.port}`])
-      await expect(createTransfer(b.deps, { mode: 'tls', listen: [address] })).rejects.toMatchObject({
+      await expect(createTransfer(b.deps, { listen: [address] })).rejects.toMatchObject({
         code: 'SWARM_BAD_ADDRESS',
       });
   });

@@ -62,7 +62,7 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   lifecycle.onClose('quota', () => quota.close());
   const rules = { admits: () => true, isOtherZone: () => false, quota: quota.sendQuota };
   const transferDeps = { ...base, ...rules, store, network, identity, clusterKey };
-  const transfer = await createTransfer(transferDeps, { mode: 'tls', listen, announce });
+  const transfer = await createTransfer(transferDeps, { listen, announce });
   lifecycle.onClose('transfer', () => transfer.close());
   const fetcher = createFetcher({ ...base, client, network, transfer, store, ban() {} }, { giveUpMs: 120_000 });
   lifecycle.onClose('fetcher', () => fetcher.close());

@@ -296,10 +296,9 @@ function startProbes(
 }
 
 function transferOptions(network: Config['network']): TransferOptions {
-  if (network.bulk === 'off') return { mode: 'off', listen: [] };
   // If a relay or NAT changes the first port, only the operator knows the second.
   const ports = network.listen.map((address) => tcpOf(address)?.port);
   const keepsPorts = network.announce.every((address) => ports.includes(tcpOf(address)?.port));
   const isAnnounced = keepsPorts || network.bulkAnnounce.length > 0;
-  return { mode: 'tls', listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
+  return { listen: network.bulkListen, announce: network.bulkAnnounce, isAnnounced };
 }

@@ -87,7 +87,7 @@ files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml 
   addConfigFlags(command, configKeys, displayed).action(async (what: string[]) => {
     const config = configOf(command);
     const paths = config.origin.kind === 'none' ? await existingPaths(what) : what;
-    if (config.origin.kind === 'none' && config.origin.domain === 'public') await refuseOpenStackPaths(paths);
+    if (config.origin.kind === 'none') await refuseOpenStackPaths(paths);
     const logger = createLog(config.log);
     await createMissingKey(config, logger);
     const { daemon, service } = await startService(context, config, { role: 'seeder', logger });

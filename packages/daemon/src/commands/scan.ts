@@ -14,7 +14,6 @@ const originKeys: readonly ConfigKey[] = [
   'origin.path',
   'origin.url',
   'origin.tokenFile',
-  'origin.domain',
   'origin.idleTimeoutMs',
 ];
 
@@ -62,7 +61,6 @@ export function addScan({ program }: Cli, context: CliContext): void {
       throw new CliError('CLI_BAD_ARGUMENT', 'name files or directories of images, or an origin with --origin');
     const paths = isOrigin ? what : await existingPaths(what);
     const terminal = context.terminal();
-    const { domain } = await import('@quarry/content');
     const { withImages } = await import('../node/image-sources.ts');
     const { scanImages } = await import('../scan/scan-images.ts');
     const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
@@ -75,7 +73,6 @@ export function addScan({ program }: Cli, context: CliContext): void {
       context.stopLater(REPORT_MS);
       return scanImages(deps, sources, {
         ...options,
-        domain: domain(config.origin.domain),
         signal: context.signal,
         onProgress: (progress) => terminal.progress(progress),
       });

@@ -58,7 +58,7 @@ export async function openGateway(
 ): Promise<StartingGateway | undefined> {
   const { clock, logger } = base;
   const { listen, glance, stallMs, drainMs, publicImages } = config.gateway;
-  const caFile = config.gateway.caFile || config.origin.caFile;
+  const { caFile } = config.origin;
   const { dataDirectory } = config.node;
   const hasBaseFiles = writesNovaFiles(novaSectionOf(config));
   const fd = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME)?.fd;

@@ -65,13 +65,17 @@ export interface ImageLifecycle {
 
 const SWEEP_EVERY_MS = 600_000;
 const MAX_REQUESTED = 65_536;
+const PRIVATE_TTL_MS = 14 * 24 * 3_600_000;
 
 interface ImageLifecycleOptions {
   /** A private image is deleted here after this time without a request. */
   readonly privateTtlMs: number;
 }
 
-export function createImageLifecycle(deps: ImageLifecycleDeps, options: ImageLifecycleOptions): ImageLifecycle {
+export function createImageLifecycle(
+  deps: ImageLifecycleDeps,
+  options: ImageLifecycleOptions = { privateTtlMs: PRIVATE_TTL_MS },
+): ImageLifecycle {
   const { store, catalog, swarm, peerReplicas, logger, metrics } = deps;
   const closing = new AbortController();
 

@@ -46,11 +46,7 @@ export function withAuthorities(config: Config): Config {
   const { credentialsFile } = config.origin;
   const named = credentialsFile === '' ? undefined : authorityFileOf(credentialsFile, process.env);
   const caFile = config.origin.caFile || named || '';
-  return {
-    ...config,
-    origin: { ...config.origin, caFile },
-    gateway: { ...config.gateway, caFile: config.gateway.caFile || caFile },
-  };
+  return { ...config, origin: { ...config.origin, caFile } };
 }
 
 /** The files of a directory as images. The caller closes the origin. */

@@ -10,7 +10,7 @@
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
-import { isOfImage, domain, publicDomain } from '@quarry/content';
+import { isOfImage, publicDomain } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
@@ -48,9 +48,8 @@ export async function openImages(
 ) {
   const { config, self, swarm, history, operator, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
-  /** Every origin of the daemon passes here. Without Glance, all its images get the domain of the configuration. */
-  const guard = (source: Origin): Origin =>
-    withoutViewNames(!glance && config.origin.domain === publicDomain ? withoutOpenStackFiles(source) : source);
+  /** Every origin of the daemon passes here. Without Glance, all its images are public. */
+  const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
@@ -75,16 +74,13 @@ export async function openImages(
   const seededImages: SeededImages = { references: new Set(), isComplete: false };
   const isSeeded = (image: ImageRef): boolean => seededImages.references.values().some(({ ref }) => ref === image);
   const isSeeder = self.role === 'seeder';
-  const images = createImageLifecycle(
-    { ...deps, peerReplicas, isSeeded, glance: isSeeder ? glance : undefined },
-    config.images,
-  );
+  const images = createImageLifecycle({ ...deps, peerReplicas, isSeeded, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
-  const reading = { domain: domain(config.origin.domain), isInPlace: config.origin.inPlace, hasPeers };
+  const reading = { domain: publicDomain, isInPlace: config.origin.inPlace, hasPeers };
   const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);

@@ -1,5 +1,5 @@
 import { publicDomain } from '@quarry/content';
-import type { Domain, Origin, OriginImage } from '@quarry/content';
+import type { Origin, OriginImage } from '@quarry/content';
 import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
 import { codesOf, createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
@@ -21,8 +21,6 @@ export interface ScanDeps {
 }
 
 export interface ScanOptions extends Progressing {
-  /** Domain of images for which the origin names no owner. */
-  readonly domain: Domain;
   /** Part of the images to read, each whole; above 0, at most 1. */
   readonly sample?: number;
   readonly maxChunks?: number;
@@ -58,7 +56,7 @@ export async function scanImages(
   const chosen = shuffled(sources, random).slice(0, Math.ceil(sources.length * sample));
   const domains = new Map<string, number>([[publicDomain, 0]]);
   const domainOf = chosen.map(({ image }) => {
-    const name = image.domain ?? options.domain;
+    const name = image.domain ?? publicDomain;
     return domains.get(name) ?? domains.set(name, domains.size).size - 1;
   });
   const table = createDigestTable(maxChunks, (image) => domainOf[image] ?? 0);

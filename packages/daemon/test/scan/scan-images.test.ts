@@ -34,7 +34,7 @@ async function sourcesOf(directory: string, domains: Readonly<Record<string, Dom
 
 function scan(sources: readonly ScanSource[], options: Partial<ScanOptions> = {}, seed = 1): Promise<ScanReport> {
   const deps = { clock: systemClock, random: createSeededRandom(seed), compute };
-  return scanImages(deps, sources, { domain: publicDomain, ...options });
+  return scanImages(deps, sources, options);
 }
 
 describe('a scan', () => {

@@ -1,6 +1,6 @@
 /** Lists the images of a watched store with the properties that policies use. */
-import type { Domain, ImageRef, Origin, OriginImage, SkippedItem } from '@quarry/content';
-import { imageRef, publicDomain } from '@quarry/content';
+import type { ImageRef, Origin, OriginImage, SkippedItem } from '@quarry/content';
+import { imageRef } from '@quarry/content';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import type { ListedImage } from '../watch-state.ts';
 
@@ -58,8 +58,8 @@ export function listGlance(
 }
 
 /** A directory, or a file store without Glance, only has names, sizes and times. */
-export function listOrigin(origin: Origin, domain: Domain, skipped: SkippedItems): ImageLister {
-  const visibility = domain === publicDomain ? 'public' : 'private';
+export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
+  const visibility = 'public';
   const unknown = { visibility, owner: undefined, properties: {}, createdAtMs: undefined, updatedAtMs: undefined };
   return {
     knowsChanges: false,

@@ -52,7 +52,7 @@ export async function openWatcher(
     deps.viewMaker?.onNoRoom((bytes) => displaceImages({ store: deps.store, table, seedService }, bytes));
   const lister = glance
     ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
-    : listOrigin(origin, deps.domain, deps.skipped);
+    : listOrigin(origin, deps.skipped);
   return createWatcher(
     { ...deps, table, file, lister, seedService },
     { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },

@@ -121,7 +121,7 @@ describe('the doctor', () => {
     const other = createServer();
     await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve));
     const { port } = other.address() as AddressInfo;
-    const flags = { 'network.listen': `/ip4/127.0.0.1/tcp/${port}`, 'network.bulk': 'off' };
+    const flags = { 'network.listen': `/ip4/127.0.0.1/tcp/${port}`, 'network.bulkListen': '/ip4/127.0.0.1/tcp/0' };
     const [taken] = await findingsFor(ward.patient(flags), 'ports');
     expect(taken).toMatchObject({
       level: 'error',

@@ -31,7 +31,7 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
-    const { caFile } = withAuthorities(config).gateway;
+    const { caFile } = withAuthorities(config).origin;
     const ca = caFile === '' ? undefined : await readFile(caFile, 'utf8');
     const beganMs = clock.now();
     const { status, date } = await query(url.endsWith('/') ? url : `${url}/`, {}, ca, signal);
@@ -54,7 +54,7 @@ export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readon
     return [
       error(
         `${what} at ${seen.url} does not answer: ${seen.why}`,
-        'Check the URL (origin.url, gateway.glance), that the service runs and that its port is open. With https, also check its certificate (gateway.caFile).',
+        'Check the URL (origin.url, gateway.glance), that the service runs and that its port is open. With https, also check its certificate (origin.caFile).',
       ),
     ];
   const findings: FindingView[] = [];
