@@ -1,4 +1,3 @@
-import { isFixed } from './extents.ts';
 import { isZero } from './chunk-bytes.ts';
 import { digestOf } from './digest.ts';
 
@@ -199,6 +198,10 @@ export interface CutterSpec {
   readonly minBytes: number;
   readonly meanBytes: number;
   readonly maxBytes: number;
+}
+
+export function isFixed(cutter: CutterSpec): boolean {
+  return cutter.minBytes === cutter.maxBytes;
 }
 
 export const fixed64k: CutterSpec = Object.freeze({

@@ -12,7 +12,7 @@ export { ContentError, limits } from './limits.ts';
 export type { ContentErrorCode } from './limits.ts';
 export { digestBackend, digestEquals, digestHex, digestOf, loadNativeDigest, loadPortableDigest } from './digest.ts';
 export type { DigestBackend } from './digest.ts';
-export { chunkNeeds, packMisuse } from './extents.ts';
+export { chunkNeeds, packMisuse } from './chunk-needs.ts';
 export * from './ids.ts';
 export * from './image-key.ts';
 export {

@@ -1,9 +1,9 @@
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
-import { cdc64k, fixed64k } from './cutter.ts';
+import { cdc64k, fixed64k, isFixed } from './cutter.ts';
 import type { CutterSpec } from './cutter.ts';
 import { digestOf } from './digest.ts';
-import { extentProblem, isFixed, ZEROS } from './extents.ts';
+import { extentProblem, ZEROS } from './extents.ts';
 import { domain as checkedDomain, idBytes, manifestIdFrom, packIdFrom, publicDomain } from './ids.ts';
 import type { ManifestId, PackId, Domain } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { chunksOf } from '../src/chunk-set.ts';
 import { cdc64k, fixed64k } from '../src/cutter.ts';
-import { chunkNeeds } from '../src/extents.ts';
+import { chunkNeeds } from '../src/chunk-needs.ts';
 import { domain, publicDomain } from '../src/ids.ts';
 import type { Domain } from '../src/ids.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { cdc64k, fixed64k, createCutter, GEAR } from '../src/cutter.ts';
 import { digestHex, digestOf } from '../src/digest.ts';
-import { chunkNeeds } from '../src/extents.ts';
+import { chunkNeeds } from '../src/chunk-needs.ts';
 import { domain, imageRef, packId, publicDomain } from '../src/ids.ts';
 import { decodeImageRecord, encodeImageRecord, signImageRecord, verifyImageRecord } from '../src/image-record.ts';
 import { encodeImageKey, imageLocator, imageSecret, makeImageProof } from '../src/image-key.ts';

@@ -2,7 +2,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { imageRef, type ImageRef } from '@quarry/content';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { Upstream, UpstreamAnswer } from './glance/upstream.ts';
+import type { Upstream } from './glance/upstream.ts';
+import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks, PublicImages } from './ports.ts';

@@ -4,7 +4,8 @@ import { hasBody, writeHeadOf, type Exchange, type HandlerDeps } from './exchang
 import { writeBody, type BodyListener } from './ranges/write-body.ts';
 import { GatewayError } from './gateway-error.ts';
 import { boundImage, showImage, type ImageDetails } from './glance/image-metadata.ts';
-import { readBody, type GlanceDeps, type UpstreamAnswer } from './glance/upstream.ts';
+import { readBody, type GlanceDeps } from './glance/upstream.ts';
+import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders, findHeader } from './headers.ts';
 import type { GlanceImage } from './ports.ts';
 

@@ -16,7 +16,8 @@ export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from 
 export type { GatewayDeps } from './exchange.ts';
 export { GatewayError, type GatewayErrorCode } from './gateway-error.ts';
 export { createUpstream } from './glance/upstream.ts';
-export type { Upstream, UpstreamAnswer, UpstreamOptions, UpstreamRequest } from './glance/upstream.ts';
+export type { Upstream, UpstreamOptions } from './glance/upstream.ts';
+export type { UpstreamAnswer, UpstreamRequest } from './glance/upstream-messages.ts';
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';

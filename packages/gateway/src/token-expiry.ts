@@ -2,7 +2,8 @@ import { createHash } from 'node:crypto';
 import { limits, type ByteRange } from '@quarry/content';
 import type { Exchange, HandlerDeps } from './exchange.ts';
 import { requestFromGlance } from './forward.ts';
-import type { GlanceDeps, Upstream, UpstreamAnswer } from './glance/upstream.ts';
+import type { GlanceDeps, Upstream } from './glance/upstream.ts';
+import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { findHeader, type RawHeaders } from './headers.ts';
 
 /**

@@ -4,7 +4,7 @@ import type { Scheduler, SegmentNotice } from '@quarry/tracker/decisions';
 import { describe, expect, test } from 'vitest';
 import type { SimulationResult } from '../src/simulation.ts';
 import { runWorld } from '../src/world/simulate.ts';
-import { createWorld } from '../src/world/world.ts';
+import { createWorld } from '../src/world/create-world.ts';
 import type { Defects } from '../src/world/world.ts';
 import { evenStorm, RATE } from './support/even-storm.ts';
 

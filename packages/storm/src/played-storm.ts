@@ -6,11 +6,13 @@ import { limits } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import { boundOf } from '@quarry/scenario';
 import type { Bound, Storm, StormPack, StormRun, StormUnshelve } from '@quarry/scenario';
-import type { Site } from './site.ts';
 import { chunksOf } from './source-images.ts';
-import type { SourceImage } from './source-images.ts';
+import type { SourceImage, SourceImages, StormMode } from './source-images.ts';
 
-type Played = Pick<Site, 'storm' | 'images' | 'until'>;
+interface Played extends Pick<StormMode, 'until'> {
+  readonly storm: Storm;
+  readonly images: SourceImages;
+}
 
 const CHUNK = limits.fixedChunkBytes;
 

@@ -8,7 +8,7 @@ import { tryJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { listChanges } from './control-api.ts';
-import type { ControlRoute } from './control-call.ts';
+import type { ChangeNote, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 
 /**
@@ -34,12 +34,6 @@ export interface AuditLog {
   /** Entries that could not be written since it was opened. */
   readonly failures: number;
   close(): Promise<void>;
-}
-
-/** What a change adds to its audit line while it runs. */
-export interface ChangeNote {
-  readonly before?: unknown;
-  readonly after?: unknown;
 }
 
 export interface RefusedAttempt {

@@ -88,7 +88,7 @@ export function openLiveControl(deps: {
   return routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, clock: deps.clock }));
 }
 
-export interface LiveControlDeps {
+interface LiveControlDeps {
   readonly self: string;
   readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members' | 'disconnect'>;
   /** The peers that may have a connection to this host, on either port. */
@@ -102,8 +102,6 @@ export interface LiveControlDeps {
   readonly warnings: Warnings;
   readonly logger: Logger;
 }
-
-export type LiveControl = ReturnType<typeof createLiveControl>;
 
 function createLiveControl(deps: LiveControlDeps) {
   const { self, swarm, state, settings, banned, audit, logger } = deps;

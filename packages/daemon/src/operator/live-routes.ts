@@ -1,24 +1,37 @@
 import type { LimitsView } from '@quarry/console';
 import { parsePeerId } from '@quarry/network';
-import type { AbortOptions } from '@quarry/runtime';
+import type { AbortOptions, Logger } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';
 import type { Member, SettingChange } from '@quarry/tracker';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { BannedPeer, ClusterReport, ControlView, LimitsChange } from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
+import type { StateFile } from '../common/state-file.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { NodeDrain } from './drain-node.ts';
-import type { LiveControl, LiveControlDeps } from './live-control.ts';
 import { viewOf } from './operator-state.ts';
-import type { SavedState } from './operator-state.ts';
+import type { BannedPeers, SavedState, SettingFile } from './operator-state.ts';
 
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 
-interface LiveRoutesDeps extends Pick<LiveControlDeps, 'state' | 'settings' | 'banned' | 'logger'> {
-  readonly live: LiveControl;
+/** The changes that both an operator and a setting of the cluster can make. */
+interface LiveChanges {
+  limits(): LimitsView;
+  setLimits(change: LimitsChange): LimitsView;
+  checkPeer(peer: string): void;
+  ban(peer: string, reason: string): Promise<void>;
+  unban(peer: string): Promise<boolean>;
+}
+
+interface LiveRoutesDeps {
+  readonly live: LiveChanges;
+  readonly state: StateFile<SavedState>;
+  readonly settings: SettingFile;
+  readonly banned: BannedPeers;
+  readonly logger: Logger;
   readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting' | 'members' | 'tracker'>;
   readonly drain: NodeDrain;
   /** Returns the peer id of the host that an operator means. */

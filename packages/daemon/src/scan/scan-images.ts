@@ -6,7 +6,7 @@ import { codesOf, createRateLimit, createSemaphore, errorCode, messageOf, shuffl
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
 import type { Progressing } from '../common/call-types.ts';
 import { createDigestTable, createScanTally } from './scan-tally.ts';
-import type { DigestTable, ScanReport } from './scan-tally.ts';
+import type { DigestTable, ScanFailure, ScanReport } from './scan-tally.ts';
 
 /** An image that is to be scanned, and where it is read from. */
 export interface ScanSource {
@@ -28,12 +28,6 @@ export interface ScanOptions extends Progressing {
   readonly bytesPerSecond?: number;
   /** When it aborts, the images that were read completely are the result. */
   readonly signal?: AbortSignal;
-}
-
-export interface ScanFailure {
-  readonly image: string;
-  readonly code: string;
-  readonly message: string;
 }
 
 /** Maximum number of chunks to compare. They take up to 200 MB of memory. */

@@ -1,5 +1,10 @@
 import type { OriginImage } from '@quarry/content';
-import type { ScanFailure } from './scan-images.ts';
+
+export interface ScanFailure {
+  readonly image: string;
+  readonly code: string;
+  readonly message: string;
+}
 
 /** The result of a scan. Bytes are uncompressed. */
 export interface ScanReport {

@@ -4,7 +4,8 @@ import { errorCode, withShortStrings } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, type RawHeaders } from '../headers.ts';
 import type { GlanceImage } from '../ports.ts';
-import type { GlanceDeps, UpstreamAnswer } from './upstream.ts';
+import type { GlanceDeps } from './upstream.ts';
+import type { UpstreamAnswer } from './upstream-messages.ts';
 
 /** The current metadata of an image in Glance. */
 export interface GlanceMetadata extends Omit<GlanceImage, 'imageBytes' | 'hash'> {

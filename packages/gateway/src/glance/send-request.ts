@@ -17,7 +17,7 @@ import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayNumbers } from '../options.ts';
 import { createLookup } from './lookup.ts';
 import { sendBody } from './send-body.ts';
-import type { UpstreamAnswer, UpstreamRequest } from './upstream.ts';
+import type { UpstreamAnswer, UpstreamRequest } from './upstream-messages.ts';
 
 /** Address and timeouts of a Glance server. */
 export interface GlanceServer {

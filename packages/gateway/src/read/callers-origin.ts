@@ -4,7 +4,7 @@ import type { Exchange, HandlerDeps } from '../exchange.ts';
 import { requestFromGlance } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, isSameContent, showImage } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream.ts';
+import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { GlanceOrigin } from '../ports.ts';
 import { freeBuffer } from '../tee.ts';

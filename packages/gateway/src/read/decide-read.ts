@@ -1,6 +1,6 @@
 import type { ByteRange } from '@quarry/content';
 import { boundImage, isAllowedBy, type GlanceMetadata, type ImageDetails } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream.ts';
+import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage } from '../ports.ts';
 import { contentRange, parseRanges, resolveRange } from '../ranges/parse-ranges.ts';
 

@@ -12,7 +12,8 @@ import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayAnswer, withHeaders, withLinksToClient } from '../forward.ts';
 import { GatewayError } from '../gateway-error.ts';
 import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from '../glance/image-metadata.ts';
-import { readBody, type UpstreamAnswer } from '../glance/upstream.ts';
+import { readBody } from '../glance/upstream.ts';
+import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
 
 /** Maximum number of preparations that wait for their downloads. */

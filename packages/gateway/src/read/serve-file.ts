@@ -3,7 +3,7 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayAnswer, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
-import type { UpstreamAnswer } from '../glance/upstream.ts';
+import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
 import type { Preparation, Served } from '../ports.ts';
 import { writeBody } from '../ranges/write-body.ts';

@@ -4,7 +4,7 @@ import { storeFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import type { ChunkSink } from './cut-image.ts';
-import type { IngestReport } from './ingest-image.ts';
+import type { IngestReport } from './ingest-port.ts';
 import { shareOf } from './ingest-share.ts';
 import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
 import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-writer.ts';

@@ -4,7 +4,7 @@ import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import type { ImageHasher } from '../threads/image-hasher.ts';
-import type { ImageSource } from './ingest-image.ts';
+import type { ImageSource } from './ingest-port.ts';
 import { shareOf } from './ingest-share.ts';
 import { sourceBlocks, type SourceBytes } from './source-blocks.ts';
 

@@ -7,12 +7,8 @@ import {
   signImageRecord,
 } from '@quarry/content';
 import type {
-  CutterSpec,
-  Domain,
-  ForeignFile,
   ImageCatalog,
   ImageHash,
-  ImageKey,
   ImageRecord,
   ImageRef,
   Manifest,
@@ -20,15 +16,15 @@ import type {
   PackStore,
   Signer,
 } from '@quarry/content';
-import { errorCode, messageOf, type BufferPool, type Clock, type Logger, type AbortOptions } from '@quarry/runtime';
+import { errorCode, messageOf, type Clock, type Logger, type AbortOptions } from '@quarry/runtime';
 import { ImageError, storeFailure } from '../image-error.ts';
 import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
 import { ChunkPlacer } from './chunk-placer.ts';
 import { cutImage, sizeMismatch } from './cut-image.ts';
+import type { ImageSource, IngestReport } from './ingest-port.ts';
 import { countIngest } from './ingest-share.ts';
-import type { SkippedZeros } from './open-sparse.ts';
 import { beginLater } from './source-blocks.ts';
 
 export interface IngestDeps {
@@ -39,33 +35,6 @@ export interface IngestDeps {
   readonly logger: Logger;
   /** Where chunks are hashed. Default: one of its own, which ends with the ingest. */
   readonly compute?: Compute | undefined;
-}
-
-export interface ImageSource {
-  readonly ref: ImageRef;
-  readonly domain: Domain;
-  /** The whole image. The ingest owns the buffers. An incomplete source must throw. */
-  readonly bytes: AsyncIterable<Uint8Array>;
-  /** Zeros that `bytes` leaves out. */
-  readonly skipped?: readonly SkippedZeros[] | undefined;
-  /** Where the buffers come from, if they may be used again. Each is given back when its bytes are written or known. */
-  readonly pool?: BufferPool | undefined;
-  /** Undefined if the size is not known in advance. A different size is IMAGE_SIZE_MISMATCH. */
-  readonly imageBytes?: number | undefined;
-  /**
-   * The file with these bytes, if it stays where it is. Then new chunks are not copied. Ignored by a
-   * store without files.
-   */
-  readonly file?: ForeignFile | undefined;
-  /** The expected hash of the whole image. Another hash is IMAGE_HASH_MISMATCH. */
-  readonly expectedHash?: ImageHash | undefined;
-  /** Algorithm of the hash to compute and publish if there is no expected hash. */
-  readonly hash?: ImageHash['algorithm'] | undefined;
-  /**
-   * The bytes are the raw form of this image, and are published as its guest view. `ref` must be `guestViewRef` of the
-   * image, and no hash may be asked for.
-   */
-  readonly viewOf?: ImageKey | undefined;
 }
 
 export interface IngestOptions {
@@ -102,22 +71,6 @@ export interface IngestProgress {
   readonly readBytes: number;
   readonly imageBytes: number | undefined;
   readonly newBytes: number;
-}
-
-export interface IngestReport {
-  readonly imageBytes: number;
-  readonly zeroBytes: number;
-  /** Found in packs that were here before. */
-  readonly knownBytes: number;
-  /** Found again within the image itself. */
-  readonly repeatedBytes: number;
-  /** Put into new packs. */
-  readonly newBytes: number;
-  readonly newPacks: number;
-  /** Chunks that are not zeros. */
-  readonly chunks: number;
-  readonly cutter: CutterSpec['name'];
-  readonly durationMs: number;
 }
 
 export interface IngestResult {

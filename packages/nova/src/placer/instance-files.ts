@@ -5,9 +5,14 @@ import { isLazyName, lazyMountPath } from '@quarry/files/protocol';
 import { errorCode, fileState } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { NovaConfig } from './nova-config.ts';
 import { badRequest } from './placer.ts';
 import type { FoundDisk } from './placer.ts';
+
+export interface NovaPaths {
+  readonly instancesPath: string;
+  /** The image cache: `_base` in `instancesPath`. */
+  readonly baseDirectory: string;
+}
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 /** During a resize, the directory of an instance has a suffix such as `_resize`. */
@@ -29,7 +34,7 @@ export interface BaseFiles {
 }
 
 /** Nova names the files of an image after the SHA-1 of its id. */
-export function baseFilesOf({ baseDirectory }: Pick<NovaConfig, 'baseDirectory'>, image: string): BaseFiles {
+export function baseFilesOf({ baseDirectory }: Pick<NovaPaths, 'baseDirectory'>, image: string): BaseFiles {
   return baseFilesAt(join(baseDirectory, createHash('sha1').update(checkId(image)).digest('hex')));
 }
 
@@ -76,7 +81,7 @@ export interface InstanceFiles {
   readonly placedMark: string;
 }
 
-export function instanceFilesOf({ instancesPath }: Pick<NovaConfig, 'instancesPath'>, instance: string): InstanceFiles {
+export function instanceFilesOf({ instancesPath }: Pick<NovaPaths, 'instancesPath'>, instance: string): InstanceFiles {
   const directory = join(instancesPath, checkId(instance));
   const disk = join(directory, 'disk');
   return {
@@ -117,7 +122,7 @@ export async function stateOf(path: string): Promise<string | undefined> {
 }
 
 /** The ids of the instances that have a directory on this host. */
-export async function listInstances({ instancesPath }: Pick<NovaConfig, 'instancesPath'>): Promise<readonly string[]> {
+export async function listInstances({ instancesPath }: Pick<NovaPaths, 'instancesPath'>): Promise<readonly string[]> {
   return ((await readdir(instancesPath).catch(ignoreMissing)) ?? []).filter((name) => UUID.test(name));
 }
 
@@ -126,7 +131,7 @@ export async function listInstances({ instancesPath }: Pick<NovaConfig, 'instanc
  * `countsUnreadable`, also those with a disk that cannot be read.
  */
 export async function findInstancesOn(
-  { instancesPath }: Pick<NovaConfig, 'instancesPath'>,
+  { instancesPath }: Pick<NovaPaths, 'instancesPath'>,
   base: string,
   { countsUnreadable }: { readonly countsUnreadable: boolean },
 ): Promise<string[]> {
@@ -153,7 +158,7 @@ const MAX_FOUND_DISKS = 16;
 
 /** Disks that a failed unshelve may have left: that of the instance `named`, and those that Nova has never started. */
 export async function findDisks(
-  nova: Pick<NovaConfig, 'instancesPath'>,
+  nova: Pick<NovaPaths, 'instancesPath'>,
   named: string | undefined,
 ): Promise<readonly FoundDisk[]> {
   const found: FoundDisk[] = [];
@@ -166,7 +171,7 @@ export async function findDisks(
 }
 
 /** Deletes the files that a killed placer has left. */
-export async function removeUnfinished(nova: NovaConfig): Promise<void> {
+export async function removeUnfinished(nova: NovaPaths): Promise<void> {
   const names = (await readdir(nova.baseDirectory).catch(ignoreMissing)) ?? [];
   const paths = [
     ...names.filter((name) => UNFINISHED.test(name)).map((name) => join(nova.baseDirectory, name)),

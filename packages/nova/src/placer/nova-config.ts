@@ -8,15 +8,13 @@ import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
 import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
+import type { NovaPaths } from './instance-files.ts';
 import type { HostProblem } from './placer.ts';
 
 /** The settings of nova-compute that decide whether Quarry can write its files. */
-export interface NovaConfig {
+export interface NovaConfig extends NovaPaths {
   /** The name by which Nova knows this host. */
   readonly host: string;
-  readonly instancesPath: string;
-  /** The image cache: `_base` in `instancesPath`. */
-  readonly baseDirectory: string;
   /** `qcow2`, `raw`, `flat`, `rbd`, `lvm` or `ploop`. */
   readonly imagesType: string;
   readonly forceRawImages: boolean;

@@ -1,7 +1,7 @@
 // Before a host can fetch, it needs the manifest and the descriptors of the packs. The tracker names an earlier
 // requester as the parent of each host, so that they spread in a tree and do not load the link of the image store.
-import type { SimHost } from './sim-host.ts';
 import type { SimPack } from './sim-packs.ts';
+import type { Host } from './world.ts';
 
 /** As in the tracker: the first requesters use a holder, and each requester is the parent of some later ones. */
 const ROOTS = 24;
@@ -14,11 +14,8 @@ const MANIFEST_BYTES = 4000;
 /** After this time a host asks a holder instead of its parent. The time doubles for each further attempt. */
 const TIMEOUT_MS = 1000;
 
-/** The hosts that have asked for the descriptor of each pack, and the requests that wait for each of them. */
-export type Requesters = Map<SimPack, { readonly order: SimHost[]; readonly waiting: Map<SimHost, (() => void)[]> }>;
-
 /** Calls `onDone` later, when the host has all descriptors. It is not called if the process dies. */
-export function findDescriptors(host: SimHost, packs: readonly SimPack[], onDone: () => void): void {
+export function findDescriptors(host: Host, packs: readonly SimPack[], onDone: () => void): void {
   const { wire } = host.world;
   const missing = packs.filter((pack) => !host.store.descriptors.has(pack));
   if (missing.length === 0) return host.after(0, onDone);
@@ -35,9 +32,9 @@ export function findDescriptors(host: SimHost, packs: readonly SimPack[], onDone
   }
 }
 
-function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () => void): void {
+function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => void): void {
   const { wire, requesters, candidates } = host.world;
-  const { order, waiting } = requesters.get(pack) ?? { order: [], waiting: new Map<SimHost, (() => void)[]>() };
+  const { order, waiting } = requesters.get(pack) ?? { order: [], waiting: new Map<Host, (() => void)[]>() };
   requesters.set(pack, { order, waiting });
   if (host.store.descriptors.has(pack)) return onDone();
   const running = host.descriptorSearches.get(pack);
@@ -54,8 +51,8 @@ function findDescriptor(host: SimHost, pack: SimPack, bytes: number, onDone: () 
     host.descriptorSearches.delete(pack);
     for (const caller of callers) caller();
   };
-  const isUsable = (other: SimHost): boolean => other.isAlive && !wire.isBlocked(other.endpoint, host.endpoint);
-  const request = (parent: SimHost | undefined, timeoutMs: number): void => {
+  const isUsable = (other: Host): boolean => other.isAlive && !wire.isBlocked(other.endpoint, host.endpoint);
+  const request = (parent: Host | undefined, timeoutMs: number): void => {
     if (isDone) return;
     const source = parent ?? candidates.find((other) => isUsable(other) && other.store.descriptors.has(pack));
     // The model assumes that a host can always get a signed manifest from somewhere.

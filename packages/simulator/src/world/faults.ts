@@ -1,8 +1,7 @@
 import type { StormFault } from '@quarry/scenario';
 import { LEAVE_HOLDERS } from '../expected-to-finish.ts';
 import { tracePlaces } from '../trace.ts';
-import type { SimHost } from './sim-host.ts';
-import type { World } from './world.ts';
+import type { Host, World } from './world.ts';
 
 /** A seeder that leaves in order asks the tracker at this interval, and waits at most for this time. */
 const LEAVE_POLL_MS = 250;
@@ -60,7 +59,7 @@ function begin(world: World, fault: StormFault): (() => void) | undefined {
   }
 }
 
-function beginOnHost(host: SimHost, fault: Extract<StormFault, { readonly host: number }>): (() => void) | undefined {
+function beginOnHost(host: Host, fault: Extract<StormFault, { readonly host: number }>): (() => void) | undefined {
   const { wire } = host.world;
   switch (fault.kind) {
     case 'kill':
@@ -91,7 +90,7 @@ function beginOnHost(host: SimHost, fault: Extract<StormFault, { readonly host: 
   }
 }
 
-function slowLinks({ world, endpoint }: SimHost, factor: number): void {
+function slowLinks({ world, endpoint }: Host, factor: number): void {
   const [spec, up, down] = [world.storm.hosts[endpoint], world.topology.up[endpoint], world.topology.down[endpoint]];
   if (!spec || !up || !down) return;
   up.bytesPerSecond = spec.upBytesPerSecond * factor;
@@ -99,7 +98,7 @@ function slowLinks({ world, endpoint }: SimHost, factor: number): void {
 }
 
 /** Ends a process. The kernel resets its connections. */
-function kill(host: SimHost): void {
+function kill(host: Host): void {
   if (!host.isAlive) return;
   const { wire, hosts } = host.world;
   const [own, tracker] = [host.client.session, host.runningTracker];
@@ -116,7 +115,7 @@ function kill(host: SimHost): void {
 }
 
 /** The seeder stays until enough other hosts have all segments that hosts still need from it. */
-function leaveInOrder(seeder: SimHost, untilMs: number): void {
+function leaveInOrder(seeder: Host, untilMs: number): void {
   const { queue, trace: sink } = seeder.world;
   seeder.after(LEAVE_POLL_MS, () => {
     const tracker = seeder.client.session?.tracker;

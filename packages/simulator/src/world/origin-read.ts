@@ -1,12 +1,11 @@
 import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
-import type { SimHost } from './sim-host.ts';
-import type { ReadSlot } from './sim-quota.ts';
+import type { Host, ReadSlot } from './world.ts';
 
 /** As in the client of Glance: a read fails if nothing arrives for this time. */
 const IDLE_TIMEOUT_MS = 30_000;
 
 export interface OriginRequest {
-  readonly reader: SimHost;
+  readonly reader: Host;
   readonly bytes: number;
   /** Whether the bytes go to the disk of the host. */
   readonly isStored: boolean;

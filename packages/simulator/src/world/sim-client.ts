@@ -1,5 +1,4 @@
-import type { SimHost } from './sim-host.ts';
-import type { Session } from './sim-tracker.ts';
+import type { Client, Host, Session } from './world.ts';
 
 /** A host has lost its tracker after this time without a message. */
 const SILENCE_MS = 3000;
@@ -12,14 +11,14 @@ const DIAL_HOPS = 10;
 const DIAL_BYTES = 3000;
 
 /** The connection of one process to its tracker: the first seeder that it can reach, or else the first node. */
-export class SimClient {
+export class SimClient implements Client {
   session: Session | undefined;
-  readonly #host: SimHost;
+  readonly #host: Host;
   #searchesAtMs = 0;
   #flushedAtMs = -Infinity;
   #outbox: { bytes: number; readonly parts: ((session: Session) => void)[] } | undefined;
 
-  constructor(host: SimHost) {
+  constructor(host: Host) {
     this.#host = host;
   }
 
@@ -86,12 +85,12 @@ export class SimClient {
     if (session) world.wire.send(endpoint, session.tracker.host.endpoint, 0, () => session.tracker.leave(session));
   }
 
-  #best(): SimHost {
+  #best(): Host {
     const { candidates, wire } = this.#host.world;
     return candidates.find((one) => one.isAlive && !wire.isBlocked(one.endpoint, this.#host.endpoint)) ?? this.#host;
   }
 
-  #sessionWith(to: SimHost): Session {
+  #sessionWith(to: Host): Session {
     return { host: this.#host, tracker: to.tracker(), reachedAtMs: this.#host.world.queue.nowMs };
   }
 
@@ -103,7 +102,7 @@ export class SimClient {
   }
 
   /** The host keeps its old tracker until the new one has sent the members. */
-  #dial(to: SimHost): void {
+  #dial(to: Host): void {
     const host = this.#host;
     const { wire, queue } = host.world;
     const dialMs = DIAL_HOPS * wire.hopMs(to.endpoint);

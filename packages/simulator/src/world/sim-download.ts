@@ -3,8 +3,7 @@ import { initialState, nextState, stateDefaults } from '@quarry/download/states'
 import type { DownloadState, Observations } from '@quarry/download/states';
 import { findDescriptors } from './descriptors.ts';
 import { OriginRead } from './origin-read.ts';
-import type { Fetch } from './sim-fetcher.ts';
-import type { SimHost } from './sim-host.ts';
+import type { Download, Fetch, Host } from './world.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks } from './sim-packs.ts';
 import { requestSeeding, SEEDING_POLL_MS } from './sim-seeding.ts';
@@ -24,8 +23,8 @@ interface DirectRead {
 }
 
 /** One unshelve. The real states decide whether it waits for the swarm or reads from Glance. */
-export class SimDownload {
-  readonly #host: SimHost;
+export class SimDownload implements Download {
+  readonly #host: Host;
   readonly #unshelve: number;
   readonly #image: number;
   readonly #wants: SegmentChunks;
@@ -51,7 +50,7 @@ export class SimDownload {
   #failsSinceMs = Infinity;
   #swarmedAtMs = 0;
 
-  constructor(host: SimHost, unshelve: number) {
+  constructor(host: Host, unshelve: number) {
     const { storm, packs, trace, queue } = host.world;
     const image = storm.unshelves[unshelve]?.image ?? 0;
     this.#host = host;

@@ -1,34 +1,23 @@
 import { MAX_ITEMS, REPORT_MS, segmentChannel, WHOLE_SHARE } from '@quarry/tracker/decisions';
 import type { Assignment, PackNeed, SegmentNotice, SegmentUpdate, StreamEnd } from '@quarry/tracker/decisions';
 import { AssignedStream } from './assigned-stream.ts';
-import type { SimHost } from './sim-host.ts';
 import { CHUNK_BYTES, packsOf } from './sim-packs.ts';
 import type { Segment, SegmentChunks, SimPack } from './sim-packs.ts';
 import type { StreamOutcome } from './sim-stream.ts';
+import type { Fetch, Fetcher, Host } from './world.ts';
 
 /** After a read from the origin has failed, the host tells the tracker for this time that it has no origin. */
 const ORIGIN_RETRY_MS = 2000;
 
-/** A call of `Swarm.fetch`. */
-export interface Fetch {
-  readonly wants: SegmentChunks;
-  /** The segments of which wanted chunks are not present yet. */
-  readonly open: Set<Segment>;
-  receivedBytes: number;
-  /** When the tracker last said that other hosts receive its packs. */
-  spreadAtMs: number;
-  readonly onDone: () => void;
-}
-
 /** The host's half of the segment service, as `segment-messages.ts` describes it. It ends with its process. */
-export class SimFetcher {
-  readonly #host: SimHost;
+export class SimFetcher implements Fetcher {
+  readonly #host: Host;
   readonly #fetches = new Set<Fetch>();
   readonly #running = new Map<Segment, AssignedStream>();
   #isReportDue = false;
   #hasOriginFailed = false;
 
-  constructor(host: SimHost) {
+  constructor(host: Host) {
     this.#host = host;
   }
 

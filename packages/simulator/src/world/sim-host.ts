@@ -1,26 +1,25 @@
 import type { PeerId } from '@quarry/content';
 import type { StormFault } from '@quarry/scenario';
 import { SimClient } from './sim-client.ts';
-import type { SimDownload } from './sim-download.ts';
 import { SimFetcher } from './sim-fetcher.ts';
 import type { SimPack } from './sim-packs.ts';
 import { SimQuota } from './sim-quota.ts';
 import { SimSeeding } from './sim-seeding.ts';
 import { SimStore } from './sim-store.ts';
 import { SimTracker } from './sim-tracker.ts';
-import type { World } from './world.ts';
+import type { Download, Host, World } from './world.ts';
 
 /** As long as a real peer id, so that messages have their real size. */
 const PEER_ID_LENGTH = 52;
 
 /** A node or a seeder. Its store survives a restart, and all else belongs to one process. */
-export class SimHost {
+export class SimHost implements Host {
   readonly world: World;
   readonly endpoint: number;
   readonly peer: PeerId;
   readonly isSeeder: boolean;
   readonly store: SimStore = new SimStore();
-  readonly downloads: Set<SimDownload> = new Set();
+  readonly downloads: Set<Download> = new Set();
   /** The downloads that wait for the descriptor of each pack. They share one request. */
   readonly descriptorSearches: Map<SimPack, (() => void)[]> = new Map();
   client: SimClient = new SimClient(this);
@@ -35,7 +34,7 @@ export class SimHost {
   /** Undefined until a host has chosen it. */
   runningTracker: SimTracker | undefined;
   /** Idle data connections: the life of the source for each of them. */
-  readonly #connections = new Map<SimHost, number[]>();
+  readonly #connections = new Map<Host, number[]>();
   /** Timers that were due during a stall. */
   #late: (() => void)[] = [];
 
@@ -76,11 +75,11 @@ export class SimHost {
   }
 
   /** Takes an idle data connection to the source. False: there is none. */
-  takeConnection(source: SimHost): boolean {
+  takeConnection(source: Host): boolean {
     return this.#connections.get(source)?.pop() === source.life;
   }
 
-  keepConnection(source: SimHost): void {
+  keepConnection(source: Host): void {
     this.#connections.set(source, [...(this.#connections.get(source) ?? []), source.life]);
   }
 

@@ -1,7 +1,7 @@
 import { createByteCredit, quotaChannel } from '@quarry/tracker/decisions';
 import type { ByteCredit, QuotaNotice } from '@quarry/tracker/decisions';
 import { Link } from '../engine/flow-network.ts';
-import type { SimHost } from './sim-host.ts';
+import type { Host, Quota, ReadSlot } from './world.ts';
 
 /** A stream takes this many bytes of the quota at a time. */
 const TAKE_BYTES = 256 * 1024;
@@ -9,16 +9,11 @@ const TAKE_BYTES = 256 * 1024;
 const POLL_MS = 50;
 const ACTIVE_MS = 250;
 
-export interface ReadSlot {
-  /** A read without a slot takes no bytes. It can lose its slot. */
-  hasSlot: boolean;
-}
-
 /** The host's half of the quota service, with the daemon's calculation of requests. It ends with its process. */
-export class SimQuota {
+export class SimQuota implements Quota {
   /** The reads of the host and the streams that a seeder sends pass this link. Undefined: bytes have no limit. */
   readonly link: Link | undefined;
-  readonly #host: SimHost;
+  readonly #host: Host;
   readonly #limit: QuotaNotice['limit'];
   readonly #credit: ByteCredit = createByteCredit();
   readonly #reads = new Map<ReadSlot, number>();
@@ -30,7 +25,7 @@ export class SimQuota {
   #reported = '';
   #isPolling = false;
 
-  constructor(host: SimHost) {
+  constructor(host: Host) {
     this.#host = host;
     this.#limit = host.world.limit;
     if (this.#limit.bytesPerSecond === Infinity) return;

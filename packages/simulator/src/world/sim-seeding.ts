@@ -1,7 +1,7 @@
 // An image that no seeder has read. A host asks a seeder for it, and waits. The seeder reads all of it from Glance, and
 // only then signs it. The seeder is next to Glance, so this read does not cross the link of the image store.
 import type { Storm } from '@quarry/scenario';
-import type { SimHost } from './sim-host.ts';
+import type { Host } from './world.ts';
 
 /** A waiting host repeats its request at this interval. */
 export const SEEDING_POLL_MS = 500;
@@ -10,11 +10,11 @@ const CALL_BYTES = 200;
 
 /** The images that one seeder reads, one after the other. */
 export class SimSeeding {
-  readonly #seeder: SimHost;
+  readonly #seeder: Host;
   readonly #requested = new Set<number>();
   #freeAtMs = 0;
 
-  constructor(seeder: SimHost) {
+  constructor(seeder: Host) {
     this.#seeder = seeder;
   }
 
@@ -36,7 +36,7 @@ export class SimSeeding {
 }
 
 /** Asks the first seeder that the host can reach. False: no seeder can read the image, so the host reads Glance. */
-export function requestSeeding(host: SimHost, image: number): boolean {
+export function requestSeeding(host: Host, image: number): boolean {
   const { candidates, wire, glance } = host.world;
   const seeder = candidates.find((one) => one.isSeeder && one.isAlive && !wire.isBlocked(one.endpoint, host.endpoint));
   if (seeder === undefined || glance.fails !== undefined) return false;

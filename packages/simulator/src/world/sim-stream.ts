@@ -1,9 +1,9 @@
 import type { SegmentResult } from '@quarry/content';
 import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
-import type { SimHost } from './sim-host.ts';
 import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
 import type { Copy } from './sim-store.ts';
+import type { Host } from './world.ts';
 
 /** A host verifies and passes on 256 KiB at a time. On a slow link it does so at the latest after this time. */
 const BLOCK_CHUNKS = 4;
@@ -22,8 +22,8 @@ const SLOW_LIAR_PART = 0.02;
 export type StreamOutcome = Exclude<SegmentResult['outcome'], 'aborted'>;
 
 export interface StreamRequest {
-  readonly reader: SimHost;
-  readonly source: SimHost;
+  readonly reader: Host;
+  readonly source: Host;
   readonly segment: Segment;
   /** Ascending numbers of chunks in the segment. */
   readonly chunks: readonly number[];

@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import { createQuotaTable, createScheduler, quotaChannel, REPORT_MS, segmentChannel } from '@quarry/tracker/decisions';
 import type { QuotaTable, QuotaUpdate, Scheduler, SegmentUpdate } from '@quarry/tracker/decisions';
-import type { SimHost } from './sim-host.ts';
+import type { Host, Session, Tracker } from './world.ts';
 
 /** The tracker decides this long after an update, so that it handles several together. */
 const DECIDE_AFTER_MS = 2;
@@ -14,25 +14,17 @@ const SHARING_MS = 3000;
 /** The size of one entry of the member list. */
 const MEMBER_BYTES = 180;
 
-/** The connection of a host to a tracker. Each side closes it by itself. */
-export interface Session {
-  readonly host: SimHost;
-  readonly tracker: SimTracker;
-  /** When a message could last pass. */
-  reachedAtMs: number;
-}
-
 /** The tracker in one process: the real scheduler and the real quota table, with sessions and timers around them. */
-export class SimTracker {
-  readonly host: SimHost;
-  readonly sessions: Map<SimHost, Session> = new Map();
+export class SimTracker implements Tracker {
+  readonly host: Host;
+  readonly sessions: Map<Host, Session> = new Map();
   readonly scheduler: Scheduler;
   readonly #quota: QuotaTable = createQuotaTable();
   #settlesAtMs = -Infinity;
   #decidesAtMs = Infinity;
   #isTicking = false;
 
-  constructor(host: SimHost) {
+  constructor(host: Host) {
     this.host = host;
     this.scheduler = host.world.defects.wrapScheduler?.(createScheduler()) ?? createScheduler();
   }
@@ -126,7 +118,7 @@ export class SimTracker {
     if (wakeAtMs !== undefined) this.#decideIn(Math.max(1, wakeAtMs - nowMs));
   }
 
-  #notify(peer: PeerId, bytes: number, handle: (host: SimHost) => void): void {
+  #notify(peer: PeerId, bytes: number, handle: (host: Host) => void): void {
     const { world, endpoint } = this.host;
     const host = world.hostOf(peer);
     const session = this.sessions.get(host);

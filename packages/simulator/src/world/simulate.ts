@@ -4,7 +4,7 @@ import type { Simulate, SimulationOptions, SimulationResult } from '../simulatio
 import type { Link } from '../engine/flow-network.ts';
 import { scheduleFaults } from './faults.ts';
 import { SimDownload } from './sim-download.ts';
-import { createWorld } from './world.ts';
+import { createWorld } from './create-world.ts';
 import type { World } from './world.ts';
 
 export const simulate: Simulate = async (storm, options) => await runWorld(createWorld(storm, options.trace), options);

@@ -1,23 +1,25 @@
+// The parts of a simulation all refer to each other. They do so through these interfaces. The classes `Sim…` implement
+// and describe them.
 import type { PeerId } from '@quarry/content';
-import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type { Storm, StormFault } from '@quarry/scenario';
-import type { OriginLimit, Scheduler } from '@quarry/tracker/decisions';
-import { EventQueue } from '../engine/event-queue.ts';
-import { FlowNetwork } from '../engine/flow-network.ts';
+import type {
+  OriginLimit,
+  QuotaNotice,
+  QuotaUpdate,
+  Scheduler,
+  SegmentNotice,
+  SegmentUpdate,
+} from '@quarry/tracker/decisions';
+import type { EventQueue } from '../engine/event-queue.ts';
+import type { FlowNetwork, Link } from '../engine/flow-network.ts';
 import type { SimulatedUnshelve } from '../simulation.ts';
-import { tracePlaces } from '../trace.ts';
 import type { TraceSink } from '../trace.ts';
-import type { Requesters } from './descriptors.ts';
-import { createInvariants } from './invariants.ts';
 import type { Invariants } from './invariants.ts';
-import { SimHost } from './sim-host.ts';
-import { unreadPacks } from './sim-seeding.ts';
-import { createSimPacks } from './sim-packs.ts';
-import type { Segment, SimPacks } from './sim-packs.ts';
-import { createTopology } from './topology.ts';
+import type { Segment, SegmentChunks, SimPack, SimPacks } from './sim-packs.ts';
+import type { SimStore } from './sim-store.ts';
 import type { Topology } from './topology.ts';
-import { Wire } from './wire.ts';
+import type { Wire } from './wire.ts';
 
 /** Tests break the world with these, to show that the rules notice it. */
 export interface Defects {
@@ -52,68 +54,107 @@ export interface World {
   readonly defects: Defects;
   readonly trace: TraceSink | undefined;
   /** The nodes and then the seeders, by endpoint. */
-  readonly hosts: readonly SimHost[];
+  readonly hosts: readonly Host[];
   /** The order in which hosts choose their tracker: the seeders first. */
-  readonly candidates: readonly SimHost[];
-  hostOf(peer: PeerId): SimHost;
+  readonly candidates: readonly Host[];
+  hostOf(peer: PeerId): Host;
   /** Begins the spans of a stream in the trace. Without a source, it comes from Glance. */
-  traceStream(reader: SimHost, source: SimHost | undefined, segment: Segment, bytes: number): readonly number[];
+  traceStream(reader: Host, source: Host | undefined, segment: Segment, bytes: number): readonly number[];
 }
 
-/** Creates the state just before the storm: all hosts are connected to the tracker. */
-export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = {}): World {
-  const queue = new EventQueue();
-  const random = createSeededRandom(storm.seed);
-  const topology = createTopology(storm);
-  const packs = createSimPacks(storm);
-  const hosts: SimHost[] = [];
-  const candidates: SimHost[] = [];
-  const byPeer = new Map<PeerId, SimHost>();
-  const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
-  const { names } = tracePlaces(storm);
-  const { budgetBytesPerSecond: bytesPerSecond, budgetReads: reads } = storm.origin;
-  const world: World = {
-    storm,
-    queue,
-    net: new FlowNetwork(queue, Math.max(1, ...storm.hosts.map((host) => host.downBytesPerSecond))),
-    random,
-    packs,
-    topology,
-    wire: new Wire(queue, random, storm.control, topology),
-    limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
-    requesters: new Map(),
-    signed: new Set([...storm.images.keys()].filter((image) => storm.images[image]?.isUnread !== true)),
-    timeOfDayMs: Math.floor(86_400_000 * random.next()),
-    glance: { fails: undefined },
-    counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
-    unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !liars.has(one.host), endedMs: undefined })),
-    invariants: createInvariants(storm, topology, () => queue.nowMs),
-    defects,
-    trace,
-    hosts,
-    candidates,
-    hostOf(peer) {
-      const host = byPeer.get(peer);
-      if (!host) throw new TypeError(`the tracker has named the unknown peer ${peer}`);
-      return host;
-    },
-    traceStream(reader, source, { of, segment }, bytes) {
-      if (!trace) return [];
-      const [name, from] = [`pack ${of.index} segment ${segment}`, source?.endpoint ?? topology.glance];
-      const spans = [trace.begin(queue.nowMs, reader.endpoint, 'receive', name, { from: names[from] ?? '', bytes })];
-      const facts = { to: names[reader.endpoint] ?? '', bytes };
-      return [...spans, trace.begin(queue.nowMs, from, source ? 'send' : 'originRead', name, facts)];
-    },
-  };
-  for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
-  for (const host of hosts) byPeer.set(host.peer, host);
-  candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
-  const unread = unreadPacks(storm);
-  const everything = packs.chunksOfRuns(
-    storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
-  );
-  for (const host of hosts) if (host.isSeeder) host.store.add(everything, -Infinity);
-  for (const { host, run } of storm.holdings) hosts[host]?.store.add(packs.chunksOfRuns([run]), -Infinity);
-  for (const host of candidates) host.client.connectAtOnce();
-  return world;
+/** The hosts that have asked for the descriptor of each pack, and the requests that wait for each of them. */
+type Requesters = Map<SimPack, { readonly order: Host[]; readonly waiting: Map<Host, (() => void)[]> }>;
+
+/** A node or a seeder. */
+export interface Host {
+  readonly world: World;
+  readonly endpoint: number;
+  readonly peer: PeerId;
+  readonly isSeeder: boolean;
+  readonly store: SimStore;
+  readonly downloads: Set<Download>;
+  readonly descriptorSearches: Map<SimPack, (() => void)[]>;
+  readonly client: Client;
+  readonly fetcher: Fetcher;
+  readonly quota: Quota;
+  readonly seeding: { request(image: number): void };
+  lie: Extract<StormFault, { readonly kind: 'lie' }>['lie'] | undefined;
+  readonly claimsEverything: boolean;
+  readonly isAlive: boolean;
+  readonly life: number;
+  readonly runningTracker: Tracker | undefined;
+  tracker(): Tracker;
+  after(ms: number, run: () => void): void;
+  resume(): void;
+  takeConnection(source: Host): boolean;
+  keepConnection(source: Host): void;
+  die(): void;
+  restart(): void;
+}
+
+export interface Download {
+  start(): void;
+  pause(): void;
+}
+
+/** The connection of a host to a tracker. Each side closes it by itself. */
+export interface Session {
+  readonly host: Host;
+  readonly tracker: Tracker;
+  /** When a message could last pass. */
+  reachedAtMs: number;
+}
+
+export interface Client {
+  readonly session: Session | undefined;
+  send(bytes: number, handle: (session: Session) => void): void;
+  connectAtOnce(): void;
+  check(): void;
+  lose(): void;
+}
+
+export interface Tracker {
+  readonly host: Host;
+  readonly sessions: ReadonlyMap<Host, Session>;
+  readonly scheduler: Scheduler;
+  readonly isSettling: boolean;
+  accept(session: Session, onReady: () => void): void;
+  join(session: Session): void;
+  leave(session: Session): void;
+  updateSegments(session: Session, update: SegmentUpdate): void;
+  updateQuota(session: Session, update: QuotaUpdate): void;
+}
+
+/** A call of `Swarm.fetch`. */
+export interface Fetch {
+  readonly wants: SegmentChunks;
+  /** The segments of which wanted chunks are not present yet. */
+  readonly open: Set<Segment>;
+  receivedBytes: number;
+  /** When the tracker last said that other hosts receive its packs. */
+  spreadAtMs: number;
+  readonly onDone: () => void;
+}
+
+export interface Fetcher {
+  fetch(wants: SegmentChunks, onDone: () => void): Fetch;
+  abort(fetch: Fetch): void;
+  stored(segments: readonly Segment[]): void;
+  expects(segment: Segment, chunk: number): boolean;
+  readsOrigin(fetch: Fetch): boolean;
+  onConnect(): void;
+  onNotice(notice: SegmentNotice): void;
+}
+
+export interface ReadSlot {
+  /** A read without a slot takes no bytes. It can lose its slot. */
+  hasSlot: boolean;
+}
+
+export interface Quota {
+  readonly link: Link | undefined;
+  openRead(): ReadSlot;
+  release(read: ReadSlot): void;
+  onConnect(): void;
+  onNotice(notice: QuotaNotice): void;
 }

@@ -1,9 +1,8 @@
 import { describe, expect, test } from 'vitest';
-import type { SimHost } from '../../src/world/sim-host.ts';
 import type { Segment } from '../../src/world/sim-packs.ts';
 import { SimStream } from '../../src/world/sim-stream.ts';
-import { createWorld } from '../../src/world/world.ts';
-import type { World } from '../../src/world/world.ts';
+import { createWorld } from '../../src/world/create-world.ts';
+import type { Host, World } from '../../src/world/world.ts';
 import { evenStorm } from '../support/even-storm.ts';
 
 const RATE = 125e6;
@@ -28,8 +27,8 @@ interface Seen {
 function read(world: World, to: number, from: number, segment = 0): Seen {
   const seen: Seen = { chunksAtMs: [] };
   void new SimStream({
-    reader: world.hosts[to] as SimHost,
-    source: world.hosts[from] as SimHost,
+    reader: world.hosts[to] as Host,
+    source: world.hosts[from] as Host,
     segment: world.packs.all[0]?.segments[segment] as Segment,
     chunks: Array.from({ length: 256 }, (_, chunk) => chunk),
     onChunk: () => void seen.chunksAtMs.push(world.queue.nowMs),
@@ -95,7 +94,7 @@ describe('a stream', () => {
     ['slow', undefined, expect.toSatisfy((chunks: number) => chunks > 10 && chunks < 60)],
   ] as const)('from a liar of the kind %s is %s after a second', (lie, outcome, chunks) => {
     const world = idleWorld();
-    const liar = world.hosts[1] as SimHost;
+    const liar = world.hosts[1] as Host;
     liar.store.add(world.packs.chunksOfImage(0), 0);
     liar.lie = lie;
     const seen = read(world, 0, 1);

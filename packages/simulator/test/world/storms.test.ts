@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import type { SimulationResult } from '../../src/simulation.ts';
 import type { TraceSink } from '../../src/trace.ts';
 import { runWorld, simulate } from '../../src/world/simulate.ts';
-import { createWorld } from '../../src/world/world.ts';
+import { createWorld } from '../../src/world/create-world.ts';
 import { evenStorm, IMAGE_BYTES, IMAGE_MS, RATE } from '../support/even-storm.ts';
 
 interface Mark {

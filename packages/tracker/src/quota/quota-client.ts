@@ -1,4 +1,4 @@
-import type { ImageReads, PeerId, SendQuota } from '@quarry/content';
+import type { ImageReads, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { abortable, TurnQueue } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
@@ -10,6 +10,7 @@ import { createQuotaRequests } from './quota-requests.ts';
 import type { Demand, Read } from './quota-requests.ts';
 import { isLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
+import type { QuotaStatus } from './quota-state.ts';
 
 /** This host's part of the limit on the link of the image store. */
 export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
@@ -28,17 +29,6 @@ export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   status(): QuotaStatus | undefined;
   /** Waiting and later calls reject with SWARM_CLOSED. */
   close(): void;
-}
-
-export interface QuotaStatus {
-  /** The limit that applies: that of a trusted tracker, or else this host's own. */
-  readonly limit: OriginLimit;
-  /** The tracker that grants. Undefined: there is none, or this host uses its own share. */
-  readonly grantor: PeerId | undefined;
-  /** The rate at which this host has recently taken bytes, and its running reads. */
-  readonly current: OriginLimit;
-  /** Bytes that this host has read or sent under a limit since its start. */
-  readonly takenBytes: number;
 }
 
 export function createQuotaClient(

@@ -4,7 +4,7 @@ import type { Clock, Logger, TurnQueue } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { createByteCredit } from './byte-credit.ts';
 import type { LimitChoice } from './limit-choice.ts';
-import type { QuotaStatus } from './quota-client.ts';
+import type { QuotaStatus } from './quota-state.ts';
 import { isLimit, MAX_READS, quotaChannel } from './quota-messages.ts';
 import { NO_SLOT_MS } from './read-slots.ts';
 

@@ -1,7 +1,8 @@
 /** Decides which host may take bytes, and which reads have a slot. It has no I/O and no timers. */
 import type { PeerId } from '@quarry/content';
 import type { Session } from '../service.ts';
-import type { OriginLimit, QuotaNotice, QuotaUpdate } from './quota-messages.ts';
+import type { QuotaNotice, QuotaUpdate } from './quota-messages.ts';
+import type { QuotaState } from './quota-state.ts';
 import { createReadSlots } from './read-slots.ts';
 
 export interface QuotaTable {
@@ -13,16 +14,6 @@ export interface QuotaTable {
   decide(state: QuotaState): { readonly notices: Map<PeerId, QuotaNotice>; readonly wakeAtMs: number | undefined };
   /** The number of hosts that wait for bytes or have reads, and the number of slots in use. */
   counts(): { readonly hosts: number; readonly reads: number };
-}
-
-export interface QuotaState {
-  readonly nowMs: number;
-  readonly limit: OriginLimit;
-  /** See `TrackerContext`. */
-  readonly share: number;
-  readonly isSettling: boolean;
-  /** Whether only one host is connected. */
-  readonly isAlone: boolean;
 }
 
 /** The bucket saves at most this much unused time. */

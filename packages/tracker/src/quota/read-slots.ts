@@ -1,7 +1,7 @@
 /** Decides which reads from the origin may run. A read that loses its slot stays open, but takes no bytes. */
 import type { PeerId } from '@quarry/content';
 import type { QuotaUpdate } from './quota-messages.ts';
-import type { QuotaState } from './quota-table.ts';
+import type { QuotaState } from './quota-state.ts';
 
 export interface ReadSlots {
   /** Replaces the reads of a host. Returns whether one of them is new. */

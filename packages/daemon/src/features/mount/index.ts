@@ -4,7 +4,7 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { duration } from '../../config/value-kind.ts';
 import { textOf } from '../../control/control-call.ts';
-import type { Feature, Node } from '../../node/node.ts';
+import type { Feature } from '../../node/node.ts';
 import { openMounted, releaseMounted } from './api.ts';
 
 export const mount: Feature = {
@@ -51,5 +51,3 @@ function addCommands(cli: Cli): void {
     hasAllSettings: true,
   });
 }
-
-export type MountNode = Node;

@@ -5,6 +5,7 @@ import { digestHex, digestOf, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/download';
 import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
+import type { LazyFiles } from '@quarry/files';
 import { lazySocketPath } from '@quarry/files/protocol';
 import type { MountedFile } from '@quarry/files/protocol';
 import { createSemaphore, makeDirectory, replaceFile } from '@quarry/runtime';
@@ -13,7 +14,15 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
 import { explained } from '../../images/explained.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
-import type { MountNode } from './index.ts';
+import type { Cluster } from '../../node/open-cluster.ts';
+import type { Base } from '../../node/open-disk.ts';
+import type { Images } from '../../node/open-images.ts';
+
+type MountDeps = FindImageDeps &
+  ImageFileDeps &
+  Pick<Base, 'config'> &
+  Pick<Cluster, 'peerOfKey'> &
+  Pick<Images, 'names' | 'origin' | 'noteRequested'> & { readonly lazyFiles: LazyFiles };
 
 /** A daemon that has just started has no peers yet. */
 const SEARCH_MS = 4000;
@@ -23,7 +32,7 @@ interface MountedFiles {
   release(path: string): Promise<void>;
 }
 
-export function createMountedFiles(node: MountNode): MountedFiles {
+export function createMountedFiles(node: MountDeps): MountedFiles {
   const { config, lazyFiles } = node;
   const directory = join(config.node.dataDirectory, 'mounts');
   const oneAtATime = createSemaphore(1);

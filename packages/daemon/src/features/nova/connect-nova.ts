@@ -12,7 +12,10 @@ import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
 import { isPinned } from '../../images/store-budget.ts';
-import type { NovaNode } from './index.ts';
+import type { Node } from '../../node/node.ts';
+import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
+
+type NovaNode = Node<typeof settings, typeof novaMetrics>;
 
 export async function connectNova(node: NovaNode): Promise<void> {
   const { url, baseFiles, readTimeoutMs } = node.settings;

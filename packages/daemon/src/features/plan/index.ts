@@ -5,7 +5,6 @@
 import { parseRate } from '@quarry/runtime';
 import { InvalidArgumentError } from 'commander';
 import { addBatchOptions } from '../../cli/batch-options.ts';
-import type { BatchFlags } from '../../cli/batch-options.ts';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { limitsOf } from '../../common/call-types.ts';
@@ -16,6 +15,7 @@ import type { Feature, Node } from '../../node/node.ts';
 import { cancelRehearsal, gatherFacts, metrics, startRehearsal } from './api.ts';
 import type { MemberLink } from './api.ts';
 import type { PlanningDeps } from './collect-facts.ts';
+import type { PlanFlags } from './run-plan.ts';
 
 export const plan: Feature<{}, typeof metrics> = {
   name: 'plan',
@@ -94,15 +94,6 @@ function wireRatioOf(swarm: Node['swarm']): number {
 
 /** Minimum number of sent bytes for a meaningful average. */
 const ENOUGH_BYTES = 64 * 2 ** 20;
-
-/** The parsed options. Rates are in bytes per second. */
-export interface PlanFlags extends BatchFlags {
-  readonly file?: string;
-  readonly cancel?: boolean;
-  readonly link?: number;
-  readonly originLink?: number;
-  readonly zoneLink?: number;
-}
 
 const about = `
 

@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
 import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
 import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
+import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
@@ -12,10 +13,18 @@ import type { ImageHosts } from './batch-needs.ts';
 import { pairUp, parseBatch, planLinks, resolveBatch } from './batch.ts';
 import type { NamedHost } from './batch.ts';
 import { planDefaults } from './expected-time.ts';
-import type { PlanFlags } from './index.ts';
 import { makePlan } from './make-plan.ts';
 import type { Plan } from './make-plan.ts';
 import { rehearsalText, reportOf } from './rehearsal-report.ts';
+
+/** The parsed options. Rates are in bytes per second. */
+export interface PlanFlags extends BatchFlags {
+  readonly file?: string;
+  readonly cancel?: boolean;
+  readonly link?: number;
+  readonly originLink?: number;
+  readonly zoneLink?: number;
+}
 
 /** Time that Ctrl-C gives the hosts to remove the data of a rehearsal. */
 const CANCEL_MS = 15_000;

@@ -1,0 +1,48 @@
+import { choice, duration, text } from '../../config/value-kind.ts';
+import { counter, histogram } from '../../metrics/core-metrics.ts';
+
+export const metrics = {
+  quarry_unshelve_disks_total: counter(
+    'Disks of unshelved instances, by result: prepared by Quarry, or downloaded by Nova as a whole snapshot.',
+    'result',
+  ),
+  quarry_unshelve_seconds: histogram('Time to prepare the disk of an unshelved instance.'),
+  quarry_base_files_total: counter(
+    'Base files that Nova lacked, by result: whole or lazy from Quarry, or downloaded by Nova.',
+    'result',
+  ),
+  quarry_base_file_seconds: histogram('Time that Nova waited for a base file from Quarry, by result.', 'result'),
+};
+
+export const settings = {
+  url: {
+    kind: text,
+    default: '',
+    flag: 'unshelve-nova',
+    doc: 'URL of the Nova API, such as "http://controller:8774/v2.1". With it, Quarry writes base files and the disks of unshelved instances, so that Nova need not download images. It asks Nova for the state and the flavor of an instance. Needs `quarry-placer.socket`. `quarry join --fast-unshelve` sets it, and starts the services.',
+  },
+  baseFiles: {
+    kind: choice('auto', 'whole', 'lazy'),
+    default: 'auto',
+    flag: 'unshelve-base-files',
+    doc: 'How Quarry writes the raw file of an image into `_base`. "whole": Nova waits for the file. "lazy": the instance starts at once, and its reads wait for their blocks; needs `quarry-files.service`. "auto": whole if `nova.url` is set, else Nova downloads each image.',
+  },
+  readTimeoutMs: {
+    kind: duration,
+    default: 300_000,
+    flag: 'unshelve-read-timeout',
+    doc: 'A guest gets an I/O error if no source sends a block of a lazy base file within this time.',
+  },
+  instancesPath: {
+    kind: text,
+    default: '/var/lib/nova/instances',
+    flag: 'unshelve-instances',
+    doc: '`instances_path` of Nova. Quarry looks there for disks that failed unshelves have left, reads the original images in `_base`, and writes base files to `_base/quarry`.',
+  },
+  placer: {
+    kind: text,
+    default: '/run/quarry-placer.sock',
+    flag: 'unshelve-placer',
+    doc: 'Socket of `quarry placer`, which writes disks and base files as the user of Nova.',
+  },
+};

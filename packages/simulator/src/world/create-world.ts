@@ -1,0 +1,72 @@
+import type { PeerId } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import type { Storm } from '@quarry/scenario';
+import { EventQueue } from '../engine/event-queue.ts';
+import { FlowNetwork } from '../engine/flow-network.ts';
+import { tracePlaces } from '../trace.ts';
+import type { TraceSink } from '../trace.ts';
+import { createInvariants } from './invariants.ts';
+import { SimHost } from './sim-host.ts';
+import { unreadPacks } from './sim-seeding.ts';
+import { createSimPacks } from './sim-packs.ts';
+import { createTopology } from './topology.ts';
+import { Wire } from './wire.ts';
+import type { Defects, Host, World } from './world.ts';
+
+/** Creates the state just before the storm: all hosts are connected to the tracker. */
+export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = {}): World {
+  const queue = new EventQueue();
+  const random = createSeededRandom(storm.seed);
+  const topology = createTopology(storm);
+  const packs = createSimPacks(storm);
+  const hosts: Host[] = [];
+  const candidates: Host[] = [];
+  const byPeer = new Map<PeerId, Host>();
+  const liars = new Set(storm.faults.flatMap((fault) => (fault.kind === 'lie' ? [fault.host] : [])));
+  const { names } = tracePlaces(storm);
+  const { budgetBytesPerSecond: bytesPerSecond, budgetReads: reads } = storm.origin;
+  const world: World = {
+    storm,
+    queue,
+    net: new FlowNetwork(queue, Math.max(1, ...storm.hosts.map((host) => host.downBytesPerSecond))),
+    random,
+    packs,
+    topology,
+    wire: new Wire(queue, random, storm.control, topology),
+    limit: defects.ignoresLimit === true ? { bytesPerSecond: Infinity, reads: Infinity } : { bytesPerSecond, reads },
+    requesters: new Map(),
+    signed: new Set([...storm.images.keys()].filter((image) => storm.images[image]?.isUnread !== true)),
+    timeOfDayMs: Math.floor(86_400_000 * random.next()),
+    glance: { fails: undefined },
+    counts: { streams: 0, replaced: 0, connections: 0, takeovers: 0, directReads: 0, wastedBytes: 0, finished: 0 },
+    unshelves: storm.unshelves.map((one) => ({ ...one, isHonest: !liars.has(one.host), endedMs: undefined })),
+    invariants: createInvariants(storm, topology, () => queue.nowMs),
+    defects,
+    trace,
+    hosts,
+    candidates,
+    hostOf(peer) {
+      const host = byPeer.get(peer);
+      if (!host) throw new TypeError(`the tracker has named the unknown peer ${peer}`);
+      return host;
+    },
+    traceStream(reader, source, { of, segment }, bytes) {
+      if (!trace) return [];
+      const [name, from] = [`pack ${of.index} segment ${segment}`, source?.endpoint ?? topology.glance];
+      const spans = [trace.begin(queue.nowMs, reader.endpoint, 'receive', name, { from: names[from] ?? '', bytes })];
+      const facts = { to: names[reader.endpoint] ?? '', bytes };
+      return [...spans, trace.begin(queue.nowMs, from, source ? 'send' : 'originRead', name, facts)];
+    },
+  };
+  for (let endpoint = 0; endpoint < topology.glance; endpoint += 1) hosts.push(new SimHost(world, endpoint));
+  for (const host of hosts) byPeer.set(host.peer, host);
+  candidates.push(...hosts.slice(storm.hosts.length), ...hosts.slice(0, storm.hosts.length));
+  const unread = unreadPacks(storm);
+  const everything = packs.chunksOfRuns(
+    storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
+  );
+  for (const host of hosts) if (host.isSeeder) host.store.add(everything, -Infinity);
+  for (const { host, run } of storm.holdings) hosts[host]?.store.add(packs.chunksOfRuns([run]), -Infinity);
+  for (const host of candidates) host.client.connectAtOnce();
+  return world;
+}
