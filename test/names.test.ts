@@ -23,7 +23,7 @@ const terms: Readonly<Record<string, string>> = {
 };
 
 /** Standard terms that contain such a word. */
-const exceptions = /single.?flight|in.?flight|waiting.?room/gi;
+const exceptions = /single.?flight|in.?flight/gi;
 
 function findProblems(name: string): string[] {
   const words = name.replace(exceptions, '-').match(/[A-Z]?[a-z]+|[A-Z]+(?![a-z])/g) ?? [];

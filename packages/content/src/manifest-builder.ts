@@ -117,12 +117,12 @@ function createColumns(): Columns {
   let firstChunks = new Uint16Array(FIRST_EXTENTS);
   let chunkCounts = new Uint16Array(FIRST_EXTENTS);
   const grow = (): void => {
-    const room = packs.length * 2;
+    const capacity = packs.length * 2;
     const [oldOffsets, oldPacks, oldFirst, oldCounts] = [offsets, packs, firstChunks, chunkCounts];
-    (offsets = new Float64Array(room)).set(oldOffsets);
-    (packs = new Int32Array(room)).set(oldPacks);
-    (firstChunks = new Uint16Array(room)).set(oldFirst);
-    (chunkCounts = new Uint16Array(room)).set(oldCounts);
+    (offsets = new Float64Array(capacity)).set(oldOffsets);
+    (packs = new Int32Array(capacity)).set(oldPacks);
+    (firstChunks = new Uint16Array(capacity)).set(oldFirst);
+    (chunkCounts = new Uint16Array(capacity)).set(oldCounts);
   };
   return {
     append(offset, pack, chunk) {

@@ -20,7 +20,7 @@ test('a proof is good for the secret and the two peers it was made for, and for 
   );
 });
 
-test('the two peers cannot change places, nor lend each other a letter', () => {
+test('the two peers cannot change places, nor move a letter from one name to the other', () => {
   const proof = makePackProof(secret, { requester: 'ab', server: 'c' });
   expect(checkPackProof(proof, secret, { requester: 'c', server: 'ab' })).toBe(false);
   expect(checkPackProof(proof, secret, { requester: 'a', server: 'bc' })).toBe(false);

@@ -25,7 +25,7 @@ describe('a pack writer', () => {
       const location = { packNumber: Math.floor(number / 4096), chunk: number % 4096 };
       expect(writer.add(key, digest, bytes, 0)).toEqual(location);
       expect(writer.find(key)).toEqual(location);
-      if (number % 1000 === 0) await writer.room();
+      if (number % 1000 === 0) await writer.awaitRoom();
     }
     const ids = await writer.finish();
     expect(held).toEqual(ids);

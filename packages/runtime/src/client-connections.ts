@@ -3,7 +3,7 @@ import type { Server, Socket } from 'node:net';
 import type { Clock } from './clock.ts';
 import { createKeyedSemaphore, createSemaphore, untilAborted } from './concurrency.ts';
 import { openFileLimit } from './files.ts';
-import { createWaitingRoom } from './waiting-room.ts';
+import { createConnectionQueue } from './connection-queue.ts';
 
 /**
  * The connections of HTTP servers that strangers can reach. A limited number is served, and the others wait for their
@@ -74,7 +74,7 @@ interface Connection {
 export function createClientConnections(clock: Clock, limits: ConnectionLimits): ClientConnections {
   const files = (openFileLimit() ?? Infinity) * limits.fileShare;
   const places = Math.min(limits.maxConnections, Math.ceil(files / 4)); // a request may open another connection
-  const waiting = createWaitingRoom<(socket: Socket) => void>(Math.min(16 * limits.maxConnections, files / 2));
+  const waiting = createConnectionQueue<(socket: Socket) => void>(Math.min(16 * limits.maxConnections, files / 2));
   /** By name, because Node has no public link from a TLS socket to its TCP socket. */
   const served = new Map<string, Connection>();
   let reportedAtMs = -Infinity;

@@ -55,11 +55,11 @@ describe('a thread pool', () => {
 
   test('does tasks of one turn one after another, and others meanwhile', async () => {
     const pool = anyPool(2);
-    const room = new Int32Array(new SharedArrayBuffer(8));
-    const inTurn = [1, 2, 3, 4].map(() => pool.run({ say: room.buffer }, { turn: 'a', goesFirst: true }));
+    const counter = new Int32Array(new SharedArrayBuffer(8));
+    const inTurn = [1, 2, 3, 4].map(() => pool.run({ say: counter.buffer }, { turn: 'a', goesFirst: true }));
     expect(await pool.run({ say: 'others' })).toBe('others');
-    Atomics.store(room, 1, 1);
-    Atomics.notify(room, 1);
+    Atomics.store(counter, 1, 1);
+    Atomics.notify(counter, 1);
     const ends = await Promise.all(inTurn);
     expect(ends.map((end) => (end as [number, string])[0])).toEqual([1, 1, 1, 1]);
     expect(ends).not.toContainEqual([1, 'timed-out']);

@@ -6,11 +6,11 @@ import type { Calls } from './calls.ts';
 import { ioError, StoreError } from './errors.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import { asWriter, unknownPackError } from './pack-table.ts';
-import type { KnownPack, Loan } from './pack-table.ts';
+import type { KnownPack, ThreadHandle } from './pack-table.ts';
 import { addPresent } from './present-chunks.ts';
 import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
-import { createReports, onAnnouncement, writtenOf } from './room-reports.ts';
+import { createReports, onAnnouncement, writtenOf } from './write-reports.ts';
 import { packFile } from './store-directory.ts';
 import { withWritableFiles } from './writable-files.ts';
 
@@ -43,22 +43,22 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
       return await work({ pack, descriptor, first, count });
     });
   return {
-    lend: (id, run, read) =>
-      calls.run(undefined, () => using(known.get(id), run, (target) => lend(parts, target, read))),
+    read: (id, run, read) =>
+      calls.run(undefined, () => using(known.get(id), run, (target) => readChunks(parts, target, read))),
     fill: (id, wanted, write, { signal } = {}) =>
       calls.run(signal, () =>
         using(known.get(id), wanted, async (target) => {
-          await parts.batcher.room(signal);
+          await parts.batcher.awaitRoom(signal);
           await fill(parts, target, wanted.chunks, write);
         }),
       ),
   };
 }
 
-/** Registers a loan of the pack's file while `work` runs. */
-async function asLoan<T>(
+/** Registers that another thread has the pack's file while `work` runs. */
+async function withHandle<T>(
   pack: KnownPack,
-  room: Loan['room'],
+  pieces: ThreadHandle['pieces'],
   work: (recall: Abortable, end: () => void) => Promise<T>,
 ): Promise<T> {
   const recalled = new AbortController();
@@ -67,18 +67,18 @@ async function asLoan<T>(
     recalled.abort();
     return ended.promise;
   };
-  const loan = { room, recall };
-  (pack.loans ??= new Set()).add(loan);
+  const handle = { pieces, recall };
+  (pack.handles ??= new Set()).add(handle);
   try {
     return await work({ signal: recalled.signal }, () => recalled.abort());
   } finally {
-    pack.loans?.delete(loan);
-    if (pack.loans?.size === 0) pack.loans = undefined;
+    pack.handles?.delete(handle);
+    if (pack.handles?.size === 0) pack.handles = undefined;
     ended.resolve();
   }
 }
 
-function lend(parts: Parts, target: Target, read: Parameters<ChunkFiles['lend']>[2]): Promise<boolean> {
+function readChunks(parts: Parts, target: Target, read: Parameters<ChunkFiles['read']>[2]): Promise<boolean> {
   const { pack, descriptor, first, count } = target;
   const { source, present } = pack.presence;
   const places = placesOf(source, descriptor, target);
@@ -87,15 +87,15 @@ function lend(parts: Parts, target: Target, read: Parameters<ChunkFiles['lend']>
     isWritten: new Uint8Array(count).map((_, i) => Number(hasChunk(present, first + i))),
     state: (!isFinished(source) && source?.state) || undefined,
   };
-  return asLoan(pack, undefined, async (recall) => {
-    const lendBoth = async (sourceFd: number, ownFd: number): Promise<true> => {
+  return withHandle(pack, undefined, async (recall) => {
+    const readBoth = async (sourceFd: number, ownFd: number): Promise<true> => {
       await read({ ...file, ...layoutOf(target, places, (place) => (place.source ? sourceFd : ownFd)) }, recall);
       return true;
     };
     const withOwnFile = (sourceFd: number): Promise<true> => {
-      if (source && !hasOwnChunks) return lendBoth(sourceFd, NO_FILE);
+      if (source && !hasOwnChunks) return readBoth(sourceFd, NO_FILE);
       const path = packFile(parts.directory.packs, pack.id);
-      return parts.files.use(path, { create: false }, ({ fd }) => lendBoth(sourceFd, fd));
+      return parts.files.use(path, { create: false }, ({ fd }) => readBoth(sourceFd, fd));
     };
     try {
       if (!source) return await withOwnFile(NO_FILE);
@@ -124,12 +124,14 @@ async function fill(
   if (bytes === 0) return;
   await parts.freeSpace.claim(bytes);
 
-  const overlaps = ({ room }: Loan): boolean =>
-    room !== undefined && room.firstPiece < firstPiece + pieceCount && firstPiece < room.firstPiece + room.pieceCount;
-  for (let other; (other = pack.loans?.values().find(overlaps)); ) await other.recall();
+  const overlaps = ({ pieces }: ThreadHandle): boolean =>
+    pieces !== undefined &&
+    pieces.firstPiece < firstPiece + pieceCount &&
+    firstPiece < pieces.firstPiece + pieces.pieceCount;
+  for (let other; (other = pack.handles?.values().find(overlaps)); ) await other.recall();
 
   const reports = createReports(count);
-  const lendRoom = async (recall: Abortable): Promise<void> => {
+  const writeToTarget = async (recall: Abortable): Promise<void> => {
     const isWanted = new Uint8Array(count).map((_, i) => Number(isMissing(i)));
     if (!isWanted.includes(1)) return;
     const { source } = pack.presence;
@@ -139,7 +141,7 @@ async function fill(
     );
     let markWritten = (): void => {};
     const isIntact = (): boolean => !pack.isRemoved && pack.failures === failures;
-    /** A mask for each piece. A chunk is collected only once, because the store may drop it while the room is open. */
+    /** A mask for each piece. A chunk is collected only once, because the store may drop it during the write. */
     const collected = new Uint16Array(pieceCount);
     const collect = (piece: number): void => {
       const at = piece - firstPiece;
@@ -175,10 +177,10 @@ async function fill(
       throw new StoreError('STORE_IO', `pack ${pack.id} could not be synced while it was written`, options);
     }
   };
-  await asLoan(pack, { firstPiece, pieceCount }, async (recall, end) => {
+  await withHandle(pack, { firstPiece, pieceCount }, async (recall, end) => {
     await writer.idle(pack, firstPiece, pieceCount);
     for (let waiting; (waiting = writer.unwritable(pack)); ) await waiting;
-    await asWriter(pack, lendRoom(recall), end);
+    await asWriter(pack, writeToTarget(recall), end);
   });
 }
 

@@ -14,7 +14,7 @@ import { openPackStoreParts } from './open-store-parts.ts';
 import type { PackStorePartsDeps } from './open-store-parts.ts';
 import { createPackStages } from './pack-stage.ts';
 import type { PackStoreParts } from './store-parts.ts';
-import { recallLoans, unknownPackError } from './pack-table.ts';
+import { recallHandles, unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { startUpkeep } from './recover-packs.ts';
 import { bytesOfRun, packSource } from './pack-source.ts';
@@ -45,7 +45,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
   const close = async (): Promise<void> => {
     upkeep.stop();
     const stopped = calls.stop();
-    await recallLoans([...known.all()]);
+    await recallHandles([...known.all()]);
     await stopped;
     await stages.abandon();
     await index.settled();
@@ -98,7 +98,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
       calls.run(signal, async () => {
         const pack = known.get(piece.descriptor.id);
         await lifecycle.using(pack, async () => {
-          await batcher.room(signal);
+          await batcher.awaitRoom(signal);
           const added = await writer.write(pack, piece);
           known.touch(pack);
           if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);

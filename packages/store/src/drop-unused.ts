@@ -2,7 +2,7 @@
 import { chunkOffset, copyChunkSet, hasChunk } from '@quarry/content';
 import type { ChunkSet, PackDescriptor, PunchHole } from '@quarry/content';
 import type { PackStoreParts } from './store-parts.ts';
-import { recallLoans, stopWriters } from './pack-table.ts';
+import { recallHandles, stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { isWhole } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
@@ -16,7 +16,7 @@ export async function dropUnused(
 ): Promise<void> {
   const { presence } = pack;
   // Another thread must not send zeros for chunks that were present when it got the file.
-  if ((await marks.drop(pack, descriptor, chunks)) > 0) await recallLoans([pack]);
+  if ((await marks.drop(pack, descriptor, chunks)) > 0) await recallHandles([pack]);
   if (isWhole(presence)) return;
   const resume = await stopWriters(pack);
   try {

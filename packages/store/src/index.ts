@@ -20,7 +20,7 @@
  *   pack-marks          the order of writes that survives a crash. `sync-batcher` decides when to sync
  * Reading
  *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads files of other programs
- *   chunk-files         lends files to the thread that sends and receives segments
+ *   chunk-files         gives file handles to the thread that sends and receives segments
  * Upkeep
  *   recover-packs (at the start), evict-packs, verify-packs, free-space, image-sweeper
  *   leave-source        drops or copies a pack whose source file goes away

@@ -155,7 +155,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
       };
     },
     chunkFiles: {
-      lend: async (...args) => observe(packs().chunkFiles.lend(...args)),
+      read: async (...args) => observe(packs().chunkFiles.read(...args)),
       fill: async (...args) => observe(packs().chunkFiles.fill(...args)),
     },
     sync: async () => observe(packs().sync()),

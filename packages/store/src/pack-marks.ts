@@ -90,7 +90,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
       const flushed = [...unmarked].filter((pack) => !pack.isRemoved && !pack.isHidden);
       unmarked.clear();
       // Another thread goes on writing these packs, so a later sync that fails must count for them too.
-      for (const pack of flushed) if (pack.loans?.values().some(({ room }) => room)) unmarked.add(pack);
+      for (const pack of flushed) if (pack.handles?.values().some(({ pieces }) => pieces)) unmarked.add(pack);
       const taken = new Map(flushed.map((pack) => [pack, markOf(pack.presence)]));
       const marks = new Map<KnownPack, PresenceMark>();
       let lost: Error | undefined;

@@ -32,34 +32,34 @@ export interface KnownPack {
   /** Number of failed syncs. Writes that began before the last one do not count. */
   failures: number;
   /** Undefined while no other thread has the file of the pack. */
-  loans?: Set<Loan> | undefined;
+  handles?: Set<ThreadHandle> | undefined;
   /** For each write under way, a function that asks it to end and waits for that. */
   writers?: Set<() => Promise<unknown>> | undefined;
 }
 
-/** Another thread reads or writes the file of a pack. */
-export interface Loan {
+/** The file handle with which another thread reads or writes a pack. */
+export interface ThreadHandle {
   /** The pieces that it writes. Undefined: it only reads. */
-  readonly room: LentRoom | undefined;
+  readonly pieces: WrittenPieces | undefined;
   /** Resolves when the thread has returned the file. */
   recall(): Promise<void>;
 }
 
-interface LentRoom {
+interface WrittenPieces {
   readonly firstPiece: number;
   readonly pieceCount: number;
 }
 
-/** The loan in which another thread writes this piece. */
-export function roomOf({ loans }: KnownPack, piece: number): LentRoom | undefined {
-  for (const { room } of loans ?? [])
-    if (room && piece >= room.firstPiece && piece < room.firstPiece + room.pieceCount) return room;
+/** The run of pieces that another thread writes, and that contains this piece. */
+export function writtenPiecesAt({ handles }: KnownPack, piece: number): WrittenPieces | undefined {
+  for (const { pieces } of handles ?? [])
+    if (pieces && piece >= pieces.firstPiece && piece < pieces.firstPiece + pieces.pieceCount) return pieces;
   return undefined;
 }
 
 /** Resolves when other threads have returned the files that they have now. */
-export async function recallLoans(packs: readonly KnownPack[]): Promise<void> {
-  await Promise.all(packs.flatMap(({ loans = [] }) => [...loans].map((loan) => loan.recall())));
+export async function recallHandles(packs: readonly KnownPack[]): Promise<void> {
+  await Promise.all(packs.flatMap(({ handles = [] }) => [...handles].map((handle) => handle.recall())));
 }
 
 /** Registers a write while it runs. It must have checked `fileReady` without waiting since. */

@@ -9,7 +9,7 @@ import type { PackMarks } from './pack-marks.ts';
 import { absentError, findDamaged } from './pack-reader.ts';
 import type { PackReader } from './pack-reader.ts';
 import { bytesOfRun, placesOf } from './pack-source.ts';
-import { asWriter, roomOf } from './pack-table.ts';
+import { asWriter, writtenPiecesAt } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
 import { absentMask, addPresent, maskRuns } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
@@ -102,10 +102,11 @@ export function createPieceWriter(deps: PieceWriterDeps): PieceWriter {
   const recoverSlot = async (pack: KnownPack, descriptor: PackDescriptor, piece: number): Promise<number> => {
     const { presence } = pack;
     const whole = fullPieceMask(descriptor, piece);
-    if (pack.isRemoved || roomOf(pack, piece) || absentMask(presence, descriptor, piece, whole) !== whole) return 0;
+    if (pack.isRemoved || writtenPiecesAt(pack, piece) || absentMask(presence, descriptor, piece, whole) !== whole)
+      return 0;
     const { lossCount } = presence;
-    const room = new Uint8Array(maskedBytes(descriptor, piece, whole));
-    const bytes = room.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), room));
+    const buffer = new Uint8Array(maskedBytes(descriptor, piece, whole));
+    const bytes = buffer.subarray(0, await reader.readRaw(pack, descriptor, pieceChunks(descriptor, piece), buffer));
     const mask = findChunks(descriptor, piece, bytes);
     if (mask === 0 || pack.isRemoved || presence.source || presence.lossCount !== lossCount) return 0;
     addPresent(presence, descriptor, piece, mask);

@@ -47,7 +47,7 @@ export async function verifyPacks(
   packs: readonly KnownPack[],
   options: VerifyPacksOptions,
 ): Promise<Omit<VerifyReport, 'strayFiles'>> {
-  let room = new Uint8Array(0);
+  let buffer = new Uint8Array(0);
   const badChunks: ChunkLocation[] = [];
   let checkedPacks = 0;
   let checkedChunks = 0;
@@ -56,7 +56,7 @@ export async function verifyPacks(
   const isGood = (descriptor: PackDescriptor, chunk: number, bytes: Uint8Array): boolean =>
     digestEquals(digestOf(bytes), chunkDigest(descriptor, chunk));
   const readOne = async (pack: KnownPack, descriptor: PackDescriptor, chunk: number): Promise<boolean> => {
-    const bytes = room.subarray(0, chunkLength(descriptor, chunk));
+    const bytes = buffer.subarray(0, chunkLength(descriptor, chunk));
     const run = { first: chunk, count: 1 };
     // A bad sector counts as a bad chunk.
     const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(() => 0);
@@ -65,7 +65,7 @@ export async function verifyPacks(
   /** Returns the bad chunks of a run. */
   const verifyRun = async (pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun): Promise<number[]> => {
     const start = chunkOffset(descriptor, run.first);
-    const bytes = room.subarray(0, chunkOffset(descriptor, run.first + run.count) - start);
+    const bytes = buffer.subarray(0, chunkOffset(descriptor, run.first + run.count) - start);
     const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(() => 0);
     const isWhole = bytesRead === bytes.length;
     const bad: number[] = [];
@@ -108,8 +108,8 @@ export async function verifyPacks(
       for (const chunk of chunksOf(pack.presence.present)) badChunks.push({ pack: pack.id, chunk });
       return;
     }
-    const roomBytes = Math.min(limits.maxPieceBytes, packBytes(descriptor));
-    if (room.length < roomBytes) room = new Uint8Array(roomBytes);
+    const bufferBytes = Math.min(limits.maxPieceBytes, packBytes(descriptor));
+    if (buffer.length < bufferBytes) buffer = new Uint8Array(bufferBytes);
     for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
       options.check();
       await verifyPiece(pack, descriptor, piece, bad);

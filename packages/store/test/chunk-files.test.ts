@@ -1,9 +1,9 @@
-// The store lends its files to another thread. Here the test plays that thread.
+// The store gives its file handles to another thread. Here the test plays that thread.
 import { writeSync } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { addChunk, chunksOf, createChunkSet, fullChunkSet } from '@quarry/content';
-import type { ChunkFiles, ChunkRoom } from '@quarry/content';
+import type { ChunkFiles, WriteTarget } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { untilAborted } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
@@ -29,9 +29,9 @@ afterEach(async () => {
 const files = (): ChunkFiles => subject.store.packs.chunkFiles as ChunkFiles;
 const present = (): number[] => [...chunksOf(subject.store.packs.present(id) ?? whole.chunks)];
 
-function writeChunk(room: ChunkRoom, chunk: number): void {
-  writeSync(room.fds[chunk] ?? -1, pack.chunk(chunk), 0, undefined, room.positions[chunk]);
-  room.isWritten[chunk] = 1;
+function writeChunk(target: WriteTarget, chunk: number): void {
+  writeSync(target.fds[chunk] ?? -1, pack.chunk(chunk), 0, undefined, target.positions[chunk]);
+  target.isWritten[chunk] = 1;
 }
 
 async function spyOnDatasync() {
@@ -41,8 +41,8 @@ async function spyOnDatasync() {
 
 test('written chunks are present at once, are synced later, and survive a restart', async () => {
   const datasync = await spyOnDatasync();
-  await files().fill(id, whole, async (room) => {
-    for (const chunk of [0, 1, 2, 3, 6]) writeChunk(room, chunk);
+  await files().fill(id, whole, async (target) => {
+    for (const chunk of [0, 1, 2, 3, 6]) writeChunk(target, chunk);
   });
   expect([present(), datasync.mock.calls.length]).toEqual([[0, 1, 2, 3, 6], 0]);
   const { packs } = await subject.reopen();
@@ -50,24 +50,24 @@ test('written chunks are present at once, are synced later, and survive a restar
   expect(await packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('announced chunks are present while the room is open, and a chunk that is dropped then stays absent', async () => {
+test('announced chunks are present while the target is open, and a chunk that is dropped then stays absent', async () => {
   const { packs } = subject.store;
-  const announce = async ({ announcements }: ChunkRoom): Promise<void> => {
+  const announce = async ({ announcements }: WriteTarget): Promise<void> => {
     const isPresent = Promise.withResolvers<void>();
     const stop = packs.onPresent(() => isPresent.resolve());
     Atomics.add(announcements, 0, 1);
     Atomics.notify(announcements, 0);
     await isPresent.promise.finally(stop);
   };
-  await files().fill(id, whole, async (room) => {
-    for (const chunk of [0, 1, 2, 3, 4]) writeChunk(room, chunk);
-    await announce(room);
+  await files().fill(id, whole, async (target) => {
+    for (const chunk of [0, 1, 2, 3, 4]) writeChunk(target, chunk);
+    await announce(target);
     expect(present()).toEqual([0, 1, 2, 3, 4]);
     const dropped = createChunkSet(8);
     addChunk(dropped, 4);
     await packs.dropChunks(id, dropped);
-    writeChunk(room, 5);
-    await announce(room);
+    writeChunk(target, 5);
+    await announce(target);
     expect(present()).toEqual([0, 1, 2, 3, 5]);
   });
   expect(present()).toEqual([0, 1, 2, 3, 5]);
@@ -77,10 +77,10 @@ test('chunks that were written during a sync that failed do not become present',
   const { packs } = subject.store;
   const other = samplePack({ seed: 2 });
   await packs.beginImage(sampleImage('shared', [pack, other]));
-  const filling = files().fill(id, whole, async (room) => {
+  const filling = files().fill(id, whole, async (target) => {
     await packs.writePiece(other.piece(0));
     await packs.sync();
-    writeChunk(room, 0);
+    writeChunk(target, 0);
     (await spyOnDatasync()).mockRejectedValueOnce(Object.assign(new Error('i/o error'), { code: 'EIO' }));
     await packs.writePiece(other.piece(1));
     await packs.sync().catch(() => {});
@@ -89,33 +89,33 @@ test('chunks that were written during a sync that failed do not become present',
   expect(present()).toEqual([]);
 });
 
-test('writePiece does not wait for a room with the same chunks', async () => {
-  await files().fill(id, whole, async (room) => {
-    writeChunk(room, 0);
+test('writePiece does not wait for a target with the same chunks', async () => {
+  await files().fill(id, whole, async (target) => {
+    writeChunk(target, 0);
     await subject.store.packs.writePiece(pack.piece(0));
     expect(present()).toEqual([0, 1, 2, 3]);
-    writeChunk(room, 4);
+    writeChunk(target, 4);
   });
   expect(subject.store.packs.usage().presentBytes).toBe(pack.run(0, 5).length);
   expect(await subject.store.packs.verify()).toMatchObject({ checkedChunks: 5, badChunks: [] });
 });
 
-test('a room does not include a piece that is being stored when it is lent', async () => {
+test('a target does not include a piece that is being stored when it opens', async () => {
   const writing = subject.store.packs.writePiece(pack.piece(0));
   let isWanted: number[] = [];
-  await files().fill(id, whole, async (room) => void (isWanted = [...room.isWanted]));
+  await files().fill(id, whole, async (target) => void (isWanted = [...target.isWanted]));
   await writing;
   expect(isWanted).toEqual([0, 0, 0, 0, 1, 1, 1, 1]);
 });
 
-test('a lent pack is not evicted, and the store recalls it to close', async () => {
-  const lent = Promise.withResolvers<void>();
-  const filling = files().fill(id, whole, async (room, { signal }) => {
-    writeChunk(room, 2);
-    lent.resolve();
+test('a pack that another thread writes is not evicted, and the store recalls it to close', async () => {
+  const opened = Promise.withResolvers<void>();
+  const filling = files().fill(id, whole, async (target, { signal }) => {
+    writeChunk(target, 2);
+    opened.resolve();
     await untilAborted(signal);
   });
-  await lent.promise;
+  await opened.promise;
   expect(await subject.store.packs.evict(0, { only: new Set([id]) })).toMatchObject({ evictedPacks: 0 });
   await subject.reopen();
   await filling;
@@ -125,13 +125,13 @@ test('a lent pack is not evicted, and the store recalls it to close', async () =
 test('a stream that runs when an image is begun ends first, and its chunks stay in the file of their pack', async () => {
   const { packs } = subject.store;
   const image = sampleImage('image', [100, pack]);
-  const lent = Promise.withResolvers<void>();
-  const filling = files().fill(id, whole, async (room, { signal }) => {
-    lent.resolve();
+  const opened = Promise.withResolvers<void>();
+  const filling = files().fill(id, whole, async (target, { signal }) => {
+    opened.resolve();
     await untilAborted(signal);
-    writeChunk(room, 2);
+    writeChunk(target, 2);
   });
-  await lent.promise;
+  await opened.promise;
   await packs.beginImage(image);
   await filling;
   for (const piece of pack.pieces()) await packs.writePiece(piece);

@@ -206,10 +206,10 @@ class Host {
       for (const chunk of chunksOf(chunks))
         await packs.writePiece(pack.piece(Math.floor(chunk / chunksPerPiece), 1 << (chunk % chunksPerPiece)));
     } else {
-      await packs.chunkFiles.fill(id, { first: 0, count: chunkCount, chunks }, async (room) => {
-        for (const chunk of chunksOf(chunks).filter((each) => room.isWanted[each])) {
-          writeSync(room.fds[chunk] ?? -1, pack.chunk(chunk), 0, undefined, room.positions[chunk]);
-          room.isWritten[chunk] = 1;
+      await packs.chunkFiles.fill(id, { first: 0, count: chunkCount, chunks }, async (target) => {
+        for (const chunk of chunksOf(chunks).filter((each) => target.isWanted[each])) {
+          writeSync(target.fds[chunk] ?? -1, pack.chunk(chunk), 0, undefined, target.positions[chunk]);
+          target.isWritten[chunk] = 1;
         }
       });
     }
@@ -284,17 +284,18 @@ class Host {
       const chunks = [...chunksOf(present)];
       for (const chunk of chunks)
         expect(Buffer.compare(await packs.readChunks(id, chunk, 1), pack.chunk(chunk)), keyOf(pack, chunk)).toBe(0);
-      await packs.chunkFiles.lend(id, { first: 0, count: present.chunkCount }, async (file) => {
+      await packs.chunkFiles.read(id, { first: 0, count: present.chunkCount }, async (file) => {
         for (const chunk of chunks) {
           const fd = file.fds[chunk] ?? -1;
           const position = file.positions[chunk] ?? 0;
           places.set(keyOf(pack, chunk), { pack: id, inode: fstatSync(fd).ino, position });
           const bytes = Buffer.alloc(pack.chunk(chunk).length);
           readSync(fd, bytes, 0, bytes.length, position);
-          expect(bytes.equals(pack.chunk(chunk)), `${keyOf(pack, chunk)} is lent`).toBe(true);
+          expect(bytes.equals(pack.chunk(chunk)), `${keyOf(pack, chunk)} is readable`).toBe(true);
         }
       });
-      for (const chunk of chunks) expect(places.has(keyOf(pack, chunk)), `${keyOf(pack, chunk)} is lent`).toBe(true);
+      for (const chunk of chunks)
+        expect(places.has(keyOf(pack, chunk)), `${keyOf(pack, chunk)} is readable`).toBe(true);
     }
     return places;
   }

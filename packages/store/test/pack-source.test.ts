@@ -62,9 +62,9 @@ describe('a pack in a file of others', () => {
     expect(Buffer.compare(await readAll(packs), plain)).toBe(0);
     const stored = await packs.readChunks(id, 12, 4);
     expect(Buffer.compare(stored, pack.pieces()[3]?.bytes ?? new Uint8Array())).toBe(0);
-    let lent: number[] = [];
-    await packs.chunkFiles.lend(id, { first: 8, count: 4 }, async (chunks) => void (lent = [...chunks.positions]));
-    expect(lent).toEqual(positions.slice(8, 12));
+    let found: number[] = [];
+    await packs.chunkFiles.read(id, { first: 8, count: 4 }, async (chunks) => void (found = [...chunks.positions]));
+    expect(found).toEqual(positions.slice(8, 12));
     expect(packs.usage()).toMatchObject({ presentBytes: packBytes(descriptor), storedBytes: 0 });
     expect((await packs.verify()).badChunks).toEqual([]);
     const names = await readdir(join(subject.directory, 'packs', id.slice(0, 2)));

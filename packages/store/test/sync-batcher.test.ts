@@ -92,15 +92,15 @@ test('sync covers what was written before it, also while a flush is under way', 
 
 test('writers wait while too much is unsynced, and go on when it is not', async () => {
   const { batcher, clock, flushes } = setUp();
-  await batcher.room();
+  await batcher.awaitRoom();
   batcher.noteWritten(301);
   let hasRoom = false;
-  const room = batcher.room().then(() => (hasRoom = true));
+  const room = batcher.awaitRoom().then(() => (hasRoom = true));
   await clock.advance(0);
   expect(hasRoom).toBe(false);
   flushes[0]?.resolve();
   await room;
-  await batcher.room();
+  await batcher.awaitRoom();
 });
 
 test('a writer that waits leaves with the reason of its signal', async () => {
@@ -108,7 +108,7 @@ test('a writer that waits leaves with the reason of its signal', async () => {
   batcher.noteWritten(301);
   const controller = new AbortController();
   const reason = new Error('no longer wanted');
-  const room = batcher.room(controller.signal);
+  const room = batcher.awaitRoom(controller.signal);
   await clock.advance(0);
   controller.abort(reason);
   await expect(room).rejects.toBe(reason);

@@ -6,7 +6,7 @@ import type { Abortable, Clock } from '@quarry/runtime';
 export interface Arrival {
   /** A set of the whole pack. */
   readonly chunks: ChunkSet;
-  /** `ChunkRoom.isWanted` while the thread has the room. Undefined while the stream connects or commits. */
+  /** `WriteTarget.isWanted` while the thread has the target. Undefined while the stream connects or commits. */
   isWanted: Uint8Array | undefined;
 }
 

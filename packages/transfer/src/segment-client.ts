@@ -1,6 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
 import { makePackProof, segmentChunks } from '@quarry/content';
-import type { ChunkFiles, ChunkRoom, PeerId, SegmentRequest, SegmentResult, SegmentSource } from '@quarry/content';
+import type { ChunkFiles, WriteTarget, PeerId, SegmentRequest, SegmentResult, SegmentSource } from '@quarry/content';
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Arrival, Arrivals } from './arrivals.ts';
@@ -17,7 +17,7 @@ import {
 } from './counters.ts';
 import type { Counters } from './counters.ts';
 import { endpointsOf } from './data-addresses.ts';
-import { memoryRoom } from './memory-room.ts';
+import { memoryTarget } from './memory-target.ts';
 import { addSample, linkSpeedOf, NO_PACE } from './pace.ts';
 import type { Pace } from './pace.ts';
 import { portOf } from './port-stream.ts';
@@ -29,7 +29,7 @@ import type { ProbeResult, TransferDeps, TransferFigures, TransferService } from
 import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
-/** The main thread's part of receiving: it borrows the file, chooses the route, and repeats a request if needed. */
+/** The main thread's part of receiving: it gets the write target, chooses the route, and repeats a request if needed. */
 export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'> {
   handleResult(id: number, result: JobResult): void;
   handleThreadExit(): void;
@@ -170,15 +170,15 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
     const isChecked = state.suspects.has(source.peer);
     let outcome = 'complete' as JobResult['outcome'] | 'recalled';
     let writtenAtMs: number | undefined;
-    const write = async (room: ChunkRoom, recall: { readonly signal: AbortSignal }): Promise<void> => {
+    const write = async (target: WriteTarget, recall: { readonly signal: AbortSignal }): Promise<void> => {
       const either = AbortSignal.any([signal, recall.signal]);
       const route = isLibp2p ? await openLibp2p(deps, source, either) : endpoints;
-      outcome = route ? await runJob(deps, state, stream, { route, room, isChecked, signal: either }) : 'failed';
+      outcome = route ? await runJob(deps, state, stream, { route, target, isChecked, signal: either }) : 'failed';
       if (either.aborted && (outcome === 'aborted' || !route)) outcome = 'recalled';
       writtenAtMs = deps.clock.now();
     };
     const filling = into
-      ? write(memoryRoom(request), { signal })
+      ? write(memoryTarget(request), { signal })
       : deps.files.fill(descriptor.id, wanted, write, { signal });
     await filling.catch((error: unknown) => {
       if (error !== signal.reason) throw error;
@@ -194,7 +194,7 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
       deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
       setRecent(state.suspects, source.peer, true, MAX_PEERS);
     } else if (outcome === 'recalled') {
-      // The store recalls a room if it is complete, or closes, or if another stream replaces this one.
+      // The store recalls a target if it is complete, or closes, or if another stream replaces this one.
       if (deps.arrivals.streams.get(stream.key) !== stream) break;
     } else return outcome === 'broken' ? 'corrupt' : outcome;
   }
@@ -244,15 +244,15 @@ async function openLibp2p(
   }
 }
 
-/** Sends one request. Resolves when the thread no longer uses the room, and rejects if it could not write. */
+/** Sends one request. Resolves when the thread no longer uses the target, and rejects if it could not write. */
 async function runJob(
   deps: ClientDeps,
   state: ClientState,
   stream: Stream,
-  attempt: Pick<ReceiveJob, 'route' | 'room'> & { readonly isChecked: boolean; readonly signal: AbortSignal },
+  attempt: Pick<ReceiveJob, 'route' | 'target'> & { readonly isChecked: boolean; readonly signal: AbortSignal },
 ): Promise<JobResult['outcome']> {
   const { thread, arrivals } = deps;
-  const { route, room, isChecked, signal } = attempt;
+  const { route, target, isChecked, signal } = attempt;
   const { source, descriptor, segment, into, skipsMissing = false } = stream.request;
   const { isUrgent } = stream;
   const { peer } = source;
@@ -263,7 +263,7 @@ async function runJob(
   }
   const { id: pack, secret } = descriptor;
   const proof = secret ? makePackProof(secret, { requester: deps.self, server: peer }) : new Uint8Array(0);
-  const fields = { pack, segment, mask: maskOf(room.isWanted), proof, isChecked, isUrgent, skipsMissing };
+  const fields = { pack, segment, mask: maskOf(target.isWanted), proof, isChecked, isUrgent, skipsMissing };
   const linkBytesPerSecond = linkSpeedOf(state.links.get(peer) ?? NO_PACE);
   const request = new Uint8Array(chunkRequest.encode({ ...fields, linkBytesPerSecond }));
   const layout = layoutOf(descriptor, segmentChunks(descriptor.chunkCount, segment));
@@ -280,10 +280,10 @@ async function runJob(
       stream.jobId = undefined;
       resolve(result);
     });
-    const job = { id, peer, route, request, key: stream.key, layout, room, into, isUrgent, counters };
+    const job = { id, peer, route, request, key: stream.key, layout, target, into, isUrgent, counters };
     thread.begin({ kind: 'receive', job }, port);
     signal.addEventListener('abort', abort, { once: true });
-    stream.isWanted = room.isWanted;
+    stream.isWanted = target.isWanted;
     stream.jobId = id;
     arrivals.notify(pack);
   });

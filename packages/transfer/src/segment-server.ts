@@ -10,7 +10,7 @@ import type { TrafficTable } from './traffic.ts';
 import type { TransferDeps } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
 
-/** The main thread's part of sending: it checks the access, and lends the file to the thread. */
+/** The main thread's part of sending: it checks the access, and gives the file handle to the thread. */
 export interface SegmentServer {
   handle(event: SenderEvent): void;
   handleThreadExit(): void;
@@ -131,7 +131,7 @@ async function grant(deps: ServerDeps, answer: Answer, answered: number): Promis
   const stored = chunks.slice(answered).filter((chunk) => hasChunk(present, run.first + chunk));
   if (stored.length === 0) return await send(segment);
   const read = (file: ChunkFile, { signal }: { readonly signal: AbortSignal }) => send({ ...segment, file }, signal);
-  if (await deps.files.lend(request.pack, run, read)) return;
+  if (await deps.files.read(request.pack, run, read)) return;
   await dropDamaged(deps, answer, stored);
   await send({ ...segment, isFinal: true });
 }

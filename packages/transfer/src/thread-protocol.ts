@@ -1,6 +1,6 @@
 /** What the main thread and the transfer thread send to each other. */
 import type { MessagePort } from 'node:worker_threads';
-import type { ChunkFile, ChunkRoom, PeerId } from '@quarry/content';
+import type { ChunkFile, WriteTarget, PeerId } from '@quarry/content';
 import type { Counters } from './counters.ts';
 import type { Endpoint } from './data-addresses.ts';
 import type { SegmentLayout } from './segment-layout.ts';
@@ -40,8 +40,8 @@ export interface ReceiveJob {
   /** From `segmentKey`. */
   readonly key: string;
   readonly layout: SegmentLayout;
-  readonly room: ChunkRoom;
-  /** Shared memory that replaces the file of the room. */
+  readonly target: WriteTarget;
+  /** Shared memory that replaces the file of the target. */
   readonly into: Uint8Array | undefined;
   readonly isUrgent: boolean;
   readonly counters: Counters;

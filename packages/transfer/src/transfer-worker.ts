@@ -24,7 +24,7 @@ const dialer = createDialer({ self: ownKeys.peerId, keys, counters, clock });
 const idleMs = (): number => performance.nodeTiming.idleTime;
 const receiver = createReceiver({ dialer, download, clock, idleMs, post });
 const compressor = createCompressor(clock, host);
-const sender = createSender({ rooms: receiver.rooms, upload, compressor, counters, clock, post });
+const sender = createSender({ targets: receiver.targets, upload, compressor, counters, clock, post });
 
 main.on('message', (message: ToThread) => {
   switch (message.kind) {

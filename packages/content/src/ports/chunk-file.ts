@@ -28,7 +28,7 @@ export interface ChunkFile {
  * - After it has written a chunk, it sets `isWritten`.
  * - It increases `announcements` and notifies its waiters when the written chunks should become present.
  */
-export interface ChunkRoom extends ChunkFile {
+export interface WriteTarget extends ChunkFile {
   /** For each chunk: 1 if it may be written. */
   readonly isWanted: Uint8Array;
   /** One counter. Each change wakes the thread of the store. */
@@ -41,12 +41,12 @@ export interface ChunkRoom extends ChunkFile {
  */
 export interface ChunkFiles {
   /**
-   * Lends the present chunks of a run. Returns false without calling `read` if their file is missing or has changed.
-   * Rejects with STORE_PACK_UNKNOWN.
+   * Calls `use` with the open files of the present chunks of a run. Returns false without calling it if their file is
+   * missing or has changed. Rejects with STORE_PACK_UNKNOWN.
    */
-  lend(pack: PackId, run: PieceRun, read: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
+  read(pack: PackId, run: PieceRun, use: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
   /**
-   * Lends the places of the absent chunks of a run that are in `chunks`. Does not call `write` if there are none.
+   * Calls `write` with a target for the absent chunks of a run that are in `chunks`, unless there are none.
    * The written chunks become present as by `writePiece`: at each announcement, and when `write` settles or rejects.
    * `writePiece` does not wait for the end of `write`.
    * An error of `write` becomes STORE_DISK_FULL or STORE_IO, depending on its `code`.
@@ -54,7 +54,7 @@ export interface ChunkFiles {
   fill(
     pack: PackId,
     wanted: PieceRun & { readonly chunks: ChunkSet },
-    write: (room: ChunkRoom, recall: Abortable) => Promise<void>,
+    write: (target: WriteTarget, recall: Abortable) => Promise<void>,
     options?: AbortOptions,
   ): Promise<void>;
 }

@@ -181,7 +181,7 @@ export interface PackStore {
  */
 export interface PackStage {
   append(buffers: readonly Uint8Array[], abortOptions?: AbortOptions): Promise<void>;
-  appendBy?(bytes: number, write: (room: StageRoom) => Promise<void>, abortOptions?: AbortOptions): Promise<void>;
+  appendBy?(bytes: number, write: (target: StageTarget) => Promise<void>, abortOptions?: AbortOptions): Promise<void>;
   finish(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   discard(): Promise<void>;
 }
@@ -189,7 +189,7 @@ export interface PackStage {
 /** Frees the blocks of a range of an open file. Never rejects. */
 export type PunchHole = (fd: number, position: number, bytes: number) => Promise<void>;
 
-export interface StageRoom {
+export interface StageTarget {
   readonly fd: number;
   readonly position: number;
 }

@@ -7,7 +7,7 @@ import { readingLaws } from './pack-store/reading-laws.ts';
 import { reopeningLaws } from './pack-store/reopening-laws.ts';
 import { stagingLaws, stageEndLaws } from './pack-store/staging-laws.ts';
 import { stateLaws } from './pack-store/state-laws.ts';
-import { lendingLaws } from './pack-store/lending-laws.ts';
+import { fileHandleLaws } from './pack-store/file-handle-laws.ts';
 import { lawsOf } from './pack-store/subject.ts';
 import type { PackStoreHarness } from './pack-store/subject.ts';
 import { writingLaws, listeningLaws } from './pack-store/writing-laws.ts';
@@ -20,7 +20,7 @@ export function packStoreSuite(name: string, harness: PackStoreHarness): void {
     describe('writing', () => writingLaws(laws));
     describe('listeners and buffers', () => listeningLaws(laws));
     describe('reading', () => readingLaws(laws));
-    describe('lending', () => lendingLaws(laws));
+    describe('file handles', () => fileHandleLaws(laws));
     describe('finding', () => findingLaws(laws));
     describe('staging', () => stagingLaws(laws));
     describe('ending a stage', () => stageEndLaws(laws));

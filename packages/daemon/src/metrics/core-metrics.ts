@@ -132,7 +132,7 @@ export const coreMetrics = {
   quarry_origin_budget_reads: gauge(
     'Maximum number of simultaneous reads from the origin in the whole cluster. +Inf without a limit.',
   ),
-  quarry_origin_budget_lent_ratio: gauge(
+  quarry_origin_budget_granting_ratio: gauge(
     'Part of the limit that the tracker of this host may grant, from 0 to 1. 0 if this host uses another tracker.',
   ),
   quarry_origin_budget_taken_bytes_total: counter(

@@ -174,5 +174,5 @@ function setTracker(metrics: Metrics, { scheduler, granting }: SwarmFigures, isT
   metrics.set('quarry_tracker_origin_streams_total', scheduler.originStreams);
   metrics.set('quarry_tracker_repeated_origin_streams_total', scheduler.repeatedOriginStreams);
   metrics.set('quarry_tracker_origin_reads', granting.reads);
-  metrics.set('quarry_origin_budget_lent_ratio', isTracker ? granting.share : 0);
+  metrics.set('quarry_origin_budget_granting_ratio', isTracker ? granting.share : 0);
 }

@@ -13,7 +13,7 @@ import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { handleClones } from './handle-clones.ts';
-import { createHeapRoom } from './heap-room.ts';
+import { createHeapGrowth } from './heap-growth.ts';
 import type { Base, Disk } from './open-disk.ts';
 
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
@@ -55,7 +55,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     lifecycle,
   );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
-  const growHeap = createHeapRoom({ clock }, process);
+  const growHeap = createHeapGrowth({ clock }, process);
   const swarm: QuarrySwarm = await openSwarm(
     {
       ...deps,

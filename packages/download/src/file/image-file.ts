@@ -175,16 +175,16 @@ class OpenFile implements ImageFile {
  */
 function createBuffers({ compute }: ImageFileDeps) {
   const pool = compute?.blocks.openPool();
-  const lent = new WeakSet<ArrayBufferLike>();
+  const inUse = new WeakSet<ArrayBufferLike>();
   let isRecycling = false;
   return {
     allocate: (length: number): Uint8Array => {
       const bytes = isRecycling && pool ? pool.take().subarray(0, length) : new Uint8Array(length);
-      lent.add(bytes.buffer);
+      inUse.add(bytes.buffer);
       return bytes;
     },
     recycle(bytes: Uint8Array): void {
-      if (!lent.delete(bytes.buffer)) return;
+      if (!inUse.delete(bytes.buffer)) return;
       isRecycling = true;
       pool?.give(bytes);
       freeBytes(bytes); // at once, or each download that waits for the network would keep a megabyte

@@ -160,7 +160,7 @@ export class ChunkPlacer implements ChunkSink {
     }
     this.#writer.whenWritten(onWritten);
     this.#writer.forget(finishedPacks);
-    await this.#writer.room();
+    await this.#writer.awaitRoom();
   }
 
   #placeOne(bytes: Uint8Array, digest: Buffer, found: FoundChunks, index: number): void {

@@ -111,7 +111,7 @@ export class PackWriter {
   }
 
   /** Resolves when at most `maxUnwrittenBytes` wait. Rejects with the error of the loop. */
-  async room(): Promise<void> {
+  async awaitRoom(): Promise<void> {
     const maxBytes = shareOf(imageDefaults.maxUnwrittenBytes, limits.maxPieceBytes);
     while (!this.#failure && this.#addedBytes - this.#writtenBytes > maxBytes)
       await new Promise<void>((resolve) => (this.#wakeCaller = resolve));

@@ -11,10 +11,10 @@ parentPort?.on('message', ({ id, task }: { readonly id: number; readonly task: {
 });
 parentPort?.postMessage('ready');
 
-/** Returns the number of tasks in this room, and how the wait ended. */
-function waitIn(room: Int32Array): readonly [inside: number, end: string] {
-  const inside = Atomics.add(room, 0, 1) + 1;
-  const end = Atomics.wait(room, 1, 0, 5_000);
-  Atomics.sub(room, 0, 1);
+/** Returns the number of tasks that wait on this counter, and how the wait ended. */
+function waitIn(counter: Int32Array): readonly [inside: number, end: string] {
+  const inside = Atomics.add(counter, 0, 1) + 1;
+  const end = Atomics.wait(counter, 1, 0, 5_000);
+  Atomics.sub(counter, 0, 1);
   return [inside, end];
 }

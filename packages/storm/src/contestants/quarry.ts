@@ -91,7 +91,7 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
   const plan = planHoldings(storm);
   // If the storm has no seeder, the preparation may still need one.
-  const isSeederLent = storm.origin.seeders === 0 && needsSeeder(plan);
+  const isSeederTemporary = storm.origin.seeders === 0 && needsSeeder(plan);
   const warmUpImages: string[] = [];
   for (let image = 0; image < imagesFor(storm); image += 1) warmUpImages.push(await uploadSmallImage(stage, image));
   const seeded = [...seededImages(storm).flatMap((image) => glance.id(image) ?? []), ...warmUpImages];
@@ -100,7 +100,7 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
   const cluster = await startCluster(stage, {
     bundle,
     hasOrigin: via === 'file',
-    seeders: isSeederLent ? 1 : storm.origin.seeders,
+    seeders: isSeederTemporary ? 1 : storm.origin.seeders,
     seeded,
   });
   note(`the cluster is complete after ${seconds()}`);
@@ -110,7 +110,7 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
     note(`all hosts are warm after ${seconds()}`);
   }
   await bringHoldings(stage, cluster, plan);
-  if (isSeederLent) await Promise.all(cluster.seeders.splice(0).map((seeder) => seeder.kill()));
+  if (isSeederTemporary) await Promise.all(cluster.seeders.splice(0).map((seeder) => seeder.kill()));
   return cluster;
 }
 

@@ -5,7 +5,7 @@ import { ABSENT, BLOCK_BYTES, FRAME, HEAD_BYTES, PLAIN } from '../records.ts';
 import { bytesOf } from '../segment-layout.ts';
 import type { ReceiveJob } from '../thread-protocol.ts';
 import { returnBuffer, takeBuffer } from './buffers.ts';
-import type { RoomWriter } from './room-writer.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 export type AnswerEnd = 'complete' | 'absent' | 'mismatch' | 'broken';
 
@@ -23,11 +23,11 @@ export interface AnswerReader {
 const MAX_DELAY_MS = 10;
 
 export function createAnswerReader(
-  { layout, room, counters }: Pick<ReceiveJob, 'layout' | 'room' | 'counters'>,
-  writer: RoomWriter,
+  { layout, target, counters }: Pick<ReceiveJob, 'layout' | 'target' | 'counters'>,
+  writer: TargetWriter,
   clock: Clock,
 ): AnswerReader {
-  const chunks = [...room.isWanted.keys()].filter((chunk) => room.isWanted[chunk]);
+  const chunks = [...target.isWanted.keys()].filter((chunk) => target.isWanted[chunk]);
   /** Indices into `chunks`: the first one that is not written, not verified, and not in the current record. */
   let [written, verified, recordEnd] = [0, 0, 0];
   /** The body of the current record, and how many of its bytes are written, verified, received and expected. */

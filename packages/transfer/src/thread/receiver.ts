@@ -9,13 +9,13 @@ import { connectPort } from './connection.ts';
 import type { Connection } from './connection.ts';
 import type { Dialer } from './dialer.ts';
 import { createLinkMeter } from './link-meter.ts';
-import { createRoomWriter, wakeWaiters } from './room-writer.ts';
-import type { OpenRoom } from './room-writer.ts';
+import { createTargetWriter, wakeWaiters } from './target-writer.ts';
+import type { OpenTarget } from './target-writer.ts';
 
 /** Sends requests, and writes their answers into files. It reports one result for each job. */
 export interface Receiver {
   /** The segments that arrive now, by `segmentKey`. */
-  readonly rooms: ReadonlyMap<string, OpenRoom>;
+  readonly targets: ReadonlyMap<string, OpenTarget>;
   receive(job: ReceiveJob): void;
   abort(id: number): void;
   /** Makes a job urgent, here and at its source. */
@@ -40,16 +40,16 @@ export interface ReceiverDeps {
 const ENDED = new Error('the job has ended');
 
 export function createReceiver(deps: ReceiverDeps): Receiver {
-  const rooms = new Map<string, OpenRoom>();
+  const targets = new Map<string, OpenTarget>();
   const jobs = new Map<number, RunningJob>();
   return {
-    rooms,
+    targets,
     receive(job) {
-      const open: OpenRoom = { room: job.room, waiters: new Set(), isOpen: true };
-      if (!job.into) rooms.set(job.key, open);
+      const open: OpenTarget = { target: job.target, waiters: new Set(), isOpen: true };
+      if (!job.into) targets.set(job.key, open);
       const running = runJob(deps, job, open, (result) => {
         jobs.delete(job.id);
-        if (rooms.get(job.key) === open) rooms.delete(job.key);
+        if (targets.get(job.key) === open) targets.delete(job.key);
         deps.post({ kind: 'received', id: job.id, result });
         wakeWaiters(open);
       });
@@ -61,10 +61,10 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
 }
 
 /** `onEnd` is called once, and not before this function has returned. */
-function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenRoom, onEnd: (result: JobResult) => void): RunningJob {
+function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
-  const writer = createRoomWriter(job, open, clock);
+  const writer = createTargetWriter(job, open, clock);
   const reader = createAnswerReader(job, writer, clock);
   const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();

@@ -8,10 +8,10 @@ import { returnBuffer } from './buffers.ts';
 import type { Compressor, Link } from './compressor.ts';
 import { absentRecord, readRecord } from './read-record.ts';
 import type { OutgoingRecord } from './read-record.ts';
-import type { OpenRoom } from './room-writer.ts';
+import type { OpenTarget } from './target-writer.ts';
 
 export interface AnswerDeps {
-  readonly rooms: ReadonlyMap<string, OpenRoom>;
+  readonly targets: ReadonlyMap<string, OpenTarget>;
   readonly upload: RateLimit;
   readonly compressor: Compressor;
   /** The answers that send a record now. */
@@ -43,7 +43,7 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
   const { stream, request } = answer;
   let answered = 0;
   /** The stream that delivered earlier chunks. Its later chunks are present when it ends, but not in an old grant. */
-  let followed: OpenRoom | undefined;
+  let followed: OpenTarget | undefined;
   const wake = (): void => answer.wake();
 
   /** Returns undefined if the answer must wait. */
@@ -54,13 +54,13 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
     const maxBytes = answer.isUrgent ? deps.compressor.urgentRecordBytes(answer.link) : BLOCK_BYTES;
     const wanted = { chunks, at: answered, maxBytes };
     if (file?.isWritten[chunk]) return readRecord(segment, file, wanted);
-    const open = deps.rooms.get(segment.key);
-    if (open?.room.isWanted[chunk]) {
+    const open = deps.targets.get(segment.key);
+    if (open?.target.isWanted[chunk]) {
       followed = open;
-      if (open.room.isWritten[chunk]) return readRecord(segment, open.room, wanted);
+      if (open.target.isWritten[chunk]) return readRecord(segment, open.target, wanted);
       open.waiters.add(wake);
     } else if (segment.isFinal && followed?.isOpen !== false) {
-      const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.room.isWanted[each]));
+      const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.target.isWanted[each]));
       return absentRecord((end < 0 ? chunks.length : end) - answered);
     } else answer.grant = undefined;
     return undefined;

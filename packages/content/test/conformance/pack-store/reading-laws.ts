@@ -13,12 +13,12 @@ export function readingLaws({ open }: Laws): void {
   test('chunks are read into the buffer that the reader brings', async () => {
     const store = await open();
     const pack = await addWhole(store, { seed: 1 });
-    const room = new Uint8Array(pack.run(3, 2).length + 20);
-    const into = room.subarray(10, room.length - 10);
+    const buffer = new Uint8Array(pack.run(3, 2).length + 20);
+    const into = buffer.subarray(10, buffer.length - 10);
     expect(await store.readChunks(pack.descriptor.id, 3, 2, { into })).toBe(into);
     expectBytes(into, pack.run(3, 2));
-    expectBytes(room.subarray(0, 10), new Uint8Array(10));
-    expectBytes(room.subarray(room.length - 10), new Uint8Array(10));
+    expectBytes(buffer.subarray(0, 10), new Uint8Array(10));
+    expectBytes(buffer.subarray(buffer.length - 10), new Uint8Array(10));
   });
 
   test('a buffer of another length is a mistake of the caller', async () => {

@@ -5,15 +5,15 @@ import { samplePack } from '../sample-pack.ts';
 import { expectBytes, expectCode } from './subject.ts';
 import type { Laws } from './subject.ts';
 
-/** Only for stores that lend files. The tests pass for others without checking anything. */
-export function lendingLaws({ open }: Laws): void {
-  const lendingStore = async (): Promise<Required<PackStore> | undefined> => {
+/** Only for stores that give file handles to other threads. The tests pass for others without checking anything. */
+export function fileHandleLaws({ open }: Laws): void {
+  const storeWithHandles = async (): Promise<Required<PackStore> | undefined> => {
     const store = await open();
     return store.chunkFiles ? (store as Required<PackStore>) : undefined;
   };
 
   test('bytes that the caller of a stage puts there itself lie between those appended before and after', async () => {
-    const store = await lendingStore();
+    const store = await storeWithHandles();
     if (!store) return;
     const pack = samplePack({ seed: 1 });
     const stage = await store.stagePack();
@@ -24,7 +24,7 @@ export function lendingLaws({ open }: Laws): void {
     });
     const after = stage.append([pack.run(7, 4)]);
     await stage.finish(pack.descriptor);
-    await Promise.all([before, between ?? Promise.reject(new Error('a lending store has appendBy')), after]);
+    await Promise.all([before, between ?? Promise.reject(new Error('such a store has appendBy')), after]);
     expectBytes(await store.readChunks(pack.descriptor.id, 0, 11), pack.bytes);
   });
 
@@ -34,7 +34,7 @@ export function lendingLaws({ open }: Laws): void {
   ] as const)(
     'a stage fails as after any other append when its caller could not write (%s)',
     async ([code, expected]) => {
-      const store = await lendingStore();
+      const store = await storeWithHandles();
       if (!store) return;
       const pack = samplePack({ seed: 1 });
       const stage = await store.stagePack();
@@ -49,7 +49,7 @@ export function lendingLaws({ open }: Laws): void {
   );
 
   test('the file of a stage stays open while a caller writes to it', async () => {
-    const store = await lendingStore();
+    const store = await storeWithHandles();
     if (!store) return;
     const stage = await store.stagePack();
     let closed: Promise<void> | undefined;

@@ -1,11 +1,11 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createHeapRoom } from '../../src/node/heap-room.ts';
+import { createHeapGrowth } from '../../src/node/heap-growth.ts';
 
 function create(execArgv = ['--max-semi-space-size=1', '--optimize-for-size']) {
   const clock = createVirtualClock();
   const flags: string[] = [];
-  const room = createHeapRoom({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
+  const room = createHeapGrowth({ clock }, { execArgv, setFlags: (flag) => flags.push(flag) });
   return {
     clock,
     piece: room,

@@ -1,14 +1,14 @@
 import type { Socket } from 'node:net';
 
 /** Connections that are not read yet. Addresses take turns, so a host with many connections only delays itself. */
-export interface WaitingRoom<T> {
+export interface ConnectionQueue<T> {
   readonly size: number;
-  /** If the room is full, the address with the most connections loses its newest one. */
+  /** If the queue is full, the address with the most connections loses its newest one. */
   add(socket: Socket, value: T): void;
   take(): readonly [Socket, T] | undefined;
 }
 
-export function createWaitingRoom<T>(maxWaiting: number): WaitingRoom<T> {
+export function createConnectionQueue<T>(maxWaiting: number): ConnectionQueue<T> {
   const queues = new Map<string, (readonly [Socket, T])[]>();
   let size = 0;
   return {

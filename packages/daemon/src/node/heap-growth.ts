@@ -17,7 +17,7 @@ const QUIET_MS = 10_000;
  * V8 reads these flags whenever it decides how often to collect
  * (Heap::ShouldOptimizeForMemoryUsage, MemoryController::GrowingFactor).
  */
-export function createHeapRoom(
+export function createHeapGrowth(
   deps: { readonly clock: Clock },
   { execArgv, setFlags = setFlagsFromString }: { execArgv: readonly string[]; setFlags?: (flags: string) => void },
 ): () => void {

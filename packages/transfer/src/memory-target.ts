@@ -1,8 +1,8 @@
 import { chunkLength, hasChunk, segmentChunks } from '@quarry/content';
-import type { ChunkRoom, SegmentRequest } from '@quarry/content';
+import type { WriteTarget, SegmentRequest } from '@quarry/content';
 
-/** The room for `SegmentRequest.into`. It has no file. */
-export function memoryRoom({ descriptor, segment, chunks }: SegmentRequest): ChunkRoom {
+/** The target for `SegmentRequest.into`. It has no file. */
+export function memoryTarget({ descriptor, segment, chunks }: SegmentRequest): WriteTarget {
   const { first, count } = segmentChunks(descriptor.chunkCount, segment);
   const isWanted = new Uint8Array(count).map((_, i) => Number(hasChunk(chunks, first + i)));
   const positions = new Float64Array(count);

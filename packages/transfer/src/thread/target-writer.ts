@@ -1,5 +1,5 @@
 import { writeSync } from 'node:fs';
-import type { ChunkRoom } from '@quarry/content';
+import type { WriteTarget } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
@@ -14,20 +14,20 @@ const ANNOUNCE_GAP_MS = 500;
 const URGENT_ANNOUNCE_GAP_MS = 20;
 
 /** A segment that arrives. The thread may read its file while it is open. */
-export interface OpenRoom {
-  readonly room: ChunkRoom;
-  /** Each is called once, when chunks were written or the room closes. */
+export interface OpenTarget {
+  readonly target: WriteTarget;
+  /** Each is called once, when chunks were written or the target closes. */
   readonly waiters: Set<() => void>;
   isOpen: boolean;
 }
 
-export function wakeWaiters({ waiters }: OpenRoom): void {
+export function wakeWaiters({ waiters }: OpenTarget): void {
   for (const wake of waiters) wake();
   waiters.clear();
 }
 
-/** Verifies chunks, and writes them into a room. The functions that write throw the errors of the file. */
-export interface RoomWriter {
+/** Verifies chunks, and writes them into a target. The functions that write throw the errors of the file. */
+export interface TargetWriter {
   verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
   /** Writes verified chunks, which follow each other in `bytes` from `offset` on. */
   write(chunks: readonly number[], bytes: Uint8Array, offset: number): void;
@@ -37,21 +37,21 @@ export interface RoomWriter {
   prioritise(): void;
 }
 
-export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock): RoomWriter {
-  const { layout, room, counters, into } = job;
+export function createTargetWriter(job: ReceiveJob, open: OpenTarget, clock: Clock): TargetWriter {
+  const { layout, target, counters, into } = job;
   const writeAt = (bytes: Uint8Array, from: number, to: number, firstChunk: number): void => {
-    const fd = room.fds[firstChunk] ?? -1;
-    const position = room.positions[firstChunk] ?? 0;
+    const fd = target.fds[firstChunk] ?? -1;
+    const position = target.positions[firstChunk] ?? 0;
     if (into) return into.set(bytes.subarray(from, to), position);
     const startMs = clock.now();
     for (let at = from; at < to; ) at += writeSync(fd, bytes, at, to - at, position + at - from);
     increase(counters, WRITE_MS, clock.now() - startMs);
   };
   const announcer = createAnnouncer(job, clock);
-  let unwritten = room.isWanted.reduce((sum, bit) => sum + bit, 0);
+  let unwritten = target.isWanted.reduce((sum, bit) => sum + bit, 0);
   const report = (chunks: readonly number[]): void => {
     for (const chunk of chunks) {
-      Atomics.store(room.isWritten, chunk, 1);
+      Atomics.store(target.isWritten, chunk, 1);
       increase(counters, PLAIN_BYTES, bytesOf(layout, chunk));
     }
     wakeWaiters(open);
@@ -59,19 +59,20 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     // The end of the stream announces its last chunks.
     if (unwritten > 0 && !into) announcer.announce();
   };
-  const verify: RoomWriter['verify'] = (chunk, bytes, offset) => {
+  const verify: TargetWriter['verify'] = (chunk, bytes, offset) => {
     const startMs = clock.now();
     const isGood = matchesDigest(layout, chunk, bytes, offset);
     increase(counters, VERIFY_MS, clock.now() - startMs);
     return isGood;
   };
-  const write: RoomWriter['write'] = (chunks, bytes, offset) => {
+  const write: TargetWriter['write'] = (chunks, bytes, offset) => {
     let first = chunks[0] ?? 0;
     let from = offset;
     let to = offset;
     for (const chunk of chunks) {
       const isAdjacent =
-        room.fds[chunk] === room.fds[first] && room.positions[chunk] === (room.positions[first] ?? 0) + to - from;
+        target.fds[chunk] === target.fds[first] &&
+        target.positions[chunk] === (target.positions[first] ?? 0) + to - from;
       if (!isAdjacent) {
         writeAt(bytes, from, to, first);
         first = chunk;
@@ -82,7 +83,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
     writeAt(bytes, from, to, first);
     report(chunks);
   };
-  const decode: RoomWriter['decode'] = (frame) => {
+  const decode: TargetWriter['decode'] = (frame) => {
     const startMs = clock.now();
     const plain = decodeFrame(frame);
     increase(counters, VERIFY_MS, clock.now() - startMs);
@@ -92,7 +93,7 @@ export function createRoomWriter(job: ReceiveJob, open: OpenRoom, clock: Clock):
 }
 
 /** `announce` makes the written chunks present: at once, or at the end of the gap. */
-function createAnnouncer({ room, isUrgent }: ReceiveJob, clock: Clock) {
+function createAnnouncer({ target, isUrgent }: ReceiveJob, clock: Clock) {
   let gapMs = isUrgent ? URGENT_ANNOUNCE_GAP_MS : ANNOUNCE_GAP_MS;
   let announcedAtMs = -Infinity;
   let isDue = false;
@@ -100,8 +101,8 @@ function createAnnouncer({ room, isUrgent }: ReceiveJob, clock: Clock) {
     if (!isDue) return;
     isDue = false;
     announcedAtMs = clock.now();
-    Atomics.add(room.announcements, 0, 1);
-    Atomics.notify(room.announcements, 0);
+    Atomics.add(target.announcements, 0, 1);
+    Atomics.notify(target.announcements, 0);
   };
   return {
     announce: (): void => {

@@ -1,8 +1,8 @@
-/** The shared memory in which another thread reports what it has written. `ChunkRoom` states the rules. */
+/** The shared memory in which another thread reports what it has written. `WriteTarget` states the rules. */
 import { pieceChunks } from '@quarry/content';
-import type { ChunkRoom, PackDescriptor } from '@quarry/content';
+import type { WriteTarget, PackDescriptor } from '@quarry/content';
 
-type Reports = Pick<ChunkRoom, 'isWritten' | 'announcements'>;
+type Reports = Pick<WriteTarget, 'isWritten' | 'announcements'>;
 
 const WORD_BYTES = 4;
 
@@ -14,7 +14,7 @@ export function createReports(chunkCount: number): Reports {
   };
 }
 
-/** The mask of the written chunks of a piece. `piece` counts from the start of the pack, `at` from that of the room. */
+/** The mask of the written chunks of a piece. `piece` counts from the start of the pack, `at` from that of the target. */
 export function writtenOf(descriptor: PackDescriptor, reports: Reports, piece: number, at: number): number {
   const { count } = pieceChunks(descriptor, piece);
   let mask = 0;
