@@ -34,7 +34,7 @@ export { checkPackProof, makePackProof, packLocator } from './pack-secret.ts';
 export { isSameOwnSalt, packSalt, provenSources, saltSeed } from './pack-salt.ts';
 export type { ProofPeers } from './pack-secret.ts';
 export * from './segment.ts';
-export { receivedPiece, sealPiece, verifyPiece } from './verified-piece.ts';
+export { receivedPiece, hashedPiece, verifyPiece } from './verified-piece.ts';
 export { isZero } from './chunk-bytes.ts';
 export type { VerifiedPiece } from './verified-piece.ts';
 export type * from './ports/chunk-file.ts';

@@ -48,7 +48,7 @@ export function verifyPiece(descriptor: PackDescriptor, piece: number, mask: num
 }
 
 /** Only for a whole piece that the ingest has just hashed. Checks the length, and does not hash again. */
-export function sealPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
+export function hashedPiece(descriptor: PackDescriptor, piece: number, bytes: Uint8Array): VerifiedPiece {
   const mask = piece >= 0 && piece < descriptor.pieceCount ? fullPieceMask(descriptor, piece) : 0;
   checkShape(descriptor, piece, mask, bytes);
   return { descriptor, piece, mask, plainBytes: bytes.length, bytes } as VerifiedPiece;

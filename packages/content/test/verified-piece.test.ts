@@ -13,7 +13,7 @@ import {
   packBytes,
   pieceChunks,
 } from '../src/pack-descriptor.ts';
-import { sealPiece, verifyPiece } from '../src/verified-piece.ts';
+import { hashedPiece, verifyPiece } from '../src/verified-piece.ts';
 import { refusal } from './hostile.ts';
 
 // 10 chunks: pieces of 4, 4 and 2.
@@ -71,11 +71,11 @@ describe('a piece', () => {
     expect(refusal(() => verifyPiece(descriptor, piece, mask, new Uint8Array(bytes)))).toBe('CONTENT_MALFORMED');
   });
 
-  test('that its maker just hashed is sealed whole or not at all', () => {
-    expect(sealPiece(descriptor, 2, bytesOf(2, 3))).toMatchObject({ piece: 2, mask: 3 });
-    expect(refusal(() => sealPiece(descriptor, 2, bytesOf(2, 1)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => sealPiece(descriptor, 3, bytesOf(2, 3)))).toBe('CONTENT_MALFORMED');
-    expect(refusal(() => sealPiece(descriptor, 0.5, bytesOf(0, 15)))).toBe('CONTENT_MALFORMED');
+  test('that its maker just hashed is accepted whole or not at all', () => {
+    expect(hashedPiece(descriptor, 2, bytesOf(2, 3))).toMatchObject({ piece: 2, mask: 3 });
+    expect(refusal(() => hashedPiece(descriptor, 2, bytesOf(2, 1)))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => hashedPiece(descriptor, 3, bytesOf(2, 3)))).toBe('CONTENT_MALFORMED');
+    expect(refusal(() => hashedPiece(descriptor, 0.5, bytesOf(0, 15)))).toBe('CONTENT_MALFORMED');
   });
 
   test('knows its place in the pack', () => {

@@ -31,7 +31,7 @@ interface Call {
 
 export function createCallClient(deps: ClientDeps, options: NetworkOptions): Network['call'] {
   const { idleTimeoutMs } = options;
-  const turns = new Map<string, Semaphore>();
+  const semaphores = new Map<string, Semaphore>();
   const running = new Set<AbortController>();
   deps.closing.addEventListener('abort', () => {
     for (const ending of running) ending.abort(deps.closing.reason);
@@ -61,18 +61,18 @@ export function createCallClient(deps: ClientDeps, options: NetworkOptions): Net
     signal?.throwIfAborted();
     const call = { peer, name, request, maxBytes };
     const key = `${peer} ${name}`;
-    const turn = turns.get(key) ?? createSemaphore(options.maxCallsPerHandler);
-    turns.set(key, turn);
+    const semaphore = semaphores.get(key) ?? createSemaphore(options.maxCallsPerHandler);
+    semaphores.set(key, semaphore);
     const ending = new AbortController();
     const cancel = (): void => ending.abort(signal?.reason);
     signal?.addEventListener('abort', cancel);
     running.add(ending);
     try {
-      return bytesOf(call, await turn.run(() => run(call, ending), ending));
+      return bytesOf(call, await semaphore.run(() => run(call, ending), ending));
     } finally {
       running.delete(ending);
       signal?.removeEventListener('abort', cancel);
-      if (turn.active === 0 && turns.get(key) === turn) turns.delete(key);
+      if (semaphore.active === 0 && semaphores.get(key) === semaphore) semaphores.delete(key);
     }
   };
 }

@@ -26,7 +26,7 @@ async function placeUntil(step: number, instancesPath: string, source: string): 
 
 async function stageOf(part: string): Promise<string> {
   if (!existsSync(part)) return 'nothing';
-  if (((await stat(part)).mode & 0o444) === 0) return 'sealed';
+  if (((await stat(part)).mode & 0o444) === 0) return 'write-only';
   return (await readFile(part)).equals(raw) ? 'placed' : 'wrong';
 }
 
@@ -53,6 +53,6 @@ describeWith(['qemu-utils', 'python3'], 'a placer that is killed before any of i
         await host.remove();
       }
     }
-    expect([...ends]).toEqual(['nothing', 'sealed', 'placed', 'placed, disk']);
+    expect([...ends]).toEqual(['nothing', 'write-only', 'placed', 'placed, disk']);
   });
 });

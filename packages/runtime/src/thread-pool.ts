@@ -25,10 +25,10 @@ export interface RunOptions {
   /** Whether the task starts before all waiting ones. Default: false. */
   readonly goesFirst?: boolean;
   /**
-   * Tasks with the same `turn` run one after the other, on the same thread. This is for writes to one file: Linux runs
+   * Tasks with the same `lock` run one after the other, on the same thread. This is for writes to one file: Linux runs
    * only one of them at a time, and the others would use CPU time while they wait.
    */
-  readonly turn?: unknown;
+  readonly lock?: unknown;
 }
 
 export interface ThreadPoolOptions {
@@ -47,7 +47,7 @@ interface Task {
   readonly id: number;
   readonly task: object;
   readonly transfer: readonly Transferable[];
-  readonly turn: unknown;
+  readonly lock: unknown;
   readonly resolve: (reply: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -115,10 +115,10 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     threads.add(thread);
     return thread;
   };
-  /** The thread that runs tasks with this `turn`. */
-  const threadOfTurn = (turn: unknown): Thread | undefined => {
+  /** The thread that runs tasks with this `lock`. */
+  const threadOfLock = (lock: unknown): Thread | undefined => {
     for (const thread of threads) {
-      for (const task of thread.running.values()) if (task.turn === turn) return thread;
+      for (const task of thread.running.values()) if (task.lock === lock) return thread;
     }
     return undefined;
   };
@@ -127,13 +127,13 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     for (const thread of threads) if (!best || thread.running.size < best.running.size) best = thread;
     return best;
   };
-  const threadFor = ({ turn }: Task): Thread | undefined => {
-    const bound = turn === undefined ? undefined : threadOfTurn(turn);
+  const threadFor = ({ lock }: Task): Thread | undefined => {
+    const bound = lock === undefined ? undefined : threadOfLock(lock);
     const thread = bound ?? leastBusy();
     if (thread && thread.running.size < tasksPerThread) return thread;
     return bound || threads.size >= maxThreads ? undefined : begin();
   };
-  /** Returns the first task that can start now. Skips tasks whose `turn` is busy. */
+  /** Returns the first task that can start now. Skips tasks whose `lock` is busy. */
   const takeNext = (): { readonly task: Task; readonly thread: Thread } | undefined => {
     for (const lane of [first, waiting]) {
       for (const [i, task] of lane.entries()) {
@@ -142,7 +142,7 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
           lane.splice(i, 1);
           return { task, thread };
         }
-        if (task.turn === undefined) return undefined; // all threads are busy
+        if (task.lock === undefined) return undefined; // all threads are busy
       }
     }
     return undefined;
@@ -164,11 +164,11 @@ export function createThreadPool(options: ThreadPoolOptions): ThreadPool {
     }
   };
   return {
-    run: (task, { transfer = [], goesFirst = false, turn } = {}) =>
+    run: (task, { transfer = [], goesFirst = false, lock } = {}) =>
       new Promise((resolve, reject) => {
         if (isClosed) return reject(diedError(undefined));
         lastId += 1;
-        (goesFirst ? first : waiting).push({ id: lastId, task, transfer, turn, resolve, reject });
+        (goesFirst ? first : waiting).push({ id: lastId, task, transfer, lock, resolve, reject });
         dispatch();
       }),
     async warmUp() {

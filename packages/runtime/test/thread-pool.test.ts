@@ -56,11 +56,11 @@ describe('a thread pool', () => {
   test('does tasks of one turn one after another, and others meanwhile', async () => {
     const pool = anyPool(2);
     const counter = new Int32Array(new SharedArrayBuffer(8));
-    const inTurn = [1, 2, 3, 4].map(() => pool.run({ say: counter.buffer }, { turn: 'a', goesFirst: true }));
+    const locked = [1, 2, 3, 4].map(() => pool.run({ say: counter.buffer }, { lock: 'a', goesFirst: true }));
     expect(await pool.run({ say: 'others' })).toBe('others');
     Atomics.store(counter, 1, 1);
     Atomics.notify(counter, 1);
-    const ends = await Promise.all(inTurn);
+    const ends = await Promise.all(locked);
     expect(ends.map((end) => (end as [number, string])[0])).toEqual([1, 1, 1, 1]);
     expect(ends).not.toContainEqual([1, 'timed-out']);
   });

@@ -3,7 +3,7 @@ import {
   chunkOffset,
   fullPieceMask,
   pieceChunks,
-  sealPiece,
+  hashedPiece,
   fullChunkSet,
   isEmpty,
   maskedBytes,
@@ -105,7 +105,7 @@ async function readStaged({ file, descriptor }: StagedPack, piece: number): Prom
   const bytes = new Uint8Array(chunkOffset(descriptor, first + count) - start);
   if ((await readFully(file.handle, bytes, start)) < bytes.length)
     throw new Error('a temporary file of the store became shorter');
-  return sealPiece(descriptor, piece, bytes);
+  return hashedPiece(descriptor, piece, bytes);
 }
 
 /**

@@ -12,9 +12,9 @@ export interface FreeSpace {
    * Evicts packs if writing `bytes` would use the reserve.
    * @throws StoreError STORE_DISK_FULL if that is not enough
    */
-  claim(bytes: number): Promise<void>;
-  /** Like `claim` for the description of a pack, which may use the space for other programs. */
-  claimForRecord(bytes: number): Promise<void>;
+  reserve(bytes: number): Promise<void>;
+  /** Like `reserve` for the description of a pack, which may use the space for other programs. */
+  reserveForRecord(bytes: number): Promise<void>;
 }
 
 export interface FreeSpaceOptions {
@@ -47,7 +47,7 @@ export function createFreeSpace({ directory, reserveBytes, reservePart, evict }:
     trustedBytes = RECHECK_BYTES;
   };
   /** Calls `keep` again after each check, because the size of the file system may have changed. */
-  const claim = async (bytes: number, keep: () => number): Promise<void> => {
+  const reserve = async (bytes: number, keep: () => number): Promise<void> => {
     if (bytes > trustedBytes || freeBytes - bytes < keep()) await request();
     if (freeBytes - bytes < keep()) {
       evicting ??= evict(keep() + bytes - freeBytes + slackBytes).finally(() => (evicting = undefined));
@@ -65,7 +65,7 @@ export function createFreeSpace({ directory, reserveBytes, reservePart, evict }:
     trustedBytes -= bytes;
   };
   return {
-    claim: (bytes) => claim(bytes, () => reserved),
-    claimForRecord: (bytes) => claim(bytes, () => reserveBytes),
+    reserve: (bytes) => reserve(bytes, () => reserved),
+    reserveForRecord: (bytes) => reserve(bytes, () => reserveBytes),
   };
 }

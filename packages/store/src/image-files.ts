@@ -203,7 +203,7 @@ async function finishFile(
   const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
   const lossesBefore = countLosses();
   checkPresent(job);
-  if (await isBesideStore(parts, path)) await parts.freeSpace.claim(findMissingBytes(job, path));
+  if (await isBesideStore(parts, path)) await parts.freeSpace.reserve(findMissingBytes(job, path));
   // A handle of its own, because the kernel reports a failed write once to each handle, and a flush must see it too.
   await using file = await open(path, 'r+');
   await completeImage(parts, job, { ...target, file });

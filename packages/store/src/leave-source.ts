@@ -56,8 +56,8 @@ export async function moveToOwnFile(parts: MoveParts, pack: KnownPack, path: str
   await parts.lifecycle.using(pack, async () => {
     const descriptor = await parts.lifecycle.descriptorOf(pack);
     if (!descriptor) return;
-    // Claimed first, because an eviction may have to stop the writers of this pack.
-    await parts.freeSpace.claim(pack.presence.presentBytes);
+    // Reserved first, because an eviction may have to stop the writers of this pack.
+    await parts.freeSpace.reserve(pack.presence.presentBytes);
     const resume = await stopWriters(pack);
     try {
       if (!pack.isRemoved && pack.presence.source?.path === path) await move(parts, pack, descriptor);

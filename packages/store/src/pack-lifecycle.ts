@@ -109,10 +109,10 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 
   return {
     async enter(descriptor) {
-      // Space for the descriptor, its index entries, and the same again for LevelDB's compaction. Claimed before the
+      // Space for the descriptor, its index entries, and the same again for LevelDB's compaction. Reserved before the
       // lock, because an eviction may need the lock.
       if (!known.findAny(descriptor.id))
-        await deps.freeSpace.claimForRecord(3 * encodePackDescriptor(descriptor).length);
+        await deps.freeSpace.reserveForRecord(3 * encodePackDescriptor(descriptor).length);
       return await locks.run(descriptor.id, async () => {
         const pack = known.findAny(descriptor.id) ?? (await add(descriptor));
         if (pack.isHidden) await unhide(pack, descriptor);

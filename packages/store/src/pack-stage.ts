@@ -54,7 +54,7 @@ async function openStage(
   };
   const write = async (put: Put, bytes: number, position: number): Promise<void> => {
     try {
-      await parts.freeSpace.claim(bytes);
+      await parts.freeSpace.reserve(bytes);
       await put(file.handle, position);
     } catch (error) {
       // Set immediately, because `finish` may wait for this write.

@@ -23,7 +23,7 @@ beforeEach(async () => {
   const directory = await openStoreDirectory(path);
   const database = await openDatabase(directory.index, { cacheBytes: 1e6, writeBufferBytes: 1e6, logger: deps.logger });
   parts = await openPackStoreParts({ ...deps, database, directory }, storeSettings({ directory: path }));
-  await parts.freeSpace.claim(1); // the next are answered at once
+  await parts.freeSpace.reserve(1); // the next are answered at once
   close = async () => {
     await parts.batcher.close();
     parts.recency.close();

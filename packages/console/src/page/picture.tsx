@@ -15,7 +15,7 @@ export function VerdictCard(props: {
   return (
     <section class={`card verdict ${verdict.kind}`}>
       <p>
-        <b>{verdict.claim}:</b> {verdict.reason}.
+        <b>{verdict.headline}:</b> {verdict.reason}.
       </p>
       {slowest && (
         <p>

@@ -3,10 +3,10 @@ import type { HostProgress, OriginTraffic } from '../index.ts';
 import { counted, formatCount, formatPercent, formatRate } from './format.ts';
 import { isRunning } from './host-progress.ts';
 
-/** One sentence: `claim: reason.` */
+/** One sentence: `headline: reason.` */
 export interface Verdict {
   readonly kind: 'idle' | 'free' | 'full' | 'unsure';
-  readonly claim: string;
+  readonly headline: string;
   readonly reason: string;
 }
 
@@ -57,23 +57,23 @@ export function currentVerdict(origin: OriginTraffic, hosts: readonly HostProgre
   const running = hosts.filter(isRunning);
   if (!isWholeCluster) {
     const reason = 'one host cannot show whether the store is the bottleneck';
-    return { kind: 'idle', claim: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
+    return { kind: 'idle', headline: `This host is ${running.length > 0 ? '' : 'not '}downloading`, reason };
   }
   // A seeder also reads Glance while no host downloads.
   if (running.length === 0 && !origin.sentBytes.at(-1))
-    return { kind: 'idle', claim: 'The store is not a bottleneck now', reason: 'no host is downloading' };
+    return { kind: 'idle', headline: 'The store is not a bottleneck now', reason: 'no host is downloading' };
   const { sent, delivered } = ratesNow(origin, hosts);
   const verdict = verdictOf(origin, sent, running, false);
   // A store that is paused or broken also has a free link.
   if (verdict.kind === 'free' && sent + delivered === 0)
-    return { kind: 'unsure', claim: 'No data moves', reason: 'the store sends nothing, and hosts receive nothing' };
+    return { kind: 'unsure', headline: 'No data moves', reason: 'the store sends nothing, and hosts receive nothing' };
   return verdict;
 }
 
 /** The verdict for a storm that has ended. The samples of `origin` cover exactly this storm. */
 export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress[]): Verdict {
   const { sentBytes, everyMs } = origin;
-  if (sentBytes.length === 0) return { kind: 'unsure', claim: 'No verdict', reason: 'the store was not measured' };
+  if (sentBytes.length === 0) return { kind: 'unsure', headline: 'No verdict', reason: 'the store was not measured' };
   const rate = rateOf(sentBytes, everyMs);
   const verdict = verdictOf(origin, rate, hosts, true);
   const ceiling = ceilingOf(origin, rate);
@@ -81,8 +81,8 @@ export function stormVerdict(origin: OriginTraffic, hosts: readonly HostProgress
   const full = sentBytes.filter((bytes) => rateOf([bytes], everyMs) >= FULL * ceiling.bytesPerSecond);
   const part = full.length / sentBytes.length;
   if (part < 0.25) return verdict;
-  const claim = `The store was the bottleneck for ${formatPercent(part)} of the time`;
-  return { kind: part < 0.5 ? 'unsure' : 'full', claim, reason: `on average it used ${useText(rate, ceiling)}` };
+  const headline = `The store was the bottleneck for ${formatPercent(part)} of the time`;
+  return { kind: part < 0.5 ? 'unsure' : 'full', headline, reason: `on average it used ${useText(rate, ceiling)}` };
 }
 
 function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProgress[], isPast: boolean): Verdict {
@@ -90,18 +90,18 @@ function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProg
   const ceiling = ceilingOf(origin, rate);
   const sent = `${sends} ${formatRate(rate)}${ceiling ? `, ${useText(rate, ceiling)}` : ''}`;
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
-    return { kind: 'full', claim: `The store ${is} the bottleneck`, reason: sent };
+    return { kind: 'full', headline: `The store ${is} the bottleneck`, reason: sent };
   // Slow disks or a busy seeder can make hosts wait while the link has room.
   const waiting = hosts.filter(({ cause }) => WAITS_FOR_ORIGIN.test(cause)).length;
   if (2 * waiting > hosts.length) {
     const reason = `${sent}, and downloads on ${waiting} of ${counted(hosts.length, 'host')} mostly ${wait} for it`;
-    return { kind: 'unsure', claim: `The store may ${isPast ? 'have been' : 'be'} the bottleneck`, reason };
+    return { kind: 'unsure', headline: `The store may ${isPast ? 'have been' : 'be'} the bottleneck`, reason };
   }
-  if (ceiling) return { kind: 'free', claim: `The store ${is} not the bottleneck`, reason: sent };
+  if (ceiling) return { kind: 'free', headline: `The store ${is} not the bottleneck`, reason: sent };
   const others = hosts.filter(({ cause }) => cause !== '').length - waiting;
   if (2 * others > hosts.length) {
     const reason = `${sent}, and most hosts ${isPast ? 'did' : 'do'} not wait for it`;
-    return { kind: 'free', claim: `The store ${is} probably not the bottleneck`, reason };
+    return { kind: 'free', headline: `The store ${is} probably not the bottleneck`, reason };
   }
-  return { kind: 'unsure', claim: 'No verdict', reason: `the store has no limit and no known link speed; ${sent}` };
+  return { kind: 'unsure', headline: 'No verdict', reason: `the store has no limit and no known link speed; ${sent}` };
 }

@@ -40,7 +40,7 @@ describe('the verdict', () => {
     [40, null, null, '', 'No verdict', 'no limit'],
   ] as const)('at %s B/s with limit %s and link %s, and the cause "%s": %s', ([rate, limit, link, cause, ...says]) => {
     const verdict = currentVerdict(store(steady(rate), limit, link), [host({ cause })]);
-    expect(verdict).toMatchObject({ claim: says[0], reason: expect.stringContaining(says[1]) });
+    expect(verdict).toMatchObject({ headline: says[0], reason: expect.stringContaining(says[1]) });
   });
 
   test('depends on the last seconds, without the time before the storm', () => {
@@ -54,16 +54,16 @@ describe('the verdict', () => {
 
   test('blames nothing without a download, and a node does not judge the store', () => {
     expect(currentVerdict(store([...steady(100), 0], 100), [ended()]).kind).toBe('idle');
-    expect(currentVerdict(store(steady(1), 100), [host()], false).claim).toBe('This host is downloading');
+    expect(currentVerdict(store(steady(1), 100), [host()], false).headline).toBe('This host is downloading');
   });
 
   test.for([
     [100, 'The store was the bottleneck'],
     [40, 'The store was the bottleneck for 40\u00a0% of the time'],
     [10, 'The store was not the bottleneck'],
-  ] as const)('of a storm with a full link for %i of 100 s: %s', ([seconds, claim]) => {
+  ] as const)('of a storm with a full link for %i of 100 s: %s', ([seconds, headline]) => {
     const sent = [...steady(100, seconds), ...steady(0, 100 - seconds)];
-    expect(stormVerdict(store(sent, null, 100), [ended()]).claim).toBe(claim);
+    expect(stormVerdict(store(sent, null, 100), [ended()]).headline).toBe(headline);
   });
 
   test('has only real numbers, and never clears a store whose link is full', () => {
@@ -72,8 +72,8 @@ describe('the verdict', () => {
     fc.assert(
       fc.property(fc.nat(1000), fc.nat(30), rate, rate, hosts, (sent, seconds, limit, link, some) => {
         for (const verdictOf of [currentVerdict, stormVerdict]) {
-          const { kind, claim, reason } = verdictOf(store(steady(sent, seconds), limit, link), some);
-          expect(claim + reason).not.toMatch(/NaN|Infinity|undefined|null/);
+          const { kind, headline, reason } = verdictOf(store(steady(sent, seconds), limit, link), some);
+          expect(headline + reason).not.toMatch(/NaN|Infinity|undefined|null/);
           if (link && sent >= link && seconds > 0) expect(kind).toBe('full');
         }
       }),

@@ -24,7 +24,7 @@ import { routeOf, textOf } from './control-call.ts';
 import type { ControlAnswer, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
 import { createLoopbackConsole } from './loopback-console.ts';
-import { claimSocket, closeServer, http, listenAddress, listenOn, refuseForeignPage } from './sockets.ts';
+import { removeStaleSocket, closeServer, http, listenAddress, listenOn, refuseForeignPage } from './sockets.ts';
 
 interface ControlDeps {
   readonly routes: readonly ControlRoute[];
@@ -100,7 +100,7 @@ function claimedUser({ headers }: IncomingMessage): string | undefined {
  * ControlError.
  */
 export async function serveControl(routes: RouteTable, socketPath: string, lifecycle: Lifecycle): Promise<void> {
-  await claimSocket(socketPath);
+  await removeStaleSocket(socketPath);
   const deps = { routes, access: socketAccess, closing: lifecycle.signal };
   const server = http.createServer((request, response) => void answerControl(deps, request, response));
   await listenOn(server, socketPath);

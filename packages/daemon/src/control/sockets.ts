@@ -24,7 +24,7 @@ export function listenAddress(text: string, setting: string): { readonly host: s
   throw new ControlError('CONTROL_BAD_SOCKET', `${setting} must be host:port, not ${JSON.stringify(text)}`);
 }
 
-export async function claimSocket(path: string): Promise<void> {
+export async function removeStaleSocket(path: string): Promise<void> {
   if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) {
     throw new ControlError(
       'CONTROL_BAD_SOCKET',

@@ -6,7 +6,7 @@ import type { LazyFilesHost, LazyImages, LazyObserver, OpenLazyFiles } from '@qu
 import { lazySocketPath } from '@quarry/files/protocol';
 import { messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { claimSocket, closeServer, http, listenOn } from '../control/sockets.ts';
+import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
 import { readDiskRoom } from '../images/store-budget.ts';
 import type { Core } from './node.ts';
 
@@ -26,7 +26,7 @@ function hostOf({ config, operator }: Parts): LazyFilesHost {
       const path = lazySocketPath(config.control.socket);
       const server = http.createServer({ keepAliveTimeout: 0 }, answer);
       server.maxConnections = maxConnections;
-      await claimSocket(path);
+      await removeStaleSocket(path);
       await listenOn(server, path);
       return () => closeServer(server);
     },

@@ -45,7 +45,7 @@ export function createClientBody(
   let isContinued = false;
   let readBytes = 0;
   let hasEnded = false;
-  let turn = 0; // number of the current reader; earlier readers were stopped
+  let generation = 0; // number of the current reader; earlier readers were stopped
   let stopReason: unknown;
   let wake: (() => void) | undefined;
   const queue: Uint8Array[] = [];
@@ -69,7 +69,7 @@ export function createClientBody(
   /** The next bytes; undefined at the end. */
   const pull = async (mine: number): Promise<Uint8Array | undefined> => {
     for (;;) {
-      if (mine !== turn) throw stopReason;
+      if (mine !== generation) throw stopReason;
       const bytes = queue.shift();
       if (bytes !== undefined) {
         readBytes += bytes.length;
@@ -115,7 +115,7 @@ export function createClientBody(
       return hasEnded;
     },
     async *read() {
-      const mine = ++turn;
+      const mine = ++generation;
       listen();
       if (waitsToSend && !isContinued) {
         isContinued = true;
@@ -130,12 +130,12 @@ export function createClientBody(
       readBytes -= bytes;
     },
     stop(reason) {
-      turn += 1;
+      generation += 1;
       stopReason = reason;
       wake?.();
     },
     async drain() {
-      const mine = ++turn;
+      const mine = ++generation;
       stopReason = new GatewayError('GATEWAY_CLOSED', 'another reads on');
       if (waitsToSend && !isContinued) return true; // Node closes the connection behind such an answer
       listen();

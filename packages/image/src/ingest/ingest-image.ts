@@ -21,7 +21,7 @@ import { ImageError, storeFailure } from '../image-error.ts';
 import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
-import { ChunkPlacer } from './chunk-placer.ts';
+import { ChunkPacker } from './chunk-packer.ts';
 import { cutImage, sizeMismatch } from './cut-image.ts';
 import type { ImageSource, IngestReport } from './ingest-port.ts';
 import { countIngest } from './ingest-share.ts';
@@ -106,19 +106,19 @@ export async function ingestImage(
   const packOptions = { domain: source.domain, seed, file, signal };
   // Lazy files need the chunks of a guest view also after the origin has deleted the file of its image.
   const needsOwnCopy = source.viewOf !== undefined;
-  const placer = new ChunkPlacer({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
+  const packer = new ChunkPacker({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
   const onBatch = (readBytes: number): void =>
-    onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: placer.newBytes });
+    onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: packer.newBytes });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);
   let isRefused = false;
   try {
     const cutOptions = { signal, hasher, onBatch };
-    const { imageBytes, cutter } = await cutImage(compute, { ...source, bytes: reading }, placer, cutOptions);
+    const { imageBytes, cutter } = await cutImage(compute, { ...source, bytes: reading }, packer, cutOptions);
     const hash = await hasher?.finish();
     checkSize(source, imageBytes);
     checkHash(source, hash);
     const builder = createManifestBuilder({ domain: source.domain, cutter, hash });
-    const { newPacks, ...sums } = await placer.finish(builder);
+    const { newPacks, ...sums } = await packer.finish(builder);
     const manifest = builder.build();
     const record = await signImageRecord(
       {
@@ -151,15 +151,15 @@ export async function ingestImage(
     logger.info('image ingested', { image: source.ref, manifest: manifest.id, ...report });
     return { record, manifest, report };
   } catch (error) {
-    await placer.discard();
+    await packer.discard();
     reading.end();
     if (isRefused || options.discardOnFailure) {
-      placer.release();
-      await discardNew(deps, placer.newPacks);
+      packer.release();
+      await discardNew(deps, packer.newPacks);
     }
     throw error;
   } finally {
-    placer.release();
+    packer.release();
     await hasher?.discard();
     if (!deps.compute) await compute.close();
   }

@@ -85,7 +85,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       return pool?.isReady ?? false;
     },
     async write(task) {
-      const options = { goesFirst: true, turn: task.fd };
+      const options = { goesFirst: true, lock: task.fd };
       const failure = (await pool?.run({ ...task, kind: 'write' }, options)) as WriteFailure | undefined;
       if (failure) throw Object.assign(new Error(failure.message), { code: failure.code });
     },

@@ -1,4 +1,4 @@
-import { chunkDigest, chunkLength, chunkOffset, createPackDescriptor, pieceChunks, sealPiece } from '@quarry/content';
+import { chunkDigest, chunkLength, chunkOffset, createPackDescriptor, pieceChunks, hashedPiece } from '@quarry/content';
 import type { ChunkLocation, Manifest, PackStore } from '@quarry/content';
 import type { TestNode } from './test-node.ts';
 
@@ -33,7 +33,7 @@ export async function plantRotten(
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
     const { first, count } = pieceChunks(descriptor, piece);
     const end = chunkOffset(descriptor, first + count);
-    await store.writePiece(sealPiece(descriptor, piece, bytes.subarray(chunkOffset(descriptor, first), end)));
+    await store.writePiece(hashedPiece(descriptor, piece, bytes.subarray(chunkOffset(descriptor, first), end)));
   }
   return { pack: descriptor.id, chunk: options.rottenChunk, bytes: chunkLength(descriptor, options.rottenChunk) };
 }

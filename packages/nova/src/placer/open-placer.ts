@@ -3,7 +3,7 @@ import { createKeyedSemaphore, syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
 import { checkRaw } from './check-raw.ts';
-import { OTHER_DOWNLOAD, removeClaim } from './download-claim.ts';
+import { OTHER_DOWNLOAD, removeDownloadLock } from './download-lock.ts';
 import { baseFilesOf, diskFormatOf, exists, findDisks, findInstancesOn, ignoreMissing } from './instance-files.ts';
 import {
   instanceFilesOf,
@@ -38,7 +38,7 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
   const unused = createUnusedDisks(nova, base);
   const deps = { nova, clock, placed, unused };
   /** Calls for one image share its unfinished name. */
-  const inTurn = createKeyedSemaphore(1);
+  const lock = createKeyedSemaphore(1);
   /** Ids of the images and instances for which a download is being replaced. */
   const busy = new Set<string>();
 
@@ -60,16 +60,16 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
       if (ids.some((id) => busy.has(id))) throw refused(OTHER_DOWNLOAD);
       for (const id of ids) busy.add(id);
       try {
-        await inTurn(placement.image, () => placeDownload(deps, placement, options), options);
+        await lock(placement.image, () => placeDownload(deps, placement, options), options);
       } finally {
         for (const id of ids) busy.delete(id);
       }
     },
 
     lookAtOriginal: (original, options = {}) => lookAtOriginal(deps, original, options),
-    addBase: (file, options = {}) => inTurn(file.image, () => addBase(nova, clock, file, options), options),
-    replaceLink: (link, options) => inTurn(link.image, () => replaceLink(nova, clock, link), options),
-    checkLink: (link, options) => inTurn(link.image, () => checkLink(nova, clock, link), options),
+    addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
+    replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
+    checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
     findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
 
     async status() {
@@ -109,7 +109,7 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
   const files = baseFilesOf(nova, image);
   if ((await placed.settle(files)) === request) return { stage: 'placed', baseDirectory };
   if (await exists(files.base)) return { stage: 'cached', baseDirectory };
-  if (!busy.has(image)) await removeClaim(files.part);
+  if (!busy.has(image)) await removeDownloadLock(files.part);
   if ((await findLockHolder(nova, files.base)) === undefined)
     return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.says };
   const isLimited = diskFormat === 'vmdk' && nova.limitsVmdk;

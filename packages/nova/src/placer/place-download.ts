@@ -1,6 +1,6 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { syncDirectory, type Clock } from '@quarry/runtime';
-import { claimDownload, OTHER_DOWNLOAD } from './download-claim.ts';
+import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
 import { baseFilesOf, diskFormatOf, exists, instanceFilesOf, type BaseFiles } from './instance-files.ts';
 import { refuseKernel } from './kernels.ts';
 import { findProblems, isInside, type NovaConfig } from './nova-config.ts';
@@ -33,10 +33,10 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
     await takeFile(nova, clock, placement, { signal });
     if (disk) await buildDisk(deps, placement, disk, options);
     signal?.throwIfAborted();
-    await using claim = await claimDownload(files.part, clock);
-    await claim.seal();
+    await using partLock = await lockDownload(files.part, clock);
+    await partLock.makeWriteOnly();
     onBuilt?.();
-    await claim.opened({ signal }, () => refuseKernel(files));
+    await partLock.opened({ signal }, () => refuseKernel(files));
     // The base file comes first: without the disk, Nova creates one with the same content itself.
     await placed.mark(files, { request, holder }, () => rename(files.unfinished, files.part));
     if (ofInstance) await link(ofInstance.unfinished, ofInstance.disk); // unlike rename, this never replaces a disk

@@ -44,10 +44,10 @@ export function createPlacedBases(
   const rejected = createRecentFailures(clock);
   /** Marks are written, read and deleted one at a time. */
   let last: Promise<unknown> = Promise.resolve();
-  const inTurn = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
+  const lock = <T>(work: () => Promise<T>): Promise<T> => (last = last.then(work, work)) as Promise<T>;
 
   const settle = (files: BaseFiles): Promise<string | undefined> =>
-    inTurn(async () => {
+    lock(async () => {
       const text = await readFile(files.mark, 'utf8').catch(ignoreMissing);
       if (text === undefined) return undefined;
       const { request, holder, inode } = fromJson(markSchema, files.mark)(text || '{}');
@@ -70,7 +70,7 @@ export function createPlacedBases(
   return {
     settle,
     mark: (files, mark, put) =>
-      inTurn(async () => {
+      lock(async () => {
         const text = JSON.stringify({ ...mark, inode: await inodeOf(files.unfinished) });
         await writeFile(files.mark, text, { flush: true });
         await setMode(files.unfinished, READ_ONLY);

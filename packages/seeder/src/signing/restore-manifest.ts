@@ -35,7 +35,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const running = new Map<PeerId, Promise<void>>();
   const handled = createExpiringMap<string, true>(clock, { keepMs: RETRY_MS, maxWeight: MAX_REMEMBERED });
   const kept = new Map<ManifestId, FoundManifest & { readonly release: () => void }>();
-  const inTurn = createKeyedSemaphore(1);
+  const lock = createKeyedSemaphore(1);
 
   const keep = (record: ImageRecord, manifest: Manifest): void => {
     const reference = store.reference(manifest.packs);
@@ -70,7 +70,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     const reference = store.reference(manifest.packs);
     try {
       const fill = () => fillFromManifest(deps, { manifest: known, descriptors }, source, { signal });
-      await inTurn(manifest.id, fill, { signal });
+      await lock(manifest.id, fill, { signal });
       // An earlier version of a file has the same name, and other bytes.
       if (!isComplete(deps, known)) return;
       keep(record, manifest);

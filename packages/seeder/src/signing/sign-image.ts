@@ -25,7 +25,7 @@ interface Job extends Omit<SignOptions, 'signal'> {
 
 export function createSigning(deps: SigningDeps): Signing {
   const { store, viewMaker, seededImages, metrics } = deps;
-  const inTurn = createKeyedSemaphore(1);
+  const lock = createKeyedSemaphore(1);
   let workedBytes = 0;
   let queuedJobs = 0;
   const onQueued = (isQueued: boolean): void => void (queuedJobs += isQueued ? 1 : -1);
@@ -46,7 +46,7 @@ export function createSigning(deps: SigningDeps): Signing {
         },
         onQueued,
       };
-      const signed = await inTurn(image.ref, () => sign(deps, job), { signal });
+      const signed = await lock(image.ref, () => sign(deps, job), { signal });
       metrics.count('quarry_ingested_images_total', 1, { result: 'ok' });
       metrics.count('quarry_ingested_bytes_total', image.imageBytes);
       return signed;

@@ -1,6 +1,6 @@
 /** The guest view of an uncompressed qcow2 file is the same chunks in another order. The file's tables give that order. */
 import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, imageSecret, isZero } from '@quarry/content';
-import { limits, packSalt, publicDomain, sealPiece } from '@quarry/content';
+import { limits, packSalt, publicDomain, hashedPiece } from '@quarry/content';
 import type { ImageKey, Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { extentAtOffset } from '@quarry/image';
 import { readGuestRuns } from '@quarry/qcow2';
@@ -42,7 +42,7 @@ export async function reorderChunks(key: ImageKey, file: Manifest, read: ReadRan
     const descriptor = describeChunk(key, file, bytes);
     builder.addChunk(descriptor.id, 0, bytes.length);
     if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
-    newPacks.push({ descriptor, piece: sealPiece(descriptor, 0, bytes) });
+    newPacks.push({ descriptor, piece: hashedPiece(descriptor, 0, bytes) });
   };
   for await (const runs of tables) {
     for (const run of runs) {

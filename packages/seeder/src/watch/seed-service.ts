@@ -9,7 +9,7 @@ import { SeederError } from '../seeder-error.ts';
 import { isComplete } from '../signing/adopt-manifest.ts';
 import type { Offer, SignedImage, Signing, SigningDeps } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
-import { createRoomClaims } from './room-claims.ts';
+import { createReservations } from './reservations.ts';
 
 export interface SeedServiceDeps
   extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'viewMaker'> {
@@ -79,7 +79,7 @@ interface KeptImage {
 export function createSeedService(deps: SeedServiceDeps): SeedService {
   const { store, catalog, signer, origin, images, rate, signing } = deps;
   const kept = new Map<ImageRef, KeptImage>();
-  const claimRoom = createRoomClaims(deps);
+  const openReservation = createReservations(deps);
   const retain = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
     const earlier = kept.get(ref);
     const reference = signing.retain(ref, manifest, image);
@@ -153,11 +153,11 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     async seed(image, { onRead, ...options }) {
       refuseTombstoned(deps, image);
       await dropOther(image);
-      using room = claimRoom(image);
+      using reservation = openReservation(image);
       const { manifest, way } = await signing.signImage(origin, image, {
         ...options,
-        makeRoom: deps.isInPlace && origin.fileOf?.(image) ? undefined : room.reserve,
-        onBytes: room.use,
+        makeRoom: deps.isInPlace && origin.fileOf?.(image) ? undefined : reservation.reserve,
+        onBytes: reservation.use,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);

@@ -96,7 +96,7 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): StormNetwork {
   const factors = new Map<Machine, number>();
   const islands = createIslands(plan);
   let isShaped = false;
-  const turns = createSemaphore(1);
+  const lock = createSemaphore(1);
   const speeds = (): Speeds => ({ isShaped, runBytes, factor: (machine) => factors.get(machine) ?? 1 });
   const recable = async ({ links, forwarding }: Recabling, abortOptions: Abortable): Promise<void> => {
     await inFabric(plan, 'ip', links, abortOptions);
@@ -117,10 +117,10 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): StormNetwork {
   return {
     hosts: plan.hosts.map((host) => withPriority(plan, toPlace(host), 10)),
     origin: withPriority(plan, toPlace(plan.origin), -10),
-    shape: (abortOptions) => turns.run(() => reset(true, abortOptions), abortOptions),
-    unshape: (abortOptions) => turns.run(() => reset(false, abortOptions), abortOptions),
+    shape: (abortOptions) => lock.run(() => reset(true, abortOptions), abortOptions),
+    unshape: (abortOptions) => lock.run(() => reset(false, abortOptions), abortOptions),
     setLinkFactor: (index, factor, abortOptions) =>
-      turns.run(async () => {
+      lock.run(async () => {
         const host = hostAt(index);
         if (!isShaped || !(factor > 0 && factor <= 1))
           throw new StormError('STORM_BAD_ARGUMENT', `a link without a limit, or a factor of ${factor}`);
@@ -129,7 +129,7 @@ function operateNetwork(plan: NetworkPlan, runBytes: number): StormNetwork {
         await setOwnSpeeds([host], speeds(), abortOptions);
       }, abortOptions),
     setCutOff: (indexes, isCutOff, abortOptions) =>
-      turns.run(async () => {
+      lock.run(async () => {
         for (const index of indexes) hostAt(index);
         await recable(isCutOff ? islands.cutOff(indexes) : islands.heal(indexes), abortOptions);
       }, abortOptions),

@@ -1,4 +1,4 @@
-/** Applies `nextTurn` and `decideRequest` to the fetches and streams of this host. */
+/** Applies `nextGate` and `decideRequest` to the fetches and streams of this host. */
 import { fullChunkSet, minus, segmentCount } from '@quarry/content';
 import type { PackId, PackStore } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
@@ -13,7 +13,7 @@ import type { RunningFetch } from './running-fetch.ts';
 import type { Assignment, SegmentId } from './segment-messages.ts';
 import { chunksIn, isWholeIn } from './segment-sets.ts';
 import type { Streams } from './streams.ts';
-import { firstTurn, mayRun, nextTurn } from './turn.ts';
+import { firstGate, mayRun, nextGate } from './priority-gate.ts';
 
 const NO_LACK: SegmentLack = { unstored: [], urgent: [], normal: [], readAhead: [], background: [] };
 
@@ -35,7 +35,7 @@ export class Planner {
   readonly #deps: PlannerDeps;
   readonly #fetches: FetchTable;
   readonly #streams: Streams;
-  #turn = firstTurn;
+  #gate = firstGate;
 
   constructor(deps: PlannerDeps, fetches: FetchTable, streams: Streams) {
     this.#deps = deps;
@@ -44,39 +44,39 @@ export class Planner {
   }
 
   isPaused({ priority }: RunningFetch): boolean {
-    return !mayRun(priority, this.#turn);
+    return !mayRun(priority, this.#gate);
   }
 
   /** Decides which fetches are paused, and which streams must stop. */
   review(): Review {
     const { store, clock } = this.#deps;
     const nowMs = clock.now();
-    const before = this.#turn;
-    const turn = nextTurn(before, this.#fetches.activePriorities(), nowMs);
-    this.#turn = turn;
+    const before = this.#gate;
+    const gate = nextGate(before, this.#fetches.activePriorities(), nowMs);
+    this.#gate = gate;
     const unwanted: AssignedStream[] = [];
-    let nextAtMs = turn.changesAtMs ?? Infinity;
+    let nextAtMs = gate.changesAtMs ?? Infinity;
     for (const stream of this.#streams.current()) {
       const { assignment } = stream.plan;
       const request = decideRequest(
         this.#lackOf(assignment),
         stream.state(store.present(assignment.pack), nowMs),
-        turn,
+        gate,
       );
       if (request.keepsStream) stream.setAwaited(request.urgent.length > 0, nowMs);
       else unwanted.push(stream);
       const returnsAtMs = (stream.waitedAtMs ?? -Infinity) + RETURN_MS;
-      if (turn.isUrgentWaiting && !stream.isAwaited && returnsAtMs > nowMs) nextAtMs = Math.min(nextAtMs, returnsAtMs);
+      if (gate.isUrgentWaiting && !stream.isAwaited && returnsAtMs > nowMs) nextAtMs = Math.min(nextAtMs, returnsAtMs);
     }
     const changed = [...this.#fetches.all].filter(
-      ({ priority }) => mayRun(priority, before) !== mayRun(priority, turn),
+      ({ priority }) => mayRun(priority, before) !== mayRun(priority, gate),
     );
     return { changed, unwanted, nextAtMs: nextAtMs < Infinity ? nextAtMs : undefined };
   }
 
   /** What a new stream of the segment would request. */
   requestOf(id: SegmentId): StreamRequest {
-    return decideRequest(this.#lackOf(id), undefined, this.#turn);
+    return decideRequest(this.#lackOf(id), undefined, this.#gate);
   }
 
   /** Undefined: this host asks for nothing of the segment. */
@@ -87,7 +87,7 @@ export class Planner {
     if (!packLack) return undefined;
     const { descriptor } = packLack;
     const lack = packLack.inSegment(segment);
-    const { urgent, isInMemory, chunks: requested } = decideRequest(lack, undefined, this.#turn);
+    const { urgent, isInMemory, chunks: requested } = decideRequest(lack, undefined, this.#gate);
     const present = store.present(pack);
     if (requested.length === 0 || (isInMemory && from === undefined)) return undefined;
     const takesAll = isWhole && from !== undefined && urgent.length === 0 && present !== undefined;
@@ -107,7 +107,7 @@ export class Planner {
     const segments: SegmentNeed[] = [];
     const requested: number[] = [];
     for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1) {
-      const request = decideRequest(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#turn);
+      const request = decideRequest(lack?.inSegment(segment) ?? NO_LACK, undefined, this.#gate);
       const stream = this.#streams.get({ pack, segment });
       requested.push(...request.chunks);
       if (stream) {

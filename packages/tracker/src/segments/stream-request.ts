@@ -3,8 +3,8 @@
  * no priorities. So a stream that would delay an urgent chunk must stop. All lists of chunks ascend.
  */
 import type { FetchPriority } from '@quarry/content';
-import { mayRun, PRIORITIES } from './turn.ts';
-import type { Turn } from './turn.ts';
+import { mayRun, PRIORITIES } from './priority-gate.ts';
+import type { PriorityGate } from './priority-gate.ts';
 
 /** A reader returns for its next chunk within this time. Meanwhile no other reader stops its stream. */
 export const RETURN_MS = 50;
@@ -39,9 +39,9 @@ export interface StreamRequest {
   readonly keepsStream: boolean;
 }
 
-type Moment = Pick<Turn, 'lowest' | 'isUrgentWaiting' | 'nowMs'>;
+type Moment = Pick<PriorityGate, 'lowest' | 'isUrgentWaiting' | 'nowMs'>;
 
-export function decideRequest(lack: SegmentLack, stream: StreamState | undefined, turn: Moment): StreamRequest {
+export function decideRequest(lack: SegmentLack, stream: StreamState | undefined, gate: Moment): StreamRequest {
   const isInMemory = lack.unstored.length > 0;
   const urgent = isInMemory ? lack.unstored : lack.urgent;
   const last = urgent.at(-1);
@@ -50,8 +50,8 @@ export function decideRequest(lack: SegmentLack, stream: StreamState | undefined
     const keepsStream = stream?.isInMemory === isInMemory && bringsNext(stream, urgent);
     return { chunks: [...urgent, ...ahead], urgent, isInMemory, keepsStream };
   }
-  const chunks = union(PRIORITIES.filter((priority) => mayRun(priority, turn)).map((priority) => lack[priority]));
-  return { chunks, urgent, isInMemory, keepsStream: stream !== undefined && goesOn(stream, lack, turn) };
+  const chunks = union(PRIORITIES.filter((priority) => mayRun(priority, gate)).map((priority) => lack[priority]));
+  return { chunks, urgent, isInMemory, keepsStream: stream !== undefined && goesOn(stream, lack, gate) };
 }
 
 /** Whether a new stream would not bring these urgent chunks sooner, or would only delay earlier ones. */
@@ -64,12 +64,12 @@ function bringsNext({ left, soonCount, urgent: opened }: StreamState, urgent: re
 }
 
 /** Whether a stream goes on although no reader waits for its segment. */
-function goesOn({ left, waitedAtMs, isInMemory, relayedFor }: StreamState, lack: SegmentLack, turn: Moment): boolean {
+function goesOn({ left, waitedAtMs, isInMemory, relayedFor }: StreamState, lack: SegmentLack, gate: Moment): boolean {
   if (isInMemory) return false;
-  if (left.length === 0 || relayedFor.some((priority) => mayRun(priority, turn))) return true;
+  if (left.length === 0 || relayedFor.some((priority) => mayRun(priority, gate))) return true;
   // A reader that goes through the segment in order needs this stream again, also while its priority is paused.
-  const isFollowed = waitedAtMs !== undefined && (!turn.isUrgentWaiting || turn.nowMs < waitedAtMs + RETURN_MS);
-  return PRIORITIES.some((priority) => (isFollowed || mayRun(priority, turn)) && overlap(left, lack[priority]));
+  const isFollowed = waitedAtMs !== undefined && (!gate.isUrgentWaiting || gate.nowMs < waitedAtMs + RETURN_MS);
+  return PRIORITIES.some((priority) => (isFollowed || mayRun(priority, gate)) && overlap(left, lack[priority]));
 }
 
 function overlap(chunks: readonly number[], others: readonly number[]): boolean {

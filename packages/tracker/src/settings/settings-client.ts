@@ -40,9 +40,9 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
   let received: Map<string, ClusterSetting> | undefined;
   const confirmListeners = new Set<(peer: PeerId, setting: ClusterSetting) => void>();
-  const inTurn = createSemaphore(1);
+  const lock = createSemaphore(1);
   const follow = (setting: ClusterSetting): Promise<boolean> =>
-    inTurn.run(async () => {
+    lock.run(async () => {
       if (!isNewIn(followed, setting)) return false;
       await deps.onSetting(setting);
       followed.set(subjectOf(setting), setting);
@@ -64,7 +64,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     onConnect() {
       received = new Map();
       // Waits for settings that are being saved, because their tracker may be gone.
-      void inTurn.run(async () => {
+      void lock.run(async () => {
         if (followed.size > 0) send({ kind: 'known', settings: [...followed.values()].map(encodeSetting) });
       });
     },

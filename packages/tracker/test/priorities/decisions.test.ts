@@ -4,14 +4,14 @@ import { describe, expect, test } from 'vitest';
 import { decideRequest, RETURN_MS } from '../../src/segments/stream-request.ts';
 import type { SegmentLack, StreamState } from '../../src/segments/stream-request.ts';
 import {
-  firstTurn,
+  firstGate,
   MAX_YIELD_MS,
   mayRun,
-  nextTurn,
+  nextGate,
   PRIORITIES,
   QUIET_MS,
   SHORT_QUIET_MS,
-} from '../../src/segments/turn.ts';
+} from '../../src/segments/priority-gate.ts';
 
 const chunks = fc.subarray([0, 1, 2, 3, 4, 5, 6, 7]);
 const rarely = fc.oneof(fc.constant([]), chunks);
@@ -43,21 +43,21 @@ const ordinary = (left: readonly number[]): StreamState => {
 
 describe('what a host asks for in a segment', () => {
   test('is all that running fetches lack, and nothing else, while no chunk is urgent', () => {
-    const check = (any: SegmentLack, turn: Parameters<typeof decideRequest>[2]): void => {
+    const check = (any: SegmentLack, gate: Parameters<typeof decideRequest>[2]): void => {
       const lack = { ...any, urgent: [], unstored: [] };
       const isRunning = (chunk: number) =>
-        PRIORITIES.some((each) => mayRun(each, turn) && (lack[each] as number[]).includes(chunk));
-      expect(decideRequest(lack, undefined, turn).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
+        PRIORITIES.some((each) => mayRun(each, gate) && (lack[each] as number[]).includes(chunk));
+      expect(decideRequest(lack, undefined, gate).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
     };
     fc.assert(fc.property(lacks, turns, check), RUNS);
   });
 
   test('begins with all urgent chunks, and goes on only with read-ahead', () => {
     fc.assert(
-      fc.property(lacks, turns, (lack, turn) => {
+      fc.property(lacks, turns, (lack, gate) => {
         const urgent = lack.unstored.length > 0 ? lack.unstored : lack.urgent;
         fc.pre(urgent.length > 0);
-        const request = decideRequest(lack, undefined, turn);
+        const request = decideRequest(lack, undefined, gate);
         expect(request.chunks).toEqual(request.chunks.toSorted((a, b) => a - b));
         expect(request.chunks.slice(0, urgent.length)).toEqual(urgent);
         for (const chunk of request.chunks.slice(urgent.length))
@@ -69,9 +69,9 @@ describe('what a host asks for in a segment', () => {
 
   test('never stops the stream that it has just asked for', () => {
     fc.assert(
-      fc.property(lacks, turns, (lack, turn) => {
-        const { chunks: left, urgent, isInMemory } = decideRequest(lack, undefined, turn);
-        return decideRequest(lack, { ...ordinary(left), urgent, isInMemory }, turn).keepsStream;
+      fc.property(lacks, turns, (lack, gate) => {
+        const { chunks: left, urgent, isInMemory } = decideRequest(lack, undefined, gate);
+        return decideRequest(lack, { ...ordinary(left), urgent, isInMemory }, gate).keepsStream;
       }),
       RUNS,
     );
@@ -81,8 +81,8 @@ describe('what a host asks for in a segment', () => {
 describe('a running stream', () => {
   test('goes on if the urgent chunks are its next ones', () => {
     fc.assert(
-      fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, turn) => {
-        return decideRequest({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), turn).keepsStream;
+      fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, gate) => {
+        return decideRequest({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), gate).keepsStream;
       }),
       RUNS,
     );
@@ -90,9 +90,9 @@ describe('a running stream', () => {
 
   test('makes no urgent chunk wait for more than a moment of other chunks, once its own urgent ones are here', () => {
     fc.assert(
-      fc.property(lacks, streams, turns, (lack, any, turn) => {
+      fc.property(lacks, streams, turns, (lack, any, gate) => {
         const stream = { ...any, urgent: [] };
-        const { urgent, keepsStream } = decideRequest(lack, stream, turn);
+        const { urgent, keepsStream } = decideRequest(lack, stream, gate);
         for (const chunk of keepsStream ? urgent : []) {
           const before = stream.left.includes(chunk) ? stream.left.filter((each) => each < chunk) : stream.left;
           expect(before.filter((each) => !urgent.includes(each)).length).toBeLessThanOrEqual(stream.soonCount);
@@ -103,14 +103,14 @@ describe('a running stream', () => {
   });
 
   test('stops for an urgent chunk of another segment, unless it serves a normal fetch or a reader that returns', () => {
-    const turn = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
+    const gate = { lowest: 'normal', isUrgentWaiting: true, nowMs: NOW_MS } as const;
     fc.assert(
       fc.property(lacks, streams, (any, stream) => {
         fc.pre(stream.left.length > 0 && !stream.isInMemory);
         const lack = { ...any, urgent: [], unstored: [] };
         const isNormal = stream.relayedFor.includes('normal') || stream.left.some((each) => lack.normal.includes(each));
         const mayReturn = (stream.waitedAtMs ?? -Infinity) > NOW_MS - RETURN_MS;
-        if (isNormal || !mayReturn) expect(decideRequest(lack, stream, turn).keepsStream).toBe(isNormal);
+        if (isNormal || !mayReturn) expect(decideRequest(lack, stream, gate).keepsStream).toBe(isNormal);
       }),
       RUNS,
     );
@@ -122,21 +122,21 @@ test('a priority runs only after a quiet time without higher ones, and always af
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
       const higherAtMs = { readAhead: -Infinity, background: -Infinity };
-      let turn = firstTurn;
+      let gate = firstGate;
       let nowMs = 0;
       for (const { active, forMs } of steps) {
         for (const atMs of [nowMs, nowMs + forMs]) {
-          const before = turn;
-          turn = nextTurn(turn, new Set(active), atMs);
+          const before = gate;
+          gate = nextGate(gate, new Set(active), atMs);
           if (active.includes('urgent') || active.includes('normal')) higherAtMs.readAhead = atMs;
           if (active.some((priority) => priority !== 'background')) higherAtMs.background = atMs;
-          expect(mayRun('normal', turn)).toBe(true);
-          expect(mayRun('readAhead', turn)).toBe(atMs - higherAtMs.readAhead >= SHORT_QUIET_MS);
+          expect(mayRun('normal', gate)).toBe(true);
+          expect(mayRun('readAhead', gate)).toBe(atMs - higherAtMs.readAhead >= SHORT_QUIET_MS);
           const quietMs = atMs - higherAtMs.background;
           if (quietMs < SHORT_QUIET_MS || (quietMs < QUIET_MS && atMs < MAX_YIELD_MS))
-            expect(turn.lowest).not.toBe('background');
-          if (quietMs >= QUIET_MS) expect(turn.lowest).toBe('background');
-          if (atMs > nowMs) expect(turn.lowest !== before.lowest).toBe(atMs >= (before.changesAtMs ?? Infinity));
+            expect(gate.lowest).not.toBe('background');
+          if (quietMs >= QUIET_MS) expect(gate.lowest).toBe('background');
+          if (atMs > nowMs) expect(gate.lowest !== before.lowest).toBe(atMs >= (before.changesAtMs ?? Infinity));
         }
         nowMs += forMs;
       }

@@ -2,7 +2,7 @@ import { countChunks } from '@quarry/content';
 import type { VerifiedPiece } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { MAX_YIELD_MS, QUIET_MS } from '../../src/segments/turn.ts';
+import { MAX_YIELD_MS, QUIET_MS } from '../../src/segments/priority-gate.ts';
 import { CHUNK_BYTES, CHUNKS, fillInBackground, GIVE_UP_MS, MBIT, SEGMENT, startLinkCluster } from './link-cluster.ts';
 import type { LinkCluster, LinkHost } from './link-cluster.ts';
 

@@ -3,7 +3,7 @@ import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig } from '@qua
 import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
-import { claimSocket, closeServer, listenOn } from '../../control/sockets.ts';
+import { removeStaleSocket, closeServer, listenOn } from '../../control/sockets.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'placer';
@@ -31,7 +31,7 @@ export async function runPlacer(
   const server = createPlacerServer(placer, logger);
   if (inherited) await new Promise<void>((resolve) => server.listen({ fd: inherited.fd }, resolve));
   else if (listen !== undefined) {
-    await claimSocket(listen);
+    await removeStaleSocket(listen);
     await listenOn(server, listen);
   }
   logger.info('ready', { instancesPath: nova.instancesPath });

@@ -7,29 +7,29 @@ import type { SigningDeps } from '../signing/signing-port.ts';
 type RoomDeps = Pick<SigningDeps, 'store' | 'viewMaker'> & { readonly storeMaxBytes: number };
 
 /** The room for one image. Dispose of it when the image is signed or has failed. */
-interface RoomClaim extends Disposable {
-  /** Replaces the claim by one of this size. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
+interface Reservation extends Disposable {
+  /** Replaces the reservation by one of this size. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
   readonly reserve: (bytes: number) => Promise<void>;
   /** Reports bytes that have arrived. The store counts them from now on. */
   readonly use: (bytes: number) => void;
 }
 
-export function createRoomClaims(deps: RoomDeps): (image: OriginImage) => RoomClaim {
-  const claims = new Set<{ bytes: number }>();
-  const inTurn = createSemaphore(1);
+export function createReservations(deps: RoomDeps): (image: OriginImage) => Reservation {
+  const reservations = new Set<{ bytes: number }>();
+  const lock = createSemaphore(1);
   return (image) => {
-    const claim = { bytes: 0 };
-    claims.add(claim);
+    const reservation = { bytes: 0 };
+    reservations.add(reservation);
     return {
       reserve: (bytes) =>
-        inTurn.run(async () => {
-          claim.bytes = 0;
-          const claimedBytes = claims.values().reduce((sum, other) => sum + other.bytes, 0);
-          await makeRoom(deps, image, claimedBytes + bytes);
-          claim.bytes = bytes;
+        lock.run(async () => {
+          reservation.bytes = 0;
+          const reservedBytes = reservations.values().reduce((sum, other) => sum + other.bytes, 0);
+          await makeRoom(deps, image, reservedBytes + bytes);
+          reservation.bytes = bytes;
         }),
-      use: (bytes) => void (claim.bytes = Math.max(0, claim.bytes - bytes)),
-      [Symbol.dispose]: () => void claims.delete(claim),
+      use: (bytes) => void (reservation.bytes = Math.max(0, reservation.bytes - bytes)),
+      [Symbol.dispose]: () => void reservations.delete(reservation),
     };
   };
 }

@@ -2,7 +2,7 @@ import { cdc64k, createManifestBuilder, limits, publicDomain } from '@quarry/con
 import type { ManifestBuilder, PackStore } from '@quarry/content';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
-import { ChunkPlacer } from '../src/ingest/chunk-placer.ts';
+import { ChunkPacker } from '../src/ingest/chunk-packer.ts';
 import { createCompute } from '../src/threads/compute.ts';
 
 const compute = createCompute({ maxThreads: 0 });
@@ -38,7 +38,7 @@ function slowToAnswer(store: PackStore, gate: () => Promise<void>): PackStore {
   };
 }
 
-describe('a chunk placer', () => {
+describe('a chunk packer', () => {
   test('stores a chunk once although its pack was finished between question and answer', async () => {
     const store = createMemoryPackStore();
     let questions = 0;
@@ -48,47 +48,47 @@ describe('a chunk placer', () => {
       while (store.usage().packs === 0) await new Promise((resolve) => setImmediate(resolve));
       await new Promise((resolve) => setImmediate(resolve));
     };
-    const placer = new ChunkPlacer({ store: slowToAnswer(store, untilFinished), compute }, options);
-    for (let number = 0; number < limits.maxChunksPerPack; number += 1) placer.add([chunk(number)]);
-    await placer.endBatch(() => {});
-    placer.add([chunk(7)]); // asked for while its pack is not yet begun
-    await placer.endBatch(() => {});
-    placer.add([chunk(8)]);
-    await placer.endBatch(() => {});
+    const packer = new ChunkPacker({ store: slowToAnswer(store, untilFinished), compute }, options);
+    for (let number = 0; number < limits.maxChunksPerPack; number += 1) packer.add([chunk(number)]);
+    await packer.endBatch(() => {});
+    packer.add([chunk(7)]); // asked for while its pack is not yet begun
+    await packer.endBatch(() => {});
+    packer.add([chunk(8)]);
+    await packer.endBatch(() => {});
     const builder = createListingBuilder();
-    expect(await placer.finish(builder)).toMatchObject({ newPacks: 1, newBytes: 8 * 4096, repeatedBytes: 16 });
+    expect(await packer.finish(builder)).toMatchObject({ newPacks: 1, newBytes: 8 * 4096, repeatedBytes: 16 });
     const [pack] = [...store.inventory()].map((each) => each.pack.slice(0, 8));
     expect(builder.places.slice(4096)).toEqual([`${pack} 7`, `${pack} 8`]);
   });
 
   test('goes on from pack to pack, and finds again what lies in each of them', async () => {
     const store = createMemoryPackStore();
-    const placer = new ChunkPlacer({ store, compute }, options);
+    const packer = new ChunkPacker({ store, compute }, options);
     const numbers = [...Array.from({ length: 9000 }, (_, i) => i), 3, 5000, 8999, 4095, 4096];
     for (const [i, number] of numbers.entries()) {
-      placer.add([chunk(number)]);
-      if (i % 100 === 99) await placer.endBatch(() => {});
+      packer.add([chunk(number)]);
+      if (i % 100 === 99) await packer.endBatch(() => {});
     }
-    await placer.endBatch(() => {});
+    await packer.endBatch(() => {});
     const builder = createListingBuilder();
-    expect(await placer.finish(builder)).toMatchObject({ newPacks: 3, newBytes: 8 * 9000, repeatedBytes: 8 * 5 });
+    expect(await packer.finish(builder)).toMatchObject({ newPacks: 3, newBytes: 8 * 9000, repeatedBytes: 8 * 5 });
     const { places } = builder;
     expect(places.slice(9000)).toEqual([places[3], places[5000], places[8999], places[4095], places[4096]]);
     expect(new Set(places.slice(0, 9000)).size).toBe(9000);
   });
 
   test('says when the bytes of a batch are no longer needed, also of one that has nothing new', async () => {
-    const placer = new ChunkPlacer({ store: createMemoryPackStore(), compute }, options);
+    const packer = new ChunkPacker({ store: createMemoryPackStore(), compute }, options);
     const written: string[] = [];
     for (const [name, number] of [
       ['new', 1],
       ['the same', 1],
       ['zeros', -1],
     ] as const) {
-      placer.add([chunk(number)]);
-      await placer.endBatch(() => written.push(name));
+      packer.add([chunk(number)]);
+      await packer.endBatch(() => written.push(name));
     }
-    await placer.finish(createListingBuilder());
+    await packer.finish(createListingBuilder());
     expect(written).toEqual(['new', 'the same', 'zeros']);
   });
 });

@@ -12,7 +12,7 @@ const SERIES_GAP_MS = 2 * QUIET_MS;
 type Level = Exclude<FetchPriority, 'urgent'>;
 
 /** Times are milliseconds of `Clock.now`. */
-export interface Turn {
+export interface PriorityGate {
   readonly nowMs: number;
   /** The lowest priority that runs. */
   readonly lowest: Level;
@@ -28,7 +28,7 @@ export interface Turn {
   readonly seriesBeganAtMs: number;
 }
 
-export const firstTurn: Turn = {
+export const firstGate: PriorityGate = {
   nowMs: -Infinity,
   lowest: 'background',
   isUrgentWaiting: false,
@@ -40,7 +40,7 @@ export const firstTurn: Turn = {
 };
 
 /** `active`: the priorities of the fetches that receive, or are about to. Call it whenever they change. */
-export function nextTurn(before: Turn, active: ReadonlySet<FetchPriority>, nowMs: number): Turn {
+export function nextGate(before: PriorityGate, active: ReadonlySet<FetchPriority>, nowMs: number): PriorityGate {
   const highest = highestOf(active);
   const levels = [before.highest, highest];
   const readAheadYieldedAtMs = levels.includes('normal') ? nowMs : before.readAheadYieldedAtMs;
@@ -49,17 +49,17 @@ export function nextTurn(before: Turn, active: ReadonlySet<FetchPriority>, nowMs
   const isNewSeries = before.highest === 'background' && nowMs - before.backgroundYieldedAtMs > SERIES_GAP_MS;
   const seriesBeganAtMs = isNewSeries ? nowMs : before.seriesBeganAtMs;
   const history = { highest, readAheadYieldedAtMs, backgroundYieldedAtMs, seriesBeganAtMs };
-  const turnOf = (lowest: Level, changesAtMs?: number): Turn => {
+  const gateOf = (lowest: Level, changesAtMs?: number): PriorityGate => {
     return { ...history, nowMs, lowest, changesAtMs, isUrgentWaiting: active.has('urgent') };
   };
 
-  if (highest === 'normal') return turnOf('normal');
+  if (highest === 'normal') return gateOf('normal');
   const readAheadAtMs = readAheadYieldedAtMs + SHORT_QUIET_MS;
-  if (nowMs < readAheadAtMs) return turnOf('normal', readAheadAtMs);
-  if (highest === 'readAhead') return turnOf('readAhead');
+  if (nowMs < readAheadAtMs) return gateOf('normal', readAheadAtMs);
+  if (highest === 'readAhead') return gateOf('readAhead');
   const overdueAtMs = Math.max(seriesBeganAtMs + MAX_YIELD_MS, backgroundYieldedAtMs + SHORT_QUIET_MS);
   const backgroundAtMs = Math.min(backgroundYieldedAtMs + QUIET_MS, overdueAtMs);
-  return nowMs < backgroundAtMs ? turnOf('readAhead', backgroundAtMs) : turnOf('background');
+  return nowMs < backgroundAtMs ? gateOf('readAhead', backgroundAtMs) : gateOf('background');
 }
 
 function highestOf(active: ReadonlySet<FetchPriority>): Level {
@@ -71,6 +71,6 @@ function highestOf(active: ReadonlySet<FetchPriority>): Level {
 export const PRIORITIES: readonly FetchPriority[] = ['urgent', 'normal', 'readAhead', 'background'];
 
 /** False if fetches of this priority are paused. */
-export function mayRun(priority: FetchPriority, { lowest }: Pick<Turn, 'lowest'>): boolean {
+export function mayRun(priority: FetchPriority, { lowest }: Pick<PriorityGate, 'lowest'>): boolean {
   return PRIORITIES.indexOf(priority) <= PRIORITIES.indexOf(lowest);
 }

@@ -32,7 +32,7 @@ interface StartedLookup {
  * the store for each; the next batches are looked up and hashed meanwhile. The place of a chunk depends only on the
  * image and the store, not on the batches.
  */
-export class ChunkPlacer implements ChunkSink {
+export class ChunkPacker implements ChunkSink {
   readonly #deps: { readonly store: PackStore; readonly compute: Compute };
   readonly #signal: AbortSignal | undefined;
   readonly #known: KnownChunks;

@@ -20,9 +20,9 @@ const WRITE_ONLY = 0o200;
 const OPEN_MS = 120_000;
 const POLL_MS = 5;
 
-export interface DownloadClaim extends AsyncDisposable {
+export interface DownloadLock extends AsyncDisposable {
   /** Makes the file useless for an ordinary download. @throws PlacerError PLACER_REFUSED if one has begun */
-  seal(): Promise<void>;
+  makeWriteOnly(): Promise<void>;
   /** Resolves when Nova has opened the file. `check` may end the wait. @throws PlacerError PLACER_NO_DOWNLOAD */
   opened(options: AbortOptions, check?: () => Promise<void>): Promise<void>;
 }
@@ -31,7 +31,7 @@ export interface DownloadClaim extends AsyncDisposable {
  * Creates the file. It is not deleted after a failure, because Nova may be about to use it.
  * @throws PlacerError PLACER_REFUSED if it exists
  */
-export async function claimDownload(part: string, clock: Clock): Promise<DownloadClaim> {
+export async function lockDownload(part: string, clock: Clock): Promise<DownloadLock> {
   const file = await open(part, 'wx', FILE_MODE).catch((error: unknown) => {
     throw errorCode(error) === 'EEXIST' ? refused(OTHER_DOWNLOAD) : error;
   });
@@ -40,7 +40,7 @@ export async function claimDownload(part: string, clock: Clock): Promise<Downloa
     throw error;
   });
   return {
-    async seal() {
+    async makeWriteOnly() {
       const { size, nlink } = await file.stat();
       if (size !== TEXT.length || nlink === 0) throw refused(OTHER_DOWNLOAD);
       await file.chmod(WRITE_ONLY);
@@ -61,10 +61,10 @@ export async function claimDownload(part: string, clock: Clock): Promise<Downloa
 export const OTHER_DOWNLOAD = 'the file of another download of it exists';
 
 /** Deletes the file if a failed preparation has left it. Never deletes a download of Nova. */
-export async function removeClaim(part: string): Promise<void> {
+export async function removeDownloadLock(part: string): Promise<void> {
   const found = await lstat(part).catch(ignoreMissing);
   if (!found) return;
-  const isSealed = (found.mode & 0o777) === WRITE_ONLY;
-  if (isSealed || (found.size === TEXT.length && (await readFile(part, 'latin1')) === TEXT))
+  const isWriteOnly = (found.mode & 0o777) === WRITE_ONLY;
+  if (isWriteOnly || (found.size === TEXT.length && (await readFile(part, 'latin1')) === TEXT))
     await rm(part, { force: true });
 }
