@@ -62,11 +62,11 @@ describe('npm run bench', () => {
   test.for([
     ['has another byte', 'abd', 'differ'],
     ['ends early', 'ab', 'EOF'],
-  ] as const)('notices an image that %s', async ([, received, says]) => {
+  ] as const)('notices an image that %s', async ([, received, message]) => {
     const paths = [join(directory, 'sent'), join(directory, 'received')] as const;
     writeFileSync(paths[0], 'abc');
     writeFileSync(paths[1], received);
-    await expect(checkSame(...paths, new AbortController().signal)).rejects.toThrow(says);
+    await expect(checkSame(...paths, new AbortController().signal)).rejects.toThrow(message);
   });
 
   test('leaves neither processes nor files behind when it is stopped', async () => {

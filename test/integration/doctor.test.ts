@@ -54,12 +54,12 @@ describe('quarry doctor', () => {
     ];
     expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toEqual([]);
     expect(outcome.code).toBe({ ok: 0, warning: 1, error: 2 }[health.level]);
-    expect(of(health, 'members')).toMatchObject([{ says: expect.stringContaining('1 other host') }]);
-    expect(of(health, 'versions')).toMatchObject([{ says: expect.stringContaining('all hosts') }]);
+    expect(of(health, 'members')).toMatchObject([{ message: expect.stringContaining('1 other host') }]);
+    expect(of(health, 'versions')).toMatchObject([{ message: expect.stringContaining('all hosts') }]);
     expect(of(health, 'clock')).toMatchObject([
-      { says: expect.stringContaining('agrees with the clock of the other host') },
+      { message: expect.stringContaining('agrees with the clock of the other host') },
     ]);
-    expect(of(health, 'reachability')).toMatchObject([{ says: expect.stringContaining('1 of 1 other host') }]);
+    expect(of(health, 'reachability')).toMatchObject([{ message: expect.stringContaining('1 of 1 other host') }]);
     expect((await readdir(node.directory)).filter((name) => name.startsWith('.doctor'))).toEqual([]);
   });
 
@@ -119,11 +119,11 @@ describe('quarry doctor', () => {
       const health = JSON.parse(String(stdout)) as HealthView;
       expect(status).toBe(2);
       expect(of(health, 'disk-space')).toMatchObject([
-        { level: 'error', says: expect.stringContaining('the disk is full') },
+        { level: 'error', message: expect.stringContaining('the disk is full') },
       ]);
       expect(of(health, 'file-system')).toMatchObject([
-        { level: 'warning', says: expect.stringContaining('tmpfs') },
-        { level: 'error', says: expect.stringContaining('ENOSPC') },
+        { level: 'warning', message: expect.stringContaining('tmpfs') },
+        { level: 'error', message: expect.stringContaining('ENOSPC') },
       ]);
     });
   });

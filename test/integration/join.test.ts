@@ -133,13 +133,13 @@ describe('quarry join', () => {
   test.for([
     ['a closed port', 'the port is closed', { addresses: ['/ip4/127.0.0.1/tcp/1'] }],
     ['another seeder at the address', 'not the expected seeder', { seeder: undefined }],
-  ] as const)('names %s, and changes nothing', async ([name, says, wrong]) => {
+  ] as const)('names %s, and changes nothing', async ([name, message, wrong]) => {
     const right = parseJoinToken(token);
     const stranger = (await createIdentity(systemRandom)).peerId;
     const bad = encodeJoinToken({ ...right, ...wrong, seeder: 'seeder' in wrong ? stranger : right.seeder });
     const config = await configure(name);
     const { code, err } = await runQuarry(['join', bad, '--config', config]);
-    expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining(says) });
+    expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining(message) });
     expect(existsSync(at(name, 'quarry.d'))).toBe(false);
     expect(existsSync(at(name, 'data'))).toBe(false);
   });
@@ -151,9 +151,9 @@ describe('quarry join', () => {
     const host = await start(await configure('other-key', own), 'node');
     await expect
       .poll(() => findings(host, 'connections'), { timeout: WITHIN_MS })
-      .toMatchObject([{ level: 'error', says: expect.stringContaining('different cluster keys') }]);
+      .toMatchObject([{ level: 'error', message: expect.stringContaining('different cluster keys') }]);
     expect(await findings(seeder, 'connections')).toMatchObject([
-      { level: 'warning', says: expect.stringContaining('127.0.0.1 tried to connect with another cluster key') },
+      { level: 'warning', message: expect.stringContaining('127.0.0.1 tried to connect with another cluster key') },
     ]);
     const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
     await expect(download).rejects.toThrow('different cluster keys');

@@ -74,9 +74,9 @@ describe('quarry scan', () => {
     [['scan', '.', '--sample', '0%'], '--sample is "0%"', 2],
     [['scan', '.', '--hosts', '3'], '--storm', 2],
     [['scan', '--origin', 'glance', '--origin-url', 'http://127.0.0.1:1'], 'Check that it runs', 4],
-  ] as const)('%s says what is wrong', async ([words, says, code]) => {
+  ] as const)('%s says what is wrong', async ([words, message, code]) => {
     const outcome = await runQuarry(words);
-    expect(outcome.err).toContain(says);
+    expect(outcome.err).toContain(message);
     expect(outcome.code).toBe(code);
   });
 

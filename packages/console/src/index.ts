@@ -200,7 +200,7 @@ export interface FindingView {
   readonly check: string;
   readonly level: FindingLevel;
   /** The result in one sentence. */
-  readonly says: string;
+  readonly message: string;
   /** What the operator should do. Empty: nothing. */
   readonly advice: string;
 }

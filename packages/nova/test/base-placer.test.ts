@@ -50,7 +50,7 @@ test('the doctor names what keeps a host from whole or lazy base files', async (
   const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}): Promise<string> => {
     const { baseDirectory, instancesPath: root } = host.nova;
     const findings = await checkBaseFiles(open(changes), { isLazy, hasSeeder, baseDirectory, root }, {});
-    return findings.map(({ says }) => says).join('\n');
+    return findings.map(({ message }) => message).join('\n');
   };
   expect(await check(false, true, { usesRsync: true })).toBe('this host is fit for whole base files');
   expect(await check(false, false, { locksFiles: false })).toMatch(/disable_process_locking.*\n.*trusts no seeder/);

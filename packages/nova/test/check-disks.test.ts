@@ -28,7 +28,7 @@ test('the doctor finds a host that can prepare disks', async () => {
 
 test('the doctor warns if the placer has a problem or does not run, and says how to start it', async () => {
   const silent = createPlacerClient({ socketPath: `${host.nova.instancesPath}/none` });
-  for (const placer of [silent, statusOf({ problems: [{ says: 'images_type is rbd', advice: 'Use qcow2.' }] })])
+  for (const placer of [silent, statusOf({ problems: [{ message: 'images_type is rbd', advice: 'Use qcow2.' }] })])
     expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, isLazy: false, hasSeeder: true }, {});
   expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });
@@ -60,6 +60,6 @@ test.for([
   );
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const api = createNovaApi({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2.1` });
-  const says = expect.stringContaining(level === 'ok' ? 'can be prepared' : 'is not version 2.1 of the Nova API');
-  expect(await checkDisks({ placer: statusOf(), nova: api }, {})).toMatchObject([{ level, says }]);
+  const message = expect.stringContaining(level === 'ok' ? 'can be prepared' : 'is not version 2.1 of the Nova API');
+  expect(await checkDisks({ placer: statusOf(), nova: api }, {})).toMatchObject([{ level, message }]);
 });

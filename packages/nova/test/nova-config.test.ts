@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { findConfigProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>
-  findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ says }) => says);
+  findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ message }) => message);
 
 test('the defaults are those of Nova, and fit', () => {
   expect(parseNovaConfig([''])).toEqual({

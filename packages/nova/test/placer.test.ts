@@ -101,7 +101,7 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     expect(await lookAtBase()).toMatchObject({ obstacle });
     await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED', message: obstacle });
     await expect(placer.lookAtOriginal({ image: original })).rejects.toThrow(obstacle);
-    expect((await placer.status()).problems.map(({ says }) => says)).toEqual([obstacle]);
+    expect((await placer.status()).problems.map(({ message }) => message)).toEqual([obstacle]);
   });
 
   test('is refused if Nova itself has chosen another format, whatever its configuration says', async () => {

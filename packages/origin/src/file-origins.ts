@@ -113,10 +113,10 @@ function checkId(ref: ImageRef, directory: string): string {
 
 function sizeError(record: OriginImage, actual: number, directory: string): OriginError {
   const details = { ref: record.ref, directory, expected: record.imageBytes, actual };
-  const says = `image ${record.ref} has ${record.imageBytes} bytes in Glance, but its file in ${directory} has ${actual}`;
+  const message = `image ${record.ref} has ${record.imageBytes} bytes in Glance, but its file in ${directory} has ${actual}`;
   return actual < record.imageBytes
-    ? new OriginError('ORIGIN_TRUNCATED', `${says}. The file is incomplete`, { details })
-    : new OriginError('ORIGIN_CHANGED', `${says}. The file belongs to another image`, { details });
+    ? new OriginError('ORIGIN_TRUNCATED', `${message}. The file is incomplete`, { details })
+    : new OriginError('ORIGIN_CHANGED', `${message}. The file belongs to another image`, { details });
 }
 
 /** How the files of a directory become images. */

@@ -85,7 +85,7 @@ function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
             <summary class="ok">{counted(passed.length, 'check')} passed on this host</summary>
             <ul>
               {passed.map((finding) => (
-                <li key={`${finding.check} ${finding.says}`}>
+                <li key={`${finding.check} ${finding.message}`}>
                   <code>{finding.check}</code> {findingText(finding)}
                 </li>
               ))}
@@ -97,6 +97,6 @@ function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
   );
 }
 
-function findingText({ says, advice }: Omit<FindingView, 'level'>): string {
-  return `${sentence(withShortPeers(says))} ${advice}`;
+function findingText({ message, advice }: Omit<FindingView, 'level'>): string {
+  return `${sentence(withShortPeers(message))} ${advice}`;
 }

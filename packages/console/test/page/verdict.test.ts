@@ -38,10 +38,13 @@ describe('the verdict', () => {
     [40, null, null, 'slow other hosts', 'The store is probably not the bottleneck', 'do not wait'],
     [0, 100, null, '', 'No data moves', 'sends nothing'],
     [40, null, null, '', 'No verdict', 'no limit'],
-  ] as const)('at %s B/s with limit %s and link %s, and the cause "%s": %s', ([rate, limit, link, cause, ...says]) => {
-    const verdict = currentVerdict(store(steady(rate), limit, link), [host({ cause })]);
-    expect(verdict).toMatchObject({ headline: says[0], reason: expect.stringContaining(says[1]) });
-  });
+  ] as const)(
+    'at %s B/s with limit %s and link %s, and the cause "%s": %s',
+    ([rate, limit, link, cause, ...message]) => {
+      const verdict = currentVerdict(store(steady(rate), limit, link), [host({ cause })]);
+      expect(verdict).toMatchObject({ headline: message[0], reason: expect.stringContaining(message[1]) });
+    },
+  );
 
   test('depends on the last seconds, without the time before the storm', () => {
     expect(currentVerdict(store([...steady(100), ...steady(10, 10)], 100), [host()]).kind).toBe('free');

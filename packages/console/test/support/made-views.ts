@@ -228,20 +228,20 @@ export function madeExplanation(fetch: FetchSummary): FetchExplanation {
 export const madeHealth: HealthView = {
   level: 'error',
   findings: [
-    { check: 'clock', level: 'ok', says: 'The clock is within 12 ms of that of the members.', advice: '' },
+    { check: 'clock', level: 'ok', message: 'The clock is within 12 ms of that of the members.', advice: '' },
     {
       check: 'disk-space',
       level: 'warning',
-      says: 'The store takes 92 % of its file system.',
+      message: 'The store takes 92 % of its file system.',
       advice: 'Lower store.maxBytes, or give it a file system of its own.',
     },
     {
       check: 'glance',
       level: 'error',
-      says: 'Glance at https://glance.example:9292 has not answered for 4 min.',
+      message: 'Glance at https://glance.example:9292 has not answered for 4 min.',
       advice: 'See whether it runs, and whether this host may reach it.',
     },
-    { check: 'members', level: 'ok', says: '1 000 members are known, 24 of them connected.', advice: '' },
+    { check: 'members', level: 'ok', message: '1 000 members are known, 24 of them connected.', advice: '' },
   ],
 };
 

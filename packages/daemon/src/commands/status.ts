@@ -200,10 +200,10 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
   const findings = (health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check));
   const found: Problem[] = [
-    ...findings.map(({ level, says, advice }) => ({ isError: level === 'error', text: says, advice })),
+    ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
     // without a connection, the daemon and the health check both report the reason
     ...warnings
-      .filter((text) => !findings.some(({ says }) => text.startsWith(says)))
+      .filter((text) => !findings.some(({ message }) => text.startsWith(message)))
       .map((text) => ({ isError: false, text, advice: '' })),
   ];
   const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });

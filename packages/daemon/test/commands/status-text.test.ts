@@ -159,9 +159,9 @@ test('a node in trouble shows errors first, with what to do', () => {
   const health: StatusReport['health'] = {
     level: 'error',
     findings: [
-      { check: 'clock', level: 'ok', says: 'the clock is right', advice: '' },
-      { check: 'zone', level: 'warning', says: 'no other host is in the zone "rack-2"', advice: 'Check node.zone.' },
-      { check: 'disk-space', level: 'error', says: 'the disk is full', advice: 'Run "quarry gc --max SIZE".' },
+      { check: 'clock', level: 'ok', message: 'the clock is right', advice: '' },
+      { check: 'zone', level: 'warning', message: 'no other host is in the zone "rack-2"', advice: 'Check node.zone.' },
+      { check: 'disk-space', level: 'error', message: 'the disk is full', advice: 'Run "quarry gc --max SIZE".' },
     ],
   };
   const status: DaemonStatus = {
@@ -192,24 +192,29 @@ quarry status --verbose shows addresses, limits and the other hosts.`);
 });
 
 test('a problem that the daemon and the health check report is shown once', () => {
-  const says = '192.0.2.2:4747 refuses the connection: the port is closed';
+  const message = '192.0.2.2:4747 refuses the connection: the port is closed';
   const advice = 'Start the seeder on that host.';
   const alone: DaemonStatus = {
     ...newNode,
-    warnings: [`${says}. ${advice}`, 'the index of the store was damaged'],
+    warnings: [`${message}. ${advice}`, 'the index of the store was damaged'],
     offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
   };
   const text = textOf(alone, {
     level: 'error',
     findings: [
-      { check: 'connections', level: 'error', says, advice },
-      { check: 'banned', level: 'warning', says: '1 banned host, the last one because: sent wrong data', advice: '' },
+      { check: 'connections', level: 'error', message, advice },
+      {
+        check: 'banned',
+        level: 'warning',
+        message: '1 banned host, the last one because: sent wrong data',
+        advice: '',
+      },
     ],
   });
   expect(text.split('refuses the connection')).toHaveLength(2);
   expect(text.split('sent wrong data')).toHaveLength(2);
   expect(text).toContain('warning: the index of the store was damaged');
-  expect(textOf(alone, undefined)).toContain(`warning: ${says}`);
+  expect(textOf(alone, undefined)).toContain(`warning: ${message}`);
 });
 
 test.for([

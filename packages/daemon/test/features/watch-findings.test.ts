@@ -12,7 +12,7 @@ test('a seeder is healthy only while it follows its origin', () => {
   expect(watchFindings({ held, lastPass: { ...pass, error: 'HTTP 401' }, images: [queued(2)] })).toMatchObject(
     ['HTTP 401', 'HTTP 503', 'held: 9 of 10'].map((text) => ({
       level: 'warning',
-      says: expect.stringContaining(text),
+      message: expect.stringContaining(text),
     })),
   );
 });

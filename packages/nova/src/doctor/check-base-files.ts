@@ -26,7 +26,7 @@ export async function checkBaseFiles(
 ): Promise<readonly Finding[]> {
   const { isLazy, baseDirectory, hasSeeder } = host;
   const problems: HostProblem[] = [];
-  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  const add = (message: string, advice: string): void => void problems.push({ message, advice });
   const status = await placer.status(options).catch((error: unknown) => {
     options.signal?.throwIfAborted();
     add(
@@ -50,18 +50,23 @@ export async function checkBaseFiles(
   );
   const lazyProblems = isLazy ? [...(status?.lazyProblems ?? []), ...(await findMountProblems(host))] : [];
   const warnings = (effect: string, found: readonly HostProblem[]): readonly Finding[] =>
-    found.map(({ says, advice }) => ({ check: 'base files', level: 'warning', says: `${effect}: ${says}`, advice }));
+    found.map(({ message, advice }) => ({
+      check: 'base files',
+      level: 'warning',
+      message: `${effect}: ${message}`,
+      advice,
+    }));
   const findings = [
     ...warnings('Nova downloads and converts each image', problems),
     ...warnings('this host is not fit for lazy base files', lazyProblems),
   ];
-  const says = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files`;
-  return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', says, advice: '' }];
+  const message = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files`;
+  return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', message, advice: '' }];
 }
 
 async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<readonly HostProblem[]> {
   const problems: HostProblem[] = [];
-  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  const add = (message: string, advice: string): void => void problems.push({ message, advice });
   const read = (path: string): Promise<string> => readFile(join(root, path), 'utf8').catch(() => '');
   const directory = await realpath(ownDirectoryIn(baseDirectory)).catch(() => ownDirectoryIn(baseDirectory));
   const mount = lazyMountPath(directory);

@@ -15,8 +15,8 @@ export async function checkDisks(
   const findings: Finding[] = [];
   const warn = (reason: string, advice: string): void => {
     options.signal?.throwIfAborted();
-    const says = `unshelved instances need a full download: ${reason}`;
-    findings.push({ check: 'unshelve', level: 'warning', says, advice });
+    const message = `unshelved instances need a full download: ${reason}`;
+    findings.push({ check: 'unshelve', level: 'warning', message, advice });
   };
   const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
   if (status?.problems.length !== 0) warn('the placer cannot write base files', 'Repair the check "base files".');
@@ -33,8 +33,8 @@ export async function checkDisks(
       'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it.',
     );
   if (findings.length > 0) return findings;
-  const says = 'disks of unshelved instances can be prepared on this host';
-  return [{ check: 'unshelve', level: 'ok', says, advice: '' }];
+  const message = 'disks of unshelved instances can be prepared on this host';
+  return [{ check: 'unshelve', level: 'ok', message, advice: '' }];
 }
 
 /** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */

@@ -2,7 +2,7 @@
 export interface Finding {
   readonly check: string;
   readonly level: 'ok' | 'warning';
-  readonly says: string;
+  readonly message: string;
   /** Empty if there is nothing to do. */
   readonly advice: string;
 }

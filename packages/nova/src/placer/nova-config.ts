@@ -101,7 +101,7 @@ const SERVICE = 'quarry-placer.service';
 export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
   const problems: HostProblem[] = [];
-  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  const add = (message: string, advice: string): void => void problems.push({ message, advice });
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
@@ -129,7 +129,7 @@ export async function findProblems(nova: NovaConfig): Promise<readonly HostProbl
 /** Why base files cannot be links on this host. */
 export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
   const problems: HostProblem[] = [];
-  const add = (says: string, advice: string): void => void problems.push({ says, advice });
+  const add = (message: string, advice: string): void => void problems.push({ message, advice });
   if (usesRsync)
     add('Nova copies base files with rsync, which skips links', 'Set remote_filesystem_transport=ssh in [libvirt].');
   // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
@@ -153,7 +153,7 @@ export async function isLazyMounted(baseDirectory: string, root = '/'): Promise<
 }
 
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
-  const problem = (says: string, advice: string): readonly HostProblem[] => [{ says, advice }];
+  const problem = (message: string, advice: string): readonly HostProblem[] => [{ message, advice }];
   try {
     const { type } = await statfs(instancesPath);
     const network = NETWORK_FILE_SYSTEMS.get(type);

@@ -111,7 +111,7 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
   if (await exists(files.base)) return { stage: 'cached', baseDirectory };
   if (!busy.has(image)) await removeDownloadLock(files.part);
   if ((await findLockHolder(nova, files.base)) === undefined)
-    return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.says };
+    return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.message };
   const isLimited = diskFormat === 'vmdk' && nova.limitsVmdk;
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (isLimited ? LIMITED_VMDK : undefined);
   return {
@@ -127,7 +127,7 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
 
 async function findLazyObstacle(nova: NovaConfig): Promise<string | undefined> {
   const [problem] = await findLazyProblems(nova);
-  if (problem) return problem.says;
+  if (problem) return problem.message;
   return (await isLazyMounted(nova.baseDirectory)) ? undefined : 'quarry-files.service does not run';
 }
 

@@ -62,7 +62,7 @@ async function buildDisk({ nova, unused }: PlaceDeps, placement: Placement, disk
 /** Why no base file may be added for this image, as a clause. Undefined: it may. */
 export async function findAdditionObstacle({ nova, placed }: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
   const [problem] = await findProblems(nova);
-  if (problem) return problem.says;
+  if (problem) return problem.message;
   return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
 }
 

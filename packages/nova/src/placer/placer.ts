@@ -153,7 +153,7 @@ export interface PlacerStatus {
 
 export interface HostProblem {
   /** A clause without a full stop. */
-  readonly says: string;
+  readonly message: string;
   readonly advice: string;
 }
 

@@ -86,10 +86,11 @@ export function silentHosts({
 function findProblems(facts: OverviewFacts): FindingView[] {
   const { hosts, members, names, wallMs, self } = facts;
   const findings: FindingView[] = [];
-  const add = (check: string, of: readonly KnownHost[], says: string, advice: string): void => {
+  const add = (check: string, of: readonly KnownHost[], message: string, advice: string): void => {
     const list = of.slice(0, NAMED_HOSTS).map(({ peer, host }) => names.get(peer) || host || peer);
     const more = of.length > NAMED_HOSTS ? ` and ${of.length - NAMED_HOSTS} more` : '';
-    if (of.length > 0) findings.push({ check, level: 'warning', says: `${list.join(', ')}${more}: ${says}`, advice });
+    if (of.length > 0)
+      findings.push({ check, level: 'warning', message: `${list.join(', ')}${more}: ${message}`, advice });
   };
   add('silent-hosts', silentHosts(facts), 'not connected any more', 'Run "systemctl status quarry-node" there.');
   const failedOf = (host: KnownHost): number => totalsOf([host], wallMs, 1).failed;

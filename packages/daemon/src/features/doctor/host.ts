@@ -60,18 +60,18 @@ export interface MemberFacts {
 
 /** Creates the findings of one check. `check` is its name for scripts and the console. */
 export interface Findings {
-  readonly ok: (says: string) => FindingView;
+  readonly ok: (message: string) => FindingView;
   /** It works, but badly or not for long. */
-  readonly warning: (says: string, advice: string) => FindingView;
+  readonly warning: (message: string, advice: string) => FindingView;
   /** It does not work. */
-  readonly error: (says: string, advice: string) => FindingView;
+  readonly error: (message: string, advice: string) => FindingView;
 }
 
 export function findingsOf(check: string): Findings {
   return {
-    ok: (says) => ({ check, level: 'ok', says, advice: '' }),
-    warning: (says, advice) => ({ check, level: 'warning', says, advice }),
-    error: (says, advice) => ({ check, level: 'error', says, advice }),
+    ok: (message) => ({ check, level: 'ok', message, advice: '' }),
+    warning: (message, advice) => ({ check, level: 'warning', message, advice }),
+    error: (message, advice) => ({ check, level: 'error', message, advice }),
   };
 }
 

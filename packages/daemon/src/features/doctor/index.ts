@@ -138,13 +138,13 @@ async function examineNova({ config, clock, signal }: Session): Promise<readonly
 /** Hashes every chunk in the store. */
 async function examineChunks({ send }: Session): Promise<FindingView> {
   const { checkedBytes, badChunks } = await send(verifyStore);
-  const says = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
+  const message = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
   return badChunks.length === 0
-    ? { check: 'chunks', level: 'ok', says, advice: '' }
+    ? { check: 'chunks', level: 'ok', message, advice: '' }
     : {
         check: 'chunks',
         level: 'error',
-        says,
+        message,
         advice:
           'Quarry deleted the damaged chunks, and downloads them again when they are needed. Check the disk and the memory of this host',
       };
@@ -155,8 +155,8 @@ const MARKS: Readonly<Record<FindingView['level'], string>> = { ok: 'ok     ', w
 function toText({ findings }: HealthView, isVerbose: boolean): string {
   const count = (level: FindingView['level']): number => findings.filter((finding) => finding.level === level).length;
   const displayed = findings.filter(({ level, advice }) => isVerbose || level !== 'ok' || advice !== '');
-  const lines = displayed.flatMap(({ check, level, says, advice }) => [
-    `${MARKS[level]} ${check}: ${says}`,
+  const lines = displayed.flatMap(({ check, level, message, advice }) => [
+    `${MARKS[level]} ${check}: ${message}`,
     ...(advice === '' ? [] : [`        ${advice}`]),
   ]);
   const [errors, warnings] = [count('error'), count('warning')];

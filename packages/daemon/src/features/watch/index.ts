@@ -90,7 +90,7 @@ export function watchFindings({
   lastPass,
   images,
 }: Pick<WatchView, 'held' | 'lastPass' | 'images'>): FindingView[] {
-  const problems: (readonly [says: string, advice: string])[] = [];
+  const problems: (readonly [message: string, advice: string])[] = [];
   if (lastPass?.error !== undefined)
     problems.push([
       `cannot list the images of the origin, so this seeder sees no new or deleted image: ${lastPass.error}`,
@@ -107,7 +107,7 @@ export function watchFindings({
       `the watch is held: ${held.images} of ${held.ofKnown} images are missing in the origin, and this seeder keeps them`,
       'If they were deleted, run "quarry watch confirm". Otherwise check what the account of this seeder may see.',
     ]);
-  return problems.map(([says, advice]) => ({ check: 'watch', level: 'warning', says, advice }));
+  return problems.map(([message, advice]) => ({ check: 'watch', level: 'warning', message, advice }));
 }
 
 function addCommands(cli: Cli): void {

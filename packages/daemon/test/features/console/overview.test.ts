@@ -133,7 +133,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   await clock.advance(10_000);
   expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
   expect(second.overview().attention).toMatchObject([
-    { says: 'A: not connected any more' },
+    { message: 'A: not connected any more' },
     { check: 'host-warnings' },
   ]);
   const { length } = second.received;
@@ -161,7 +161,7 @@ test('prefetches and rehearsals take bytes from the store and deliver none; a la
   late.kill();
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
-  expect(seeder.overview().attention).toContainEqual(expect.objectContaining({ says: 'd: not connected any more' }));
+  expect(seeder.overview().attention).toContainEqual(expect.objectContaining({ message: 'd: not connected any more' }));
 });
 
 test.each([true, false])('a tracker learns names of images only if it is trusted (%s)', async (isTrusted) => {
@@ -170,7 +170,9 @@ test.each([true, false])('a tracker learns names of images only if it is trusted
   const node = await addHost(cluster, 'c', isTrusted ? {} : { trusted: [], bootstrap: ['A'] as never[] });
   void node.download(100, { isOk: false, cause: `no host has secret\n${'€'.repeat(999)}` });
   await cluster.clock.advance(8000);
-  expect(tracker.overview().attention).toContainEqual(expect.objectContaining({ says: 'c: 1 download failed today' }));
+  expect(tracker.overview().attention).toContainEqual(
+    expect.objectContaining({ message: 'c: 1 download failed today' }),
+  );
   expect(JSON.stringify(tracker.received).includes('secret')).toBe(isTrusted);
 });
 

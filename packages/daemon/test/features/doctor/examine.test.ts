@@ -52,7 +52,7 @@ describe('the doctor', () => {
   });
 
   test('also runs the checks of other features', async () => {
-    const finding = { check: 'of-a-feature', level: 'warning', says: 'a problem', advice: 'Solve it.' } as const;
+    const finding = { check: 'of-a-feature', level: 'warning', message: 'a problem', advice: 'Solve it.' } as const;
     const daemon = healthyDaemon({ checks: new Map([['of-a-feature', async () => [finding]]]) });
     expect(await findingsFor(ward.patient({}, { daemon }), 'of-a-feature')).toEqual([finding]);
   });
@@ -84,9 +84,9 @@ describe('the doctor', () => {
     const ill = findings.filter((finding) => finding.level !== 'ok' && !ofMachine.includes(finding.check));
     expect(ill).toEqual([]);
     expect(['ok', 'warning']).toContain(level);
-    for (const { check, says, advice, level: its } of findings) {
+    for (const { check, message, advice, level: its } of findings) {
       expect(check).toMatch(/^[a-z]+(-[a-z]+)*$/);
-      expect(says).not.toBe('');
+      expect(message).not.toBe('');
       expect(advice === '').toBe(its === 'ok');
     }
     expect(findings.map(({ check }) => check)).toEqual(
@@ -97,7 +97,7 @@ describe('the doctor', () => {
   test.each([
     [0o644, 'other users may read'],
     [0o600, 'no cluster key at'],
-  ])('finds a cluster key that is not as it must be (mode %o)', async (mode, says) => {
+  ])('finds a cluster key that is not as it must be (mode %o)', async (mode, message) => {
     const file = join(ward.directory, `key-${mode}`);
     if (mode === 0o644) {
       await writeFile(file, 'quarry-cluster-key-v1:whatever');
@@ -105,8 +105,8 @@ describe('the doctor', () => {
     }
     const [finding] = await findingsFor(ward.patient({ 'network.clusterKeyFile': file }), 'cluster-key');
     expect(finding).toMatchObject({ level: 'error' });
-    expect(finding?.says).toContain(says);
-    expect(finding?.says + finding!.advice).not.toContain('whatever');
+    expect(finding?.message).toContain(message);
+    expect(finding?.message + finding!.advice).not.toContain('whatever');
   });
 
   test('finds an identity that others may read', async () => {
@@ -114,7 +114,7 @@ describe('the doctor', () => {
     await mkdir(data, { mode: 0o700 });
     await writeFile(join(data, 'identity.key'), 'x', { mode: 0o644 });
     const [finding] = await findingsFor(ward.patient({ 'node.dataDirectory': data }), 'identity');
-    expect(finding).toMatchObject({ level: 'error', says: expect.stringContaining('mode 644') });
+    expect(finding).toMatchObject({ level: 'error', message: expect.stringContaining('mode 644') });
   });
 
   test('finds a port that is in use, and a daemon that does not answer', async () => {
@@ -125,14 +125,14 @@ describe('the doctor', () => {
     const [taken] = await findingsFor(ward.patient(flags), 'ports');
     expect(taken).toMatchObject({
       level: 'error',
-      says: expect.stringContaining(`127.0.0.1:${port} (network.listen): EADDRINUSE`),
+      message: expect.stringContaining(`127.0.0.1:${port} (network.listen): EADDRINUSE`),
     });
     expect(taken?.advice).toContain(`:${port}`);
     const running = ward.patient(flags, { daemon: healthyDaemon() });
     expect(await findingsFor(running, 'ports')).toMatchObject([{ level: 'ok' }]);
     await new Promise((resolve) => other.close(resolve));
     expect(await findingsFor(running, 'ports')).toMatchObject([
-      { level: 'error', says: expect.stringContaining('ECONNREFUSED') },
+      { level: 'error', message: expect.stringContaining('ECONNREFUSED') },
     ]);
   });
 
@@ -141,7 +141,7 @@ describe('the doctor', () => {
       ward.patient({ 'origin.kind': 'glance', 'origin.url': 'http://127.0.0.1:9' }),
       'glance',
     );
-    expect(gone).toMatchObject([{ level: 'error', says: expect.stringContaining('ECONNREFUSED') }]);
+    expect(gone).toMatchObject([{ level: 'error', message: expect.stringContaining('ECONNREFUSED') }]);
     const tokenFile = join(ward.directory, 'token');
     await writeFile(tokenFile, 'gAAAA-secret\n');
     const tokens: unknown[] = [];
@@ -156,7 +156,7 @@ describe('the doctor', () => {
     expect(findings.find(({ check }) => check === 'glance')).toMatchObject({ level: 'ok' });
     expect(JSON.stringify(findings)).not.toContain('gAAAA');
     const lost = await findingsFor(ward.patient({ ...flags, 'origin.tokenFile': `${tokenFile}.lost` }), 'glance-token');
-    expect(lost).toMatchObject([{ level: 'error', says: expect.stringContaining('origin.tokenFile') }]);
+    expect(lost).toMatchObject([{ level: 'error', message: expect.stringContaining('origin.tokenFile') }]);
   });
 
   test('finds a Glance that hangs, and does not hang with it', async () => {
@@ -167,7 +167,7 @@ describe('the doctor', () => {
     expect(level).toBe('error');
     expect(findings.find(({ check }) => check === 'glance')).toMatchObject({
       level: 'error',
-      says: expect.stringContaining('took longer'),
+      message: expect.stringContaining('took longer'),
     });
     expect(findings.find(({ check }) => check === 'cluster-key')).toMatchObject({ level: 'ok' });
   });
@@ -192,7 +192,7 @@ describe('the doctor', () => {
   test('finds what is missing among the members: everybody, a zone, a grantor, a publisher, a version', async () => {
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
     expect(await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon() }), 'members')).toMatchObject([
-      { level: 'error', says: 'no other host is connected' },
+      { level: 'error', message: 'no other host is connected' },
     ]);
     expect(
       await findingsFor(ward.patient(bootstrap, { daemon: healthyDaemon({ uptimeMs: 3000 }) }), 'members'),
@@ -212,7 +212,7 @@ describe('the doctor', () => {
     const { findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: false });
     const warnings = findings.filter(({ level }) => level === 'warning').map(({ check }) => check);
     expect(warnings).toEqual(expect.arrayContaining(['zone', 'versions', 'trust']));
-    expect(findings.filter(({ check }) => check === 'budget').map(({ says }) => says)).toEqual([
+    expect(findings.filter(({ check }) => check === 'budget').map(({ message }) => message)).toEqual([
       expect.stringContaining('no host assigns'),
       expect.stringContaining('4.77 MiB/s'),
     ]);
@@ -222,10 +222,10 @@ describe('the doctor', () => {
     const tracker = { peer: PEER, host: 'compute-3', isFallback: false };
     const found = (more: object, check: string) =>
       findingsFor(ward.patient({}, { daemon: healthyDaemon({ members: [member({})], tracker, ...more }) }), check);
-    expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', says: 'compute-3 is the tracker' }]);
+    expect(await found({}, 'tracker')).toMatchObject([{ level: 'ok', message: 'compute-3 is the tracker' }]);
     expect(await found({ tracker: { ...tracker, isFallback: true } }, 'tracker')).toMatchObject([{ level: 'warning' }]);
     expect(await found({ setAside: [{ host: 'compute-9', reason: 'it is slow' }] }, 'set-aside')).toMatchObject([
-      { level: 'warning', says: 'compute-9 is not used for now: it is slow' },
+      { level: 'warning', message: 'compute-9 is not used for now: it is slow' },
     ]);
   });
 
@@ -240,8 +240,8 @@ describe('the doctor', () => {
     });
     const found = await findingsFor(ward.patient({}, { daemon }), 'connections');
     expect(found).toMatchObject([
-      { level: 'error', says: 'the seeder at 10.0.0.5:4747 and this host have different cluster keys' },
-      { level: 'warning', says: '10.0.0.7 tried to connect with another cluster key 12.0 s ago' },
+      { level: 'error', message: 'the seeder at 10.0.0.5:4747 and this host have different cluster keys' },
+      { level: 'warning', message: '10.0.0.7 tried to connect with another cluster key 12.0 s ago' },
     ]);
   });
 
@@ -256,7 +256,7 @@ describe('the doctor', () => {
       },
     });
     expect(await findingsFor(ward.patient({}, { daemon }), 'budget')).toMatchObject([
-      { level: 'ok', says: expect.stringContaining('all hosts together may read 9.54 MiB/s') },
+      { level: 'ok', message: expect.stringContaining('all hosts together may read 9.54 MiB/s') },
     ]);
   });
 
@@ -267,8 +267,10 @@ describe('the doctor', () => {
     const daemon = healthyDaemon({
       members,
     });
-    const says = (await findingsFor(ward.patient({}, { daemon }), 'reachability', true)).map((finding) => finding.says);
-    expect(says).toEqual([expect.stringContaining('cannot connect to 6 of 6 other hosts')]);
+    const message = (await findingsFor(ward.patient({}, { daemon }), 'reachability', true)).map(
+      (finding) => finding.message,
+    );
+    expect(message).toEqual([expect.stringContaining('cannot connect to 6 of 6 other hosts')]);
     const bootstrap = { 'network.bootstrap': `/ip4/127.0.0.1/tcp/9/p2p/${PEER}` };
     expect(await findingsFor(ward.patient(bootstrap), 'bootstrap', true)).toMatchObject([{ level: 'error' }]);
   });
@@ -282,16 +284,16 @@ describe('the doctor', () => {
     };
     const patient = ward.patient(flags, { root: ward.directory });
     const exposed = await checkExposure(patient);
-    expect(exposed.map(({ says }) => says)).toEqual([
+    expect(exposed.map(({ message }) => message)).toEqual([
       expect.stringContaining('0.0.0.0:9292'),
       expect.stringContaining('glance.example.net'),
     ]);
     expect(await checkBudget(patient)).toMatchObject([
-      { level: 'warning', says: expect.stringContaining('4.88 KiB/s') },
+      { level: 'warning', message: expect.stringContaining('4.88 KiB/s') },
     ]);
     expect((await checkDisk(patient))[0]).toMatchObject({
       level: 'warning',
-      says: expect.stringContaining('store.maxBytes'),
+      message: expect.stringContaining('store.maxBytes'),
     });
   });
 
@@ -306,7 +308,7 @@ describe('the doctor', () => {
     expect(await findingsFor(ward.patient({}, { root }), 'kernel')).toMatchObject([
       {
         level: 'warning',
-        says: expect.stringContaining('net.ipv4.tcp_rmem'),
+        message: expect.stringContaining('net.ipv4.tcp_rmem'),
         advice: expect.stringContaining('sysctl -w'),
       },
     ]);
@@ -331,7 +333,7 @@ describe('the doctor', () => {
   test('finds an origin that is not there', async () => {
     const flags = { 'origin.kind': 'directory', 'origin.path': join(ward.directory, 'unmounted') };
     expect(await findingsFor(ward.patient(flags), 'origin')).toMatchObject([
-      { level: 'error', says: expect.stringContaining('ENOENT') },
+      { level: 'error', message: expect.stringContaining('ENOENT') },
     ]);
   });
 

@@ -41,10 +41,10 @@ test.for([
   ['endpoint_override = https://127.0.0.1:9292', 'error', 'the gateway is at'],
   [`${ADVICE}/image`, 'error', 'the gateway is at'],
   ['endpoint_override = http://127.0.0.1:1', 'error', 'ECONNREFUSED'],
-] as const)('%j is found, with the line that repairs it', async ([lines, level, says]) => {
+] as const)('%j is found, with the line that repairs it', async ([lines, level, message]) => {
   await write('nova.conf', `[glance]\n${lines}`);
   expect(await check()).toMatchObject([
-    { level, says: expect.stringContaining(says), advice: expect.stringContaining(ADVICE) },
+    { level, message: expect.stringContaining(message), advice: expect.stringContaining(ADVICE) },
   ]);
 });
 
@@ -62,13 +62,13 @@ test('another address is correct if it leads to a gateway, and not if Glance ans
   expect(await check()).toMatchObject([{ level: 'ok' }]);
   const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
   await write('nova.conf', `[glance]\nendpoint_override = ${glance}`);
-  expect(await check()).toMatchObject([{ level: 'warning', says: expect.stringContaining('another server') }]);
+  expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('another server') }]);
   await write('quarry.conf', '[quarry]');
   expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
 
 test('a host with the plug-in, without a gateway or without nova.conf needs no endpoint_override', async () => {
-  expect(await check()).toMatchObject([{ level: 'ok', says: expect.stringContaining('not checked') }]);
+  expect(await check()).toMatchObject([{ level: 'ok', message: expect.stringContaining('not checked') }]);
   await write('nova.conf', '');
   await write('quarry.conf', '[quarry]');
   expect(await check()).toMatchObject([{ level: 'ok' }]);

@@ -63,7 +63,7 @@ test.for([
   warnings.set('another topic', 'only for the status');
   warnings.set(topic, 'the reason', { forMs: 1000 });
   expect(checkWarnings(warnings)).toMatchObject([
-    { level: 'warning', says: 'the reason', advice: expect.stringContaining(advice) },
+    { level: 'warning', message: 'the reason', advice: expect.stringContaining(advice) },
   ]);
   await clock.advance(1000);
   expect(checkWarnings(warnings)).toEqual([]);

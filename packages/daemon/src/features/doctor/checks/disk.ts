@@ -105,22 +105,22 @@ export async function checkDiskSpeed(
     await rm(path, { force: true });
   }
   const rate = (written * 1000) / Math.max(1, clock.now() - beganMs);
-  const says = `the disk of the store writes ${formatRate(rate)} (test with ${written / BLOCK_BYTES} MiB)`;
+  const message = `the disk of the store writes ${formatRate(rate)} (test with ${written / BLOCK_BYTES} MiB)`;
   if (rate < BAD_BYTES_PER_SECOND)
     return [
       error(
-        says,
+        message,
         'Downloads cannot be faster than this disk. Check whether it is failing ("smartctl -a") or throttled (IOWriteBandwidthMax of the unit).',
       ),
     ];
   if (rate < SLOW_BYTES_PER_SECOND)
     return [
       warning(
-        says,
+        message,
         'A link of 1 Gbit/s receives 125 MB/s. Move node.dataDirectory to a faster disk, or accept slower downloads.',
       ),
     ];
-  return [ok(says)];
+  return [ok(message)];
 }
 
 /** statfs(2), `f_type`. */

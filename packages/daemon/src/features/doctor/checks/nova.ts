@@ -40,7 +40,7 @@ export async function checkNova(
   const withPlugIn = ok(`Nova is set to download images with the plug-in (${PLUG_IN_SETTINGS})`);
   const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
-  const bypassed = (says: string, what = advice): FindingView[] => [hasPlugIn ? withPlugIn : warning(says, what)];
+  const bypassed = (message: string, what = advice): FindingView[] => [hasPlugIn ? withPlugIn : warning(message, what)];
 
   if (valueOf('api_servers') !== '')
     return bypassed(

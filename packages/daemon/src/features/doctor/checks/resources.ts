@@ -56,13 +56,13 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
   if (limit !== undefined) {
     const whose = daemon ? 'the daemon' : 'this shell';
     const advice = 'Set LimitNOFILE=65536 in the unit. In a shell, run "ulimit -n 65536".';
-    const says = `${whose} may open ${limit} files and connections`;
+    const message = `${whose} may open ${limit} files and connections`;
     findings.push(
       limit < MIN_FDS && daemon
-        ? fds.error(says, advice)
+        ? fds.error(message, advice)
         : limit < FEW_FDS && daemon
-          ? fds.warning(says, advice)
-          : fds.ok(says),
+          ? fds.warning(message, advice)
+          : fds.ok(message),
     );
   }
   return findings;
@@ -114,9 +114,9 @@ export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): reado
   const { ok, warning, error } = findingsOf('clock');
   const evaluate = (aheadMs: number, than: string): FindingView => {
     const seconds = Math.round(Math.abs(aheadMs) / 1000);
-    const says = `the clock of this host is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
-    if (Math.abs(aheadMs) > BREAK_MS) return error(says, ADVICE);
-    return Math.abs(aheadMs) > WARN_MS ? warning(says, ADVICE) : ok(`the clock of this host agrees with ${than}`);
+    const message = `the clock of this host is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
+    if (Math.abs(aheadMs) > BREAK_MS) return error(message, ADVICE);
+    return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`the clock of this host agrees with ${than}`);
   };
   const findings: FindingView[] = [];
   if (glance.kind === 'answered' && glance.clockAheadMs !== undefined)

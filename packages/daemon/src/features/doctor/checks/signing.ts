@@ -33,8 +33,8 @@ const ADVICE = [
 
 export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly FindingView[] {
   return ADVICE.flatMap(({ topic, check, advice }) => {
-    const says = warnings.find(topic);
-    return says === undefined ? [] : [findingsOf(check).warning(says, advice)];
+    const message = warnings.find(topic);
+    return message === undefined ? [] : [findingsOf(check).warning(message, advice)];
   });
 }
 

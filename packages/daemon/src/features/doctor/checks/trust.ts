@@ -48,10 +48,10 @@ export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<r
       ok(`only the user of Quarry can read the cluster key. Its fingerprint must be ${fingerprint} on all hosts`),
     );
   } catch (cause) {
-    const says = messageOf(cause);
+    const message = messageOf(cause);
     findings.push(
       error(
-        says,
+        message,
         `All hosts need the same key in ${path}, and only the user of Quarry may read it. If others could read it, replace it on all hosts.`,
       ),
     );
