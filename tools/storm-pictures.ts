@@ -15,7 +15,7 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { chromium } from 'playwright-core';
-import { viewPaths } from '../packages/console/src/index.ts';
+import { summaryPaths } from '../packages/console/src/index.ts';
 import type { Overview } from '../packages/console/src/index.ts';
 import { CHROMIUM_LAUNCH } from '../test/browser/chromium-launch.ts';
 
@@ -69,7 +69,7 @@ function isInTheMiddle({ hosts }: Overview): boolean {
 
 async function watch(url: string, signal: AbortSignal): Promise<boolean> {
   while (!signal.aborted) {
-    const overview = await fetch(new URL(viewPaths.overview, url), { signal })
+    const overview = await fetch(new URL(summaryPaths.overview, url), { signal })
       .then(async (response) => (response.ok ? ((await response.json()) as Overview) : undefined))
       .catch(() => undefined);
     if (overview && isInTheMiddle(overview) && (await takePicture(url, 'console.png'))) return true;

@@ -5,12 +5,12 @@ import type { Page } from 'playwright-core';
 export const SECTIONS = ['overview', 'hosts', 'images', 'downloads', 'limits', 'audit'] as const;
 
 /** How a page is looked at. */
-export interface View {
+export interface Screen {
   readonly scheme: 'light' | 'dark';
   readonly widthPx: number;
 }
 
-export const VIEWS: readonly View[] = [
+export const SCREENS: readonly Screen[] = [
   { scheme: 'light', widthPx: 1280 },
   { scheme: 'dark', widthPx: 360 },
 ];

@@ -1,6 +1,6 @@
-import { viewPaths } from '@quarry/console';
-import type { SessionView } from '@quarry/console';
-import { routeOf, view, work } from '../../packages/daemon/src/control/control-call.ts';
+import { summaryPaths } from '@quarry/console';
+import type { SessionSummary } from '@quarry/console';
+import { query, routeOf, work } from '../../packages/daemon/src/control/control-call.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
 import {
   madeAudit,
@@ -12,7 +12,7 @@ import {
   madeLimits,
   madeOverview,
   madeTransfers,
-} from '../../packages/console/test/support/made-views.ts';
+} from '../../packages/console/test/support/made-summaries.ts';
 import { serveConsole } from './serve-console.ts';
 import type { ServedConsole } from './serve-console.ts';
 
@@ -34,7 +34,7 @@ export async function serveMadeConsole(of: {
 }): Promise<MadeConsole> {
   const cluster = madeCluster(of.members, Math.min(8, of.members));
   const [images, fetches] = [madeImages(of.images), madeFetches(of.fetches)];
-  const session: SessionView = {
+  const session: SessionSummary = {
     caller: 'tester',
     mayControl: of.mayControl,
     self: cluster.self,
@@ -51,19 +51,19 @@ export async function serveMadeConsole(of: {
     routeOf(work(path), ({ args }) => void changes.push(`${path} ${JSON.stringify(args)}`));
   const served = await serveConsole(
     [
-      routeOf(view(viewPaths.session), () => session),
-      routeOf(view(viewPaths.cluster), () => cluster),
-      routeOf(view(viewPaths.overview), () => madeOverview(of.hosts ?? Math.min(300, of.members))),
-      routeOf(view('/v1/images'), () => ({ event: 'done', result: images })),
-      routeOf(view(viewPaths.transfers), () => madeTransfers(of.transfers, Date.now())),
-      routeOf(view(viewPaths.clusterFetches), () => fetches),
-      routeOf(view<unknown, { rest: string }>(`${viewPaths.fetches}/*`), ({ args }) => {
+      routeOf(query(summaryPaths.session), () => session),
+      routeOf(query(summaryPaths.cluster), () => cluster),
+      routeOf(query(summaryPaths.overview), () => madeOverview(of.hosts ?? Math.min(300, of.members))),
+      routeOf(query('/v1/images'), () => ({ event: 'done', result: images })),
+      routeOf(query(summaryPaths.transfers), () => madeTransfers(of.transfers, Date.now())),
+      routeOf(query(summaryPaths.clusterFetches), () => fetches),
+      routeOf(query<unknown, { rest: string }>(`${summaryPaths.fetches}/*`), ({ args }) => {
         const fetch = fetches.find((each) => each.fetch === args.rest);
         return fetch && madeExplanation(fetch);
       }),
-      routeOf(view(viewPaths.health), () => madeHealth),
-      routeOf(view(`${viewPaths.copies}/*`), () => 3),
-      routeOf(view('/v1/audit'), () => ({ event: 'done', result: madeAudit })),
+      routeOf(query(summaryPaths.health), () => madeHealth),
+      routeOf(query(`${summaryPaths.copies}/*`), () => 3),
+      routeOf(query('/v1/audit'), () => ({ event: 'done', result: madeAudit })),
       ...['/v1/limits', '/v1/purge', '/v1/pause', '/v1/drain', '/v1/ban'].map(change),
     ],
     of.port,

@@ -4,7 +4,7 @@ import { answerControl } from '../../packages/daemon/src/control/answer-control.
 import { createRouteTable } from '../../packages/daemon/src/control/answer-control.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
 import { securityHeaders } from '../../packages/daemon/src/control/loopback-console.ts';
-import { loadPage, pageRoutes } from '../../packages/daemon/src/features/console/views.ts';
+import { loadPage, pageRoutes } from '../../packages/daemon/src/features/console/summaries.ts';
 
 export interface ServedConsole {
   readonly url: string;

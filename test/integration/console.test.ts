@@ -16,8 +16,8 @@ import { recorded, unshelved } from '../../packages/storm/test/support/recording
 import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
 import { CHROMIUM_LAUNCH } from '../browser/chromium-launch.ts';
 import { describeWithChromium } from '../browser/describe-with-chromium.ts';
-import { axeViolations, firstPaintMs, SECTIONS, showSection as show, VIEWS } from '../browser/look-at-console.ts';
-import type { View } from '../browser/look-at-console.ts';
+import { axeViolations, firstPaintMs, SECTIONS, showSection as show, SCREENS } from '../browser/look-at-console.ts';
+import type { Screen } from '../browser/look-at-console.ts';
 import { serveMadeConsole } from '../browser/made-console.ts';
 import type { MadeConsole } from '../browser/made-console.ts';
 import { createCluster } from './support/cluster.ts';
@@ -52,7 +52,7 @@ async function open<T>(
     scheme = 'light',
     widthPx = 1280,
     expected = /^$/,
-  }: Partial<View> & { readonly url: string; readonly expected?: RegExp },
+  }: Partial<Screen> & { readonly url: string; readonly expected?: RegExp },
   look: (page: Page) => Promise<T>,
 ): Promise<T> {
   const { origin } = new URL(url);
@@ -260,8 +260,8 @@ describeWithChromium('the console', () => {
     });
     afterAll(() => made?.close());
 
-    test.for(VIEWS)('axe finds nothing, and nothing scrolls sideways: $scheme, $widthPx px', async (view) => {
-      await open({ url: made.url, ...view }, async (page) => {
+    test.for(SCREENS)('axe finds nothing, and nothing scrolls sideways: $scheme, $widthPx px', async (screen) => {
+      await open({ url: made.url, ...screen }, async (page) => {
         for (const section of SECTIONS) {
           await show(page, section);
           if (section === 'hosts' || section === 'images') await page.locator('tbody button').first().click();

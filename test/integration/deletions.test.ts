@@ -85,8 +85,8 @@ describeWithOpenStack('deletions in a real Glance', () => {
     const { skipped } = (await seeder.client.call(listNow)).counts;
 
     for (const id of ids.slice(0, 12)) await alice.delete(id);
-    const view = await seeder.client.call(listNow);
-    expect([view.held, view.counts.skipped]).toEqual([undefined, skipped - 12]);
+    const summary = await seeder.client.call(listNow);
+    expect([summary.held, summary.counts.skipped]).toEqual([undefined, skipped - 12]);
     await writeFile(tokenFile, cloud.bob.token);
     await seeder.kill('SIGTERM');
     const demoted = await own.startSeeder([], [...origin, '--watch', '1h']);

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { chmod, copyFile, mkdir, readdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { HealthView } from '@quarry/console';
+import type { HealthSummary } from '@quarry/console';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeIf } from '../setup/describe-with.ts';
@@ -10,8 +10,8 @@ import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 
-const seen = ({ out }: Outcome): HealthView => JSON.parse(out) as HealthView;
-const of = (health: HealthView, check: string): HealthView['findings'] =>
+const seen = ({ out }: Outcome): HealthSummary => JSON.parse(out) as HealthSummary;
+const of = (health: HealthSummary, check: string): HealthSummary['findings'] =>
   health.findings.filter((finding) => finding.check === check);
 
 describe('quarry doctor', () => {
@@ -116,7 +116,7 @@ describe('quarry doctor', () => {
         daemonScript,
         ...words,
       ]);
-      const health = JSON.parse(String(stdout)) as HealthView;
+      const health = JSON.parse(String(stdout)) as HealthSummary;
       expect(status).toBe(2);
       expect(of(health, 'disk-space')).toMatchObject([
         { level: 'error', message: expect.stringContaining('the disk is full') },

@@ -5,7 +5,7 @@ import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
@@ -54,7 +54,7 @@ describe('quarry join', () => {
   };
   const showToken = async ({ config }: Host, ...flags: readonly string[]): Promise<string> =>
     (await runQuarry(['join', '--show', '--config', config, ...flags])).out.trim().replace('quarry join ', '');
-  const findings = async ({ client }: Host, check: string): Promise<readonly FindingView[]> =>
+  const findings = async ({ client }: Host, check: string): Promise<readonly Finding[]> =>
     (await client.call(examineHost, { isThorough: false })).findings.filter((finding) => finding.check === check);
 
   beforeAll(async () => {

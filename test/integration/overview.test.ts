@@ -1,8 +1,8 @@
 // The first page of the console, from real daemons with default settings.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { viewPaths } from '@quarry/console';
-import type { ClusterView, FetchSummary, Overview } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
+import type { ClusterSummary, FetchSummary, Overview } from '@quarry/console';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
@@ -34,7 +34,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
     return async <T>(path: string) => (await (await fetch(`${origin}${path}`, { headers })).json()) as T;
   };
   let get = await open('seeder');
-  const overview = () => get<Overview>(viewPaths.overview);
+  const overview = () => get<Overview>(summaryPaths.overview);
 
   // Each sample is rounded.
   const inImages = (bytes: number): number => Math.round((100 * bytes) / IMAGE_BYTES) / 100;
@@ -46,9 +46,9 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   const { saved } = await overview();
   expect(hosts).toMatchObject(nodes.map(() => ({ downloads: { running: 0, done: 1 }, totalBytes: IMAGE_BYTES })));
   expect(sum(Object.values(saved?.week.bytesBySource ?? {}))).toBe(2 * IMAGE_BYTES);
-  expect(await get<FetchSummary[]>(viewPaths.clusterFetches)).toMatchObject([{ image: 'base' }, { image: 'base' }]);
-  expect((await get<ClusterView>(viewPaths.cluster)).members.filter(({ figures }) => figures)).toHaveLength(3);
-  const ofNode = await (await open('a'))<Overview>(viewPaths.overview);
+  expect(await get<FetchSummary[]>(summaryPaths.clusterFetches)).toMatchObject([{ image: 'base' }, { image: 'base' }]);
+  expect((await get<ClusterSummary>(summaryPaths.cluster)).members.filter(({ figures }) => figures)).toHaveLength(3);
+  const ofNode = await (await open('a'))<Overview>(summaryPaths.overview);
   expect(ofNode).toMatchObject({ hosts: [{}], onlyThisHost: expect.stringContaining('quarry console') });
 
   await nodes[0].client.call(pause, {});

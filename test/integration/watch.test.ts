@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
-import type { WatchView } from '@quarry/seeder';
+import type { WatchSummary } from '@quarry/seeder';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { listImages } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow, showWatch } from '../../packages/daemon/src/features/watch/api.ts';
@@ -56,15 +56,15 @@ describeWithGlance('a seeder that watches a real Glance', () => {
       [],
       ['--origin', 'glance', '--origin-url', glance.url, '--watch', every, '--watch-reads', String(READS)],
     );
-  const until = async (seeder: Member, isSo: (view: WatchView) => boolean): Promise<WatchView> => {
+  const until = async (seeder: Member, isSo: (summary: WatchSummary) => boolean): Promise<WatchSummary> => {
     const late = AbortSignal.timeout(WITHIN_MS);
     for (;;) {
-      const view = await seeder.client.call(showWatch, { limit: 0 }, { signal: late });
-      if (isSo(view)) return view;
+      const summary = await seeder.client.call(showWatch, { limit: 0 }, { signal: late });
+      if (isSo(summary)) return summary;
       await systemClock.sleep(20, { signal: late });
     }
   };
-  const isDone = ({ lastPass, counts, reads }: WatchView): boolean =>
+  const isDone = ({ lastPass, counts, reads }: WatchSummary): boolean =>
     lastPass !== undefined && counts.queued === 0 && reads.length === 0;
   /** What Glance was asked since the first `from` lines of its log. Whatever changes an image was this test. */
   const requested = async (
@@ -144,10 +144,10 @@ describeWithGlance('a seeder that watches a real Glance', () => {
 
     const changed = await logLength();
     await seeder.client.call(listNow);
-    const view = await until(seeder, isDone);
-    expect(view.lastPass).toMatchObject({ listed: IMAGES, dropped: 2 });
-    expect(view.lastPass).not.toHaveProperty('error');
-    expect(view.counts).toEqual({ queued: 0, seeded: IMAGES, skipped: 0 });
+    const summary = await until(seeder, isDone);
+    expect(summary.lastPass).toMatchObject({ listed: IMAGES, dropped: 2 });
+    expect(summary.lastPass).not.toHaveProperty('error');
+    expect(summary.counts).toEqual({ queued: 0, seeded: IMAGES, skipped: 0 });
     const second = await requested(changed);
     expect(second.data.toSorted()).toEqual([another, unfinished, unwanted].toSorted());
     // whether the images that the list lacks are deleted

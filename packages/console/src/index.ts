@@ -4,26 +4,26 @@
  * Addresses of what the console reads: GET, JSON. Times are Unix milliseconds, sizes bytes, rates bytes per second.
  * Null: no limit, or unknown.
  */
-export const viewPaths = {
-  session: '/v1/view/session',
-  overview: '/v1/view/overview',
-  cluster: '/v1/view/cluster',
+export const summaryPaths = {
+  session: '/v1/summary/session',
+  overview: '/v1/summary/overview',
+  cluster: '/v1/summary/cluster',
   /** Running downloads of this daemon, and of members that report theirs. */
-  transfers: '/v1/view/transfers',
+  transfers: '/v1/summary/transfers',
   /**
    * Ended downloads of one node, the latest first. `/<fetch>`: one of them with its explanation. `?host=<peer>`: those
    * of another node.
    */
-  fetches: '/v1/view/fetches',
+  fetches: '/v1/summary/fetches',
   /** Ended downloads of this daemon and of members that report theirs: the failed, the slowest and the latest ones. */
-  clusterFetches: '/v1/view/cluster-fetches',
-  health: '/v1/view/health',
+  clusterFetches: '/v1/summary/cluster-fetches',
+  health: '/v1/summary/health',
   /** `/<image>`: number of other compute hosts that have the rarest chunk of the image. Null: unknown. */
-  copies: '/v1/view/copies',
+  copies: '/v1/summary/copies',
 } as const;
 
 /** The current session, and the settings of an operator on the answering daemon. */
-export interface SessionView {
+export interface SessionSummary {
   /** Name of the token, or of the user on the unix socket. */
   readonly caller: string;
   /** Whether the caller may change anything. */
@@ -38,11 +38,11 @@ export interface SessionView {
   readonly startedAtMs: number;
   /** Reads from Glance are paused, and a seeder sends nothing. */
   readonly isPaused: boolean;
-  readonly limits: LimitsView;
+  readonly limits: Limits;
 }
 
 /** Limits in bytes per second, or number of reads. Null: no limit. */
-export interface LimitsView {
+export interface Limits {
   /** Limits on what this node sends to other nodes, and receives from them. */
   readonly uploadBytesPerSecond: number | null;
   readonly downloadBytesPerSecond: number | null;
@@ -81,20 +81,20 @@ export interface AuditEntry {
   readonly error?: { readonly code: string; readonly message: string };
 }
 
-export interface ClusterView {
+export interface ClusterSummary {
   /** Peer id of the daemon that answers. */
   readonly self: string;
   /** Peer id of the host that is the tracker. Null: the daemon is looking for one. */
   readonly tracker: string | null;
   /** Including this daemon. */
-  readonly members: readonly MemberView[];
+  readonly members: readonly MemberSummary[];
 }
 
 /** The state that an operator has set. */
 export type OwnState = 'ok' | 'draining' | 'paused';
 
 /** A member as the answering daemon knows it. */
-export interface MemberView {
+export interface MemberSummary {
   readonly peer: string;
   /** The name or address of the host. Empty: unknown. */
   readonly host: string;
@@ -135,7 +135,7 @@ export interface BytesBySource {
 export type WithHost<T extends { readonly node: string }> = T & { readonly host: string };
 
 /** A running download. */
-export interface TransferView {
+export interface TransferSummary {
   readonly fetch: string;
   readonly image: string;
   /** Peer id of the node that fetches. */
@@ -187,15 +187,15 @@ export interface FetchExplanation extends FetchSummary {
   }[];
 }
 
-export interface HealthView {
+export interface HealthSummary {
   /** The worst of the findings. */
   readonly level: FindingLevel;
-  readonly findings: readonly FindingView[];
+  readonly findings: readonly Finding[];
 }
 
 export type FindingLevel = 'ok' | 'warning' | 'error';
 
-export interface FindingView {
+export interface Finding {
   /** The name of the check: `disk-space`, `glance`, `clock`, ... */
   readonly check: string;
   readonly level: FindingLevel;
@@ -235,10 +235,10 @@ export interface Overview {
   /** The hosts of the running storm, or else of the last one. Hosts that have finished stay until the next storm. */
   readonly hosts: readonly HostProgress[];
   /**
-   * Problems of all hosts that `viewPaths.health` lacks: silent, paused and full hosts, and failed downloads. One
+   * Problems of all hosts that `summaryPaths.health` lacks: silent, paused and full hosts, and failed downloads. One
    * finding for each kind, never `ok`. Show both lists as one.
    */
-  readonly attention?: readonly FindingView[];
+  readonly attention?: readonly Finding[];
   /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
   readonly onlyThisHost?: string;
 }

@@ -85,7 +85,7 @@ interface Layout {
 }
 
 export function isQcow2(head: Uint8Array): boolean {
-  const view = viewOf(head);
+  const view = dataViewOf(head);
   return view.byteLength >= 8 && view.getUint32(0) === MAGIC && (view.getUint32(4) === 2 || view.getUint32(4) === 3);
 }
 
@@ -94,7 +94,7 @@ export function isQcow2(head: Uint8Array): boolean {
  * only fixed chunks can also be those of their guest view.
  */
 function hasLargeClusters(head: Uint8Array): boolean {
-  const clusterBits = head.length < V2_HEADER_BYTES ? 0 : viewOf(head).getUint32(20);
+  const clusterBits = head.length < V2_HEADER_BYTES ? 0 : dataViewOf(head).getUint32(20);
   return clusterBits <= MAX_CLUSTER_BITS && FIRST_L2_CLUSTER * 2 ** clusterBits >= limits.cutterHeadBytes;
 }
 
@@ -103,7 +103,7 @@ function hasLargeClusters(head: Uint8Array): boolean {
  * anything inconsistent: a table outside `head`, a misaligned offset or a reserved bit.
  */
 export function hasUncompressedClusters(head: Uint8Array, imageBytes: number): boolean {
-  const view = viewOf(head);
+  const view = dataViewOf(head);
   const layout = readLayout(view);
   if (layout === undefined) return false;
   let standardClusters = 0;
@@ -191,6 +191,6 @@ function clusterOffset({ high, low }: Entry, { clusterBytes }: Layout, imageByte
   return offset > 0 && offset % clusterBytes === 0 && offset < imageBytes ? offset : undefined;
 }
 
-function viewOf(bytes: Uint8Array): DataView {
+function dataViewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

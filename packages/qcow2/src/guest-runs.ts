@@ -36,7 +36,7 @@ const MAX_CLUSTER_BYTES = 2 * 2 ** 20;
  * @throws Qcow2Error QCOW2_UNSUPPORTED, also while `tables` is read; the errors of `file.read`
  */
 export async function readGuestRuns(file: Qcow2File): Promise<GuestRuns> {
-  const view = viewOf(await file.read(0, CLUSTER_BYTES));
+  const view = dataViewOf(await file.read(0, CLUSTER_BYTES));
   const header = parseHeader(view);
   if (header.clusterBytes < CLUSTER_BYTES || header.clusterBytes > MAX_CLUSTER_BYTES)
     throw unsupported('its clusters do not have 64 KiB to 2 MiB');
@@ -57,13 +57,13 @@ async function* readTables(file: Qcow2File, header: Header): AsyncGenerator<read
   };
   const bytesPerTable = (clusterBytes / ENTRY_BYTES) * clusterBytes;
   const tableCount = Math.ceil(virtualBytes / bytesPerTable);
-  const l1 = viewOf(await file.read(l1Offset, tableCount * ENTRY_BYTES));
+  const l1 = dataViewOf(await file.read(l1Offset, tableCount * ENTRY_BYTES));
   for (let at = 0; at < l1.byteLength; at += clusterBytes) use(l1Offset + at);
   for (let index = 0; index < tableCount; index += 1) {
     const offset = readEntry(l1, index);
     if (offset === 0) continue;
     use(offset);
-    yield runsOf(viewOf(await file.read(offset, clusterBytes)), index * bytesPerTable, header, use);
+    yield runsOf(dataViewOf(await file.read(offset, clusterBytes)), index * bytesPerTable, header, use);
   }
 }
 
@@ -90,6 +90,6 @@ function runsOf(table: DataView, start: number, header: Header, use: (offset: nu
   return runs;
 }
 
-function viewOf(bytes: Uint8Array): DataView {
+function dataViewOf(bytes: Uint8Array): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

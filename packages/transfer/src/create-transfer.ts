@@ -76,7 +76,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
       thread.send({ kind: 'rates', rates });
     },
     figures: () => ({
-      ...traffic.view(),
+      ...traffic.figures(),
       ...client.figures(),
       connections: countOf(counters, CONNECTIONS),
       refusedConnections: countOf(counters, REFUSED),

@@ -9,7 +9,10 @@ import { MAX_PEERS } from './thread-protocol.ts';
 export interface TrafficTable {
   /** Returns the counters for a new stream. Call `end` when the thread no longer writes them. */
   begin(stream: Stream): { readonly counters: Counters; end(): void };
-  view(): Omit<TransferFigures, 'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'>;
+  figures(): Omit<
+    TransferFigures,
+    'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'
+  >;
 }
 
 interface Stream {
@@ -57,7 +60,7 @@ export function createTrafficTable(isOtherZone: (peer: PeerId) => boolean): Traf
       };
       return { counters, end };
     },
-    view() {
+    figures() {
       for (const counters of running.keys()) update(counters);
       const { plain, zstd, decoded, crossZone, bulk, libp2p } = totals;
       return {

@@ -1,7 +1,7 @@
 import type { ComponentType, VNode } from 'preact';
 import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { viewPaths } from '../index.ts';
-import type { SessionView } from '../index.ts';
+import { summaryPaths } from '../index.ts';
+import type { SessionSummary } from '../index.ts';
 import type { ApiClient, ApiError, TokenStorage } from './api-client.ts';
 import { AuditSection } from './audit-section.tsx';
 import type { PageClock } from './browser-clock.ts';
@@ -11,8 +11,8 @@ import { HostsSection } from './hosts-section.tsx';
 import { ImagesSection } from './images-section.tsx';
 import { LimitsSection } from './limits-section.tsx';
 import { OverviewSection } from './overview-section.tsx';
-import { PageProvider, usePage, useView } from './page.tsx';
-import type { PageContext, View } from './page.tsx';
+import { PageProvider, usePage, useQuery } from './page.tsx';
+import type { PageContext, Query } from './page.tsx';
 
 interface Section {
   readonly name: string;
@@ -54,9 +54,9 @@ export function App(props: { client: ApiClient; clock: PageClock; token: TokenSt
 
 function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
   const outer = usePage();
-  const view = useView<SessionView>(viewPaths.session, SESSION_EVERY_MS);
+  const query = useQuery<SessionSummary>(summaryPaths.session, SESSION_EVERY_MS);
   const section = useSection();
-  const context = useMemo<PageContext>(() => ({ ...outer, session: view.value }), [outer, view.value]);
+  const context = useMemo<PageContext>(() => ({ ...outer, session: query.value }), [outer, query.value]);
   const main = useRef<HTMLElement>(null);
   useEffect(() => {
     if (document.title !== 'Quarry') main.current?.focus();
@@ -74,7 +74,7 @@ function Inside({ leave }: { leave: (() => void) | undefined }): VNode {
             </a>
           ))}
         </nav>
-        <Session view={view} />
+        <Session query={query} />
         {leave && (
           <button type="button" onClick={leave}>
             Sign out
@@ -102,8 +102,8 @@ function useSection(): Section {
 }
 
 /** Shows the daemon, and whether it still answers. */
-function Session({ view }: { view: View<SessionView> }): VNode {
-  const { value, error, atMs, again } = view;
+function Session({ query }: { query: Query<SessionSummary> }): VNode {
+  const { value, error, atMs, again } = query;
   return (
     <>
       {value && (

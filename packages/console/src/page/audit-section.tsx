@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import type { AuditEntry, Caller } from '../index.ts';
 import { formatDateTime } from './format.ts';
-import { ReadOnly, ViewContent, Table, usePage, useView } from './page.tsx';
+import { ReadOnly, QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 10_000;
@@ -32,13 +32,13 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
 export function AuditSection(): VNode {
   const { session } = usePage();
   /** The answer of a call that can take long. */
-  const view = useView<{ readonly result?: readonly AuditEntry[] }>(
+  const query = useQuery<{ readonly result?: readonly AuditEntry[] }>(
     session?.mayControl ? `/v1/audit?limit=${LINES}` : undefined,
     EVERY_MS,
   );
   if (session && !session.mayControl) return <ReadOnly />;
   return (
-    <ViewContent view={view} what="the audit log">
+    <QueryContent query={query} what="the audit log">
       {({ result = [] }) => (
         <Table
           label="Changes"
@@ -48,7 +48,7 @@ export function AuditSection(): VNode {
           textOf={(entry) => JSON.stringify(entry)}
         />
       )}
-    </ViewContent>
+    </QueryContent>
   );
 }
 

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../index.ts';
-import type { FetchExplanation, FetchSummary, TransferView, WithHost } from '../index.ts';
+import { summaryPaths } from '../index.ts';
+import type { FetchExplanation, FetchSummary, TransferSummary, WithHost } from '../index.ts';
 import {
   formatBytes,
   formatDateTime,
@@ -12,14 +12,14 @@ import {
   withShortPeers,
 } from './format.ts';
 import { sourcesText } from './host-progress.ts';
-import { ViewContent, Table, useView } from './page.tsx';
+import { QueryContent, Table, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 2000;
 const RECENT_EVERY_MS = 5000;
 const ONCE_MS = 600_000;
 
-type Running = WithHost<TransferView>;
+type Running = WithHost<TransferSummary>;
 type Ended = WithHost<FetchSummary>;
 
 const textOf = ({ image, host, node, zone }: Running | Ended): string => [image, host, node, zone].join(' ');
@@ -65,13 +65,13 @@ const ENDED: readonly Column<Ended>[] = [
 const keyOf = ({ node, fetch }: Running | Ended): string => `${node} ${fetch}`;
 
 export function DownloadsSection(): VNode {
-  const running = useView<readonly Running[]>(viewPaths.transfers, EVERY_MS);
-  const ended = useView<readonly Ended[]>(viewPaths.clusterFetches, RECENT_EVERY_MS);
+  const running = useQuery<readonly Running[]>(summaryPaths.transfers, EVERY_MS);
+  const ended = useQuery<readonly Ended[]>(summaryPaths.clusterFetches, RECENT_EVERY_MS);
   const [chosen, setChosen] = useState<Ended>();
   return (
     <>
       <h3>Running</h3>
-      <ViewContent view={running} what="the running downloads">
+      <QueryContent query={running} what="the running downloads">
         {(rows) =>
           rows.length === 0 ? (
             <p class="quiet">None.</p>
@@ -79,10 +79,10 @@ export function DownloadsSection(): VNode {
             <Table label="Running downloads" rows={rows} columns={RUNNING} keyOf={keyOf} textOf={textOf} />
           )
         }
-      </ViewContent>
+      </QueryContent>
       <h3>Recent</h3>
       {chosen && <Explanation key={keyOf(chosen)} fetch={chosen} />}
-      <ViewContent view={ended} what="recent downloads">
+      <QueryContent query={ended} what="recent downloads">
         {(rows) =>
           rows.length === 0 ? (
             <p class="quiet">None. This daemon only sees other hosts that have it in their trust.publishers.</p>
@@ -98,21 +98,21 @@ export function DownloadsSection(): VNode {
             />
           )
         }
-      </ViewContent>
+      </QueryContent>
     </>
   );
 }
 
 /** Says why a download took as long as it did. `quarry explain` prints the same, with a timeline. */
 function Explanation({ fetch }: { fetch: Ended }): VNode {
-  const path = `${viewPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
-  const view = useView<FetchExplanation>(path, ONCE_MS);
+  const path = `${summaryPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
+  const query = useQuery<FetchExplanation>(path, ONCE_MS);
   return (
     <section class="card" aria-label="Reasons for the duration">
       <h4>
         {fetch.image} on {hostName(fetch)}
       </h4>
-      <ViewContent view={view} what="the reasons for the duration">
+      <QueryContent query={query} what="the reasons for the duration">
         {({ words, waits, durationMs }) => (
           <>
             {words.map((text) => (
@@ -128,7 +128,7 @@ function Explanation({ fetch }: { fetch: Ended }): VNode {
             </ul>
           </>
         )}
-      </ViewContent>
+      </QueryContent>
     </section>
   );
 }

@@ -1,17 +1,17 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../index.ts';
-import type { ClusterView, MemberView } from '../index.ts';
+import { summaryPaths } from '../index.ts';
+import type { ClusterSummary, MemberSummary } from '../index.ts';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
-import { ReadOnly, ViewContent, Table, useChange, useView } from './page.tsx';
+import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 5000;
 
-const nameOf = ({ host, peer }: MemberView): string => hostName({ host, node: peer });
-const isOdd = ({ state }: MemberView): number => Number(state !== 'ok');
+const nameOf = ({ host, peer }: MemberSummary): string => hostName({ host, node: peer });
+const isOdd = ({ state }: MemberSummary): number => Number(state !== 'ok');
 
-const columnsFor = (tracker: string | null): readonly Column<MemberView>[] => [
+const columnsFor = (tracker: string | null): readonly Column<MemberSummary>[] => [
   { title: 'Host', show: nameOf, by: nameOf },
   { title: 'Role', show: ({ peer, role }) => (peer === tracker ? `${role}, tracker` : role), by: ({ role }) => role },
   { title: 'Zone', show: ({ zone }) => zone, by: ({ zone }) => zone },
@@ -39,15 +39,15 @@ const columnsFor = (tracker: string | null): readonly Column<MemberView>[] => [
 ];
 
 export function HostsSection(): VNode {
-  const view = useView<ClusterView>(viewPaths.cluster, EVERY_MS);
+  const query = useQuery<ClusterSummary>(summaryPaths.cluster, EVERY_MS);
   const [chosen, setChosen] = useState<string>();
   return (
-    <ViewContent view={view} what="the hosts">
+    <QueryContent query={query} what="the hosts">
       {({ members, self, tracker }) => {
         const member = members.find(({ peer }) => peer === chosen);
         return (
           <>
-            {member && <Host key={member.peer} member={member} isSelf={member.peer === self} again={view.again} />}
+            {member && <Host key={member.peer} member={member} isSelf={member.peer === self} again={query.again} />}
             <Table
               label="Hosts"
               rows={members.toSorted((a, b) => isOdd(b) - isOdd(a))}
@@ -60,12 +60,12 @@ export function HostsSection(): VNode {
           </>
         );
       }}
-    </ViewContent>
+    </QueryContent>
   );
 }
 
 /** The changes that an operator can make to a host. */
-function Host({ member, isSelf, again }: { member: MemberView; isSelf: boolean; again: () => void }): VNode {
+function Host({ member, isSelf, again }: { member: MemberSummary; isSelf: boolean; again: () => void }): VNode {
   const { peer, role, state, reason } = member;
   const change = useChange(again);
   const name = nameOf(member);

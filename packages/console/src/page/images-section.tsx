@@ -1,9 +1,9 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { viewPaths } from '../index.ts';
+import { summaryPaths } from '../index.ts';
 import type { ImageListing } from '../index.ts';
 import { formatBytes } from './format.ts';
-import { ReadOnly, ViewContent, Table, useChange, useView } from './page.tsx';
+import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 /** The daemon reads the chunk list of every image for this. */
@@ -27,13 +27,13 @@ const COLUMNS: readonly Column<ImageListing>[] = [
 
 export function ImagesSection(): VNode {
   /** The answer of a call that can take long. */
-  const view = useView<{ readonly result?: readonly ImageListing[] }>('/v1/images?byDemand=true', EVERY_MS);
+  const query = useQuery<{ readonly result?: readonly ImageListing[] }>('/v1/images?byDemand=true', EVERY_MS);
   const [chosen, setChosen] = useState<ImageListing>();
   return (
-    <ViewContent view={view} what="the images">
+    <QueryContent query={query} what="the images">
       {({ result = [] }) => (
         <>
-          {chosen && <Image key={chosen.image} image={chosen} again={view.again} />}
+          {chosen && <Image key={chosen.image} image={chosen} again={query.again} />}
           <Table
             label="Images"
             rows={result}
@@ -45,13 +45,13 @@ export function ImagesSection(): VNode {
           />
         </>
       )}
-    </ViewContent>
+    </QueryContent>
   );
 }
 
 function Image({ image: { image, name }, again }: { image: ImageListing; again: () => void }): VNode {
   const change = useChange(again);
-  const { value: copies } = useView<number | null>(`${viewPaths.copies}/${encodeURIComponent(image)}`, EVERY_MS);
+  const { value: copies } = useQuery<number | null>(`${summaryPaths.copies}/${encodeURIComponent(image)}`, EVERY_MS);
   const purge = (isClusterWide: boolean): void => {
     const where = isClusterWide ? 'all hosts' : 'this host';
     if (confirm(`Delete ${name} from ${where}? It stays in Glance.`))

@@ -1,10 +1,10 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { LimitsView } from '../index.ts';
+import type { Limits } from '../index.ts';
 import { formatCount, formatRate, parseRate } from './format.ts';
 import { ReadOnly, useChange, usePage } from './page.tsx';
 
-type LimitName = keyof LimitsView;
+type LimitName = keyof Limits;
 
 const LIMITS: readonly { readonly name: LimitName; readonly title: string; readonly isOfCluster: boolean }[] = [
   { name: 'originBytesPerSecond', title: 'Reads from Glance, all hosts together', isOfCluster: true },

@@ -1,11 +1,11 @@
 import type { VNode } from 'preact';
-import { viewPaths } from '../index.ts';
-import type { FindingView, HealthView, HostProgress, Overview, OriginTraffic } from '../index.ts';
+import { summaryPaths } from '../index.ts';
+import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '../index.ts';
 import type { Problem } from '../report.ts';
 import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
 import { isRunning, slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
-import { ViewContent, usePage, useView } from './page.tsx';
+import { QueryContent, usePage, useQuery } from './page.tsx';
 import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
 import { OriginChart } from './origin-chart.tsx';
 import { ceilingOf, currentVerdict, ratesNow, useText } from './verdict.ts';
@@ -17,11 +17,11 @@ const MIN_CHART_MS = 30_000;
 
 /** The first page: whether the store is the bottleneck, what Quarry saves, problems, and the progress of the hosts. */
 export function OverviewSection(): VNode {
-  const view = useView<Overview>(viewPaths.overview, EVERY_MS);
+  const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
   return (
-    <ViewContent view={view} what="the overview">
+    <QueryContent query={query} what="the overview">
       {(overview) => <Picture overview={overview} />}
-    </ViewContent>
+    </QueryContent>
   );
 }
 
@@ -65,9 +65,9 @@ function recent(store: OriginTraffic, hosts: readonly HostProgress[]): OriginTra
 }
 
 /** Problems of the cluster, and the findings of `quarry doctor` on this host. */
-function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
+function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
   const { session } = usePage();
-  const health = useView<HealthView>(viewPaths.health, CHECKS_EVERY_MS);
+  const health = useQuery<HealthSummary>(summaryPaths.health, CHECKS_EVERY_MS);
   const findings = [...ofCluster, ...(health.value?.findings ?? [])];
   const passed = findings.filter(({ level }) => level === 'ok');
   const paused = 'This host is paused and does not read from Glance. A paused seeder also sends no data.';
@@ -79,7 +79,7 @@ function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
   ];
   return (
     <Attention problems={problems} isComplete={health.value !== undefined}>
-      <ViewContent view={health} what="the checks">
+      <QueryContent query={health} what="the checks">
         {() => (
           <details>
             <summary class="ok">{counted(passed.length, 'check')} passed on this host</summary>
@@ -92,11 +92,11 @@ function Checks({ ofCluster }: { ofCluster: readonly FindingView[] }): VNode {
             </ul>
           </details>
         )}
-      </ViewContent>
+      </QueryContent>
     </Attention>
   );
 }
 
-function findingText({ message, advice }: Omit<FindingView, 'level'>): string {
+function findingText({ message, advice }: Omit<Finding, 'level'>): string {
   return `${sentence(withShortPeers(message))} ${advice}`;
 }

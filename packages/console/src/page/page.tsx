@@ -1,8 +1,8 @@
-/** What all sections of the console use: the session, polled views, changes, and tables. */
+/** What all sections of the console use: the session, polled queries, changes, and tables. */
 import { createContext } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
 import { useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import type { SessionView } from '../index.ts';
+import type { SessionSummary } from '../index.ts';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';
@@ -13,7 +13,7 @@ import type { Polled, Poller } from './poller.ts';
 export interface PageContext {
   readonly client: ApiClient;
   readonly clock: PageClock;
-  readonly session: SessionView | undefined;
+  readonly session: SessionSummary | undefined;
   /** An error that concerns the whole page: the token is not valid any more, or the daemon does not answer. */
   readonly onError: (error: ApiError) => void;
 }
@@ -27,14 +27,14 @@ export function usePage(): PageContext {
   return context;
 }
 
-export interface View<T> extends Polled<T> {
+export interface Query<T> extends Polled<T> {
   readonly again: () => void;
 }
 
 const NOTHING: Polled<never> = { value: undefined, atMs: undefined, error: undefined, nextAtMs: undefined };
 
-/** Polls a view while the component is shown and the page is visible. Undefined: does not poll. */
-export function useView<T>(path: string | undefined, everyMs: number): View<T> {
+/** Polls a query while the component is shown and the page is visible. Undefined: does not poll. */
+export function useQuery<T>(path: string | undefined, everyMs: number): Query<T> {
   const { client, clock, onError } = usePage();
   const [polled, setPolled] = useState<Polled<T> & { readonly path?: string }>(NOTHING);
   const poller = useRef<Poller | undefined>(undefined);
@@ -60,13 +60,13 @@ export function useView<T>(path: string | undefined, everyMs: number): View<T> {
   return { ...(polled.path === path ? polled : NOTHING), again: () => poller.current?.now() };
 }
 
-/** Shows a view in all its states: loading, failed, outdated or current. */
-export function ViewContent<T>(props: {
-  view: View<T>;
+/** Shows a query in all its states: loading, failed, outdated or current. */
+export function QueryContent<T>(props: {
+  query: Query<T>;
   what: string;
   children: (value: T) => ComponentChildren;
 }): VNode {
-  const { value, error, atMs } = props.view;
+  const { value, error, atMs } = props.query;
   if (value === undefined) {
     if (error) return <p class="notice error">{sentence(error.message)}</p>;
     return (

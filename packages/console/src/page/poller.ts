@@ -1,7 +1,7 @@
 import { ApiError } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';
 
-/** The state of a view. */
+/** The state of a query. */
 export interface Polled<T> {
   /** The last value. It stays when a request fails. */
   readonly value: T | undefined;
@@ -14,7 +14,7 @@ export interface Polled<T> {
 }
 
 export interface Poller {
-  /** Requests the view now. */
+  /** Requests the query now. */
   now(): void;
   /** Stops polling while the page is hidden. */
   setVisible(isVisible: boolean): void;
@@ -28,10 +28,10 @@ export interface PollOptions<T> {
 }
 
 const MAX_PAUSE_MS = 30_000;
-/** Minimum timeout of a request. Views that are read rarely may take longer. */
+/** Minimum timeout of a request. Queries that are read rarely may take longer. */
 const TIMEOUT_MS = 10_000;
 
-/** Polls a view. After errors it polls less and less often. Without a valid token it stops. */
+/** Polls a query. After errors it polls less and less often. Without a valid token it stops. */
 export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poller {
   let [isVisible, isStopped, failures] = [true, false, 0];
   let polled: Polled<T> = { value: undefined, atMs: undefined, error: undefined, nextAtMs: undefined };

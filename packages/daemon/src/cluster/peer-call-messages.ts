@@ -8,9 +8,9 @@ import type { ProbeResult } from '@quarry/transfer';
 /** A record and a manifest. Enough for an image of 100 GB in any layout. */
 export const MAX_REPLICA_MESSAGE_BYTES: number = 8 * 1024 * 1024;
 export const MAX_REASON_BYTES = 255;
-export const MAX_VIEW_NAME_BYTES = 32;
+export const MAX_REPORT_NAME_BYTES = 32;
 export const MAX_QUERY_BYTES = 4096;
-export const MAX_VIEW_BYTES: number = 1024 * 1024;
+export const MAX_REPORT_BYTES: number = 1024 * 1024;
 
 /** The call `hold`. Both parts have the encoding of `@quarry/content`. */
 interface ReplicaMessage {
@@ -133,14 +133,14 @@ export const keepViewRequest: Message<KeepViewRequest> = pb.message<KeepViewRequ
   isRelease: [3, pb.bool],
 });
 
-/** The call `view`. The query and the answer are JSON. */
-interface ViewRequest {
-  readonly view: string;
+/** The call `report`. The query and the answer are JSON. */
+interface ReportRequest {
+  readonly report: string;
   readonly query: Uint8Array;
 }
 
-export const viewRequest: Message<ViewRequest> = pb.message<ViewRequest>('ViewRequest', {
-  view: [1, pb.text(MAX_VIEW_NAME_BYTES)],
+export const reportRequest: Message<ReportRequest> = pb.message<ReportRequest>('ReportRequest', {
+  report: [1, pb.text(MAX_REPORT_NAME_BYTES)],
   query: [2, pb.bytes(MAX_QUERY_BYTES)],
 });
 

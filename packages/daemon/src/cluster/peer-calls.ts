@@ -8,7 +8,7 @@ import { createGuestViewCalls } from './guest-view-calls.ts';
 import type { GuestViewCalls, GuestViewHandlers } from './guest-view-calls.ts';
 import { createReplicaCalls, serveReplicaCalls } from './replica-calls.ts';
 import type { ReplicaCalls, ReplicaHandlers } from './replica-calls.ts';
-import { MAX_QUERY_BYTES, MAX_VIEW_BYTES, MAX_VIEW_NAME_BYTES, viewRequest } from './peer-call-messages.ts';
+import { MAX_QUERY_BYTES, MAX_REPORT_BYTES, MAX_REPORT_NAME_BYTES, reportRequest } from './peer-call-messages.ts';
 
 export type { ReplicaAnswer, ReplicaRequest, ReplicaState } from './replica-calls.ts';
 
@@ -17,19 +17,19 @@ export interface PeerCalls extends ReplicaCalls, GuestViewCalls {
   handle(handlers: Partial<PeerHandlers>): void;
   /**
    * Asks a member for information about itself: unverified JSON of at most 1 MiB. Rejects with SWARM_REFUSED if the
-   * member does not trust this host or has no such view, and with SWARM_BAD_MESSAGE for invalid JSON.
+   * member does not trust this host or has no such report, and with SWARM_BAD_MESSAGE for invalid JSON.
    */
-  requestView(peer: PeerId, view: string, query: unknown, abortOptions?: AbortOptions): Promise<unknown>;
+  requestReport(peer: PeerId, report: string, query: unknown, abortOptions?: AbortOptions): Promise<unknown>;
   /** Sends an operator's request to the daemon of a member. */
   callMember(peer: PeerId, bytes: Uint8Array, abortOptions?: AbortOptions): Promise<Uint8Array>;
 }
 
 export interface PeerHandlers extends ReplicaHandlers, GuestViewHandlers {
   /**
-   * Answers a request for information about this host with JSON. Undefined: there is no such view, or the peer may not
+   * Answers a request for information about this host with JSON. Undefined: there is no such report, or the peer may not
    * see it. If it rejects, the peer does not learn the reason.
    */
-  readonly onView: (view: string, query: unknown, from: { readonly peer: PeerId } & Abortable) => Promise<unknown>;
+  readonly onReport: (report: string, query: unknown, from: { readonly peer: PeerId } & Abortable) => Promise<unknown>;
   /** Checks and answers an operator's request. If it rejects, the peer receives SWARM_UNREACHABLE. */
   readonly onMemberRequest: CallHandler;
 }
@@ -57,7 +57,7 @@ const noHandlers: PeerHandlers = {
   onRehearse: () => ({ kind: 'refused', reason: 'this host does not rehearse' }),
   rehearsalState: async () => ({ downloads: [], isRestored: false, peerBytes: 0, storeBytes: 0 }),
   onKeepView: async () => false,
-  onView: async () => undefined,
+  onReport: async () => undefined,
   onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
 };
 
@@ -70,11 +70,11 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
   };
 
   serveReplicaCalls(deps, handlers);
-  network.handle('view', { maxRequestBytes: 2 * MAX_QUERY_BYTES }, async ({ peer, bytes, signal }) => {
-    const { view, query } = viewRequest.decode(bytes);
-    const value = await handlers.onView(view, decodeJson(query), { peer, signal });
-    if (value === undefined) throw new SwarmError('SWARM_REFUSED', `no view ${view} for ${peer}`);
-    return encodeJson(value, MAX_VIEW_BYTES, `the view ${view}`);
+  network.handle('report', { maxRequestBytes: 2 * MAX_QUERY_BYTES }, async ({ peer, bytes, signal }) => {
+    const { report, query } = reportRequest.decode(bytes);
+    const value = await handlers.onReport(report, decodeJson(query), { peer, signal });
+    if (value === undefined) throw new SwarmError('SWARM_REFUSED', `no report ${report} for ${peer}`);
+    return encodeJson(value, MAX_REPORT_BYTES, `the report ${report}`);
   });
   const admits = createRequestLimit(deps.clock, CONTROL_LIMIT);
   network.handle('control', { maxRequestBytes: MAX_CONTROL_BYTES }, async (request) => {
@@ -85,11 +85,11 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
     handle: (chosen) => void Object.assign(handlers, chosen),
     ...createReplicaCalls(call),
     ...createGuestViewCalls(deps, call, handlers),
-    async requestView(peer, view, query, { signal } = {}) {
-      if (view === '' || Buffer.byteLength(view) > MAX_VIEW_NAME_BYTES)
-        throw new TypeError(`the name of a view must have 1 to ${MAX_VIEW_NAME_BYTES} bytes`);
-      const request = viewRequest.encode({ view, query: encodeJson(query, MAX_QUERY_BYTES, 'the query') });
-      return decodeJson(await call(peer, 'view', request, { signal, maxBytes: MAX_VIEW_BYTES }));
+    async requestReport(peer, report, query, { signal } = {}) {
+      if (report === '' || Buffer.byteLength(report) > MAX_REPORT_NAME_BYTES)
+        throw new TypeError(`the name of a report must have 1 to ${MAX_REPORT_NAME_BYTES} bytes`);
+      const request = reportRequest.encode({ report, query: encodeJson(query, MAX_QUERY_BYTES, 'the query') });
+      return decodeJson(await call(peer, 'report', request, { signal, maxBytes: MAX_REPORT_BYTES }));
     },
     callMember: (peer, bytes, { signal } = {}) => call(peer, 'control', bytes, { signal, maxBytes: MAX_CONTROL_BYTES }),
   };

@@ -1,5 +1,5 @@
 /** Current rates of this node: of all its traffic, and of each download. */
-import type { TransferView } from '@quarry/console';
+import type { TransferSummary } from '@quarry/console';
 import type { Clock } from '@quarry/runtime';
 import type { Fetcher } from '@quarry/tracker';
 
@@ -57,7 +57,7 @@ export function createRateRing<Name extends string>(
   };
 }
 
-export interface TransferViewsDeps {
+export interface TransferSummariesDeps {
   readonly clock: Clock;
   readonly self: { readonly peer: string; readonly zone: string };
   readonly fetches: Fetcher['fetches'];
@@ -74,12 +74,12 @@ interface Sample {
 }
 
 /** The downloads of this daemon. A rate covers the time since the last call; between calls nothing is counted. */
-export function createTransferViews(deps: TransferViewsDeps): () => readonly TransferView[] {
+export function createTransferSummaries(deps: TransferSummariesDeps): () => readonly TransferSummary[] {
   const { clock, self } = deps;
   const samples = new Map<number, readonly Sample[]>();
   return () => {
     const [nowMs, wallMs] = [clock.now(), clock.wallMs()];
-    const views: TransferView[] = [];
+    const summaries: TransferSummary[] = [];
     const fetches = deps.fetches();
     const running = new Set(fetches.map(({ id }) => id));
     for (const id of samples.keys()) if (!running.has(id)) samples.delete(id);
@@ -93,7 +93,7 @@ export function createTransferViews(deps: TransferViewsDeps): () => readonly Tra
       const rate = passedMs >= MIN_SAMPLE_MS ? ((fetchedBytes - (since?.bytes ?? 0)) * 1000) / passedMs : 0;
       const isNew = nowMs - (before.at(-1)?.atMs ?? -Infinity) >= MIN_SAMPLE_MS;
       samples.set(id, isNew ? [...before, { atMs: nowMs, bytes: fetchedBytes }] : before);
-      views.push({
+      summaries.push({
         fetch: String(id),
         image: label,
         node: self.peer,
@@ -107,6 +107,6 @@ export function createTransferViews(deps: TransferViewsDeps): () => readonly Tra
         etaMs: rate > 0 ? ((wantedBytes - fetchedBytes) * 1000) / rate : null,
       });
     }
-    return views;
+    return summaries;
   };
 }

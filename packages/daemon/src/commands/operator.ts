@@ -1,5 +1,5 @@
 /** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
-import type { LimitsView } from '@quarry/console';
+import type { Limits } from '@quarry/console';
 import { formatRate, printableData } from '@quarry/runtime';
 import { settingOf } from '../catalogue.ts';
 import { badOption, CliError } from '../cli/cli-error.ts';
@@ -9,13 +9,13 @@ import type { ConfirmFlags } from '../cli/confirm.ts';
 import type { Cli, GivenSettings, Names } from '../cli/feature-cli.ts';
 import { textTable } from '../cli/terminal.ts';
 import { finiteOrNull } from '../common/call-types.ts';
-import type { BannedPeer, ClusterReport, DrainView } from '../common/call-types.ts';
+import type { BannedPeer, ClusterReport, DrainSummary } from '../common/call-types.ts';
 import type { ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
 import { lazyFileLines } from './lazy-file-lines.ts';
 
 /** The text of `--help` for each limit. */
-const limitHelp: readonly (readonly [keyof LimitsView, string])[] = [
+const limitHelp: readonly (readonly [keyof Limits, string])[] = [
   ['uploadBytesPerSecond', 'What this host sends to others, such as 100MiB/s or unlimited'],
   ['downloadBytesPerSecond', 'What this host receives from others'],
   ['originBytesPerSecond', 'What all hosts together read from Glance'],
@@ -38,15 +38,15 @@ export function addLimits(cli: Cli): void {
     const request = { ...change, isClusterWide, isReset, node };
     // the status needs only the role `view`, so those callers can see the limits too
     const isChange = Object.values(request).some((value) => value !== undefined);
-    const now: LimitsView & { readonly cluster?: ClusterReport } = isChange
+    const now: Limits & { readonly cluster?: ClusterReport } = isChange
       ? await send(api.changeLimits, request)
       : (await send(api.showStatus)).limits;
-    await print(now, (view, names) =>
+    await print(now, (summary, names) =>
       [
-        `sending    ${rateText(view.uploadBytesPerSecond)}`,
-        `receiving  ${rateText(view.downloadBytesPerSecond)}`,
-        `origin     ${rateText(view.originBytesPerSecond)}, ${view.originReads ?? 'any number of'} reads, for all hosts together`,
-        ...(view.cluster ? [clusterLine(view.cluster, names)] : []),
+        `sending    ${rateText(summary.uploadBytesPerSecond)}`,
+        `receiving  ${rateText(summary.downloadBytesPerSecond)}`,
+        `origin     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'any number of'} reads, for all hosts together`,
+        ...(summary.cluster ? [clusterLine(summary.cluster, names)] : []),
       ].join('\n'),
     );
   });
@@ -81,14 +81,14 @@ export function addDrain(cli: Cli): void {
     const { node, wait } = flags;
     const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
     if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
-    let view = await send(api.drain, { node });
-    while (wait && !view.isSafe && (view.underWay > 0 || view.lazyFiles.length > 0)) {
-      terminal.note(...drainText(view).split('\n'));
+    let summary = await send(api.drain, { node });
+    while (wait && !summary.isSafe && (summary.underWay > 0 || summary.lazyFiles.length > 0)) {
+      terminal.note(...drainText(summary).split('\n'));
       await clock.sleep(ROUND_MS, { signal });
-      view = await send(api.continueDrain, { node });
+      summary = await send(api.continueDrain, { node });
     }
-    terminal.result(view, drainText);
-    if (wait && !view.isSafe)
+    terminal.result(summary, drainText);
+    if (wait && !summary.isSafe)
       throw new CliError(
         'CLI_INCOMPLETE',
         'Some images are only on the drained host, and no seeder copies them. If Glance has them, other hosts can read them there. The log shows which seeder refused, and why',
@@ -104,7 +104,7 @@ export function addDrain(cli: Cli): void {
   );
 }
 
-function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles }: DrainView): string {
+function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles }: DrainSummary): string {
   if (isSafe) return 'Drained: seeders have everything that this host has.';
   if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(printableData(lazyFiles)).join('; ')}`;
   return [

@@ -1,4 +1,4 @@
-import type { HealthView } from '@quarry/console';
+import type { HealthSummary } from '@quarry/console';
 import { counted, formatBytes, formatDuration, formatRate, isTimeout, printableData, within } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
@@ -68,7 +68,7 @@ async function readStatus({ send, terminal, clock, signal }: Session): Promise<S
 /** `health` is undefined if the checks took too long. */
 export interface StatusReport {
   readonly status: DaemonStatus;
-  readonly health: HealthView | undefined;
+  readonly health: HealthSummary | undefined;
 }
 
 interface Problem {
@@ -279,9 +279,9 @@ function detailLines(status: DaemonStatus): string[] {
   ];
 }
 
-function originLimitLines(view: DaemonStatus['originBudget'] | null): string[] {
-  if (!view) return ['Glance: no limit'];
-  const { budget, current } = view;
+function originLimitLines(summary: DaemonStatus['originBudget'] | null): string[] {
+  if (!summary) return ['Glance: no limit'];
+  const { budget, current } = summary;
   const reads = budget.reads === null ? '' : `, ${counted(budget.reads, 'read')} at once`;
   const own = current.bytesPerSecond;
   const now = own === 0 ? 'This host reads nothing from it now' : `This host reads ${formatRate(own)} now`;

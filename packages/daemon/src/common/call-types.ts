@@ -1,7 +1,7 @@
 /** What control calls of the core send and return. */
-import type { LimitsView, TransferView } from '@quarry/console';
+import type { Limits, TransferSummary } from '@quarry/console';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
-import type { LazyFileView } from '@quarry/files';
+import type { LazyFileSummary } from '@quarry/files';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
@@ -29,7 +29,7 @@ export interface AffectedImages {
 }
 
 /** Names of images by image id, and of hosts by peer id. Unnamed images and hosts are left out. */
-export interface NamesView {
+export interface NamesSummary {
   readonly images: Readonly<Record<string, string>>;
   readonly hosts: Readonly<Record<string, string>>;
 }
@@ -76,7 +76,7 @@ export interface ImageReceiver {
 }
 
 /** Limits that are missing do not change. */
-export type LimitsChange = { readonly [Name in keyof LimitsView]?: LimitsView[Name] | undefined };
+export type LimitsChange = { readonly [Name in keyof Limits]?: Limits[Name] | undefined };
 
 export interface FetchCounts {
   /** Plain, without the zeros of a signed image. */
@@ -122,9 +122,9 @@ export interface DaemonStatus {
   readonly zone: string;
   readonly uptimeMs: number;
   /** What the daemon does now. */
-  readonly activity: ActivityView;
+  readonly activity: ActivitySummary;
   /** The incomplete ones. */
-  readonly lazyFiles: readonly LazyFileView[];
+  readonly lazyFiles: readonly LazyFileSummary[];
   /** Downloads that ended today. */
   readonly today: DownloadTotals;
   /** What is wrong with this daemon or its host, in sentences. */
@@ -157,7 +157,7 @@ export interface DaemonStatus {
     readonly banned: readonly { readonly peer: string; readonly reason: string }[];
   };
   /** The host whose tracker this one uses, which may be this one. Null: it is looking for one. */
-  readonly tracker: TrackerView | null;
+  readonly tracker: TrackerSummary | null;
   /** Bytes of image data on the link, from and to nodes of other zones, since the daemon started. */
   readonly crossZone: { readonly receivedBytes: number; readonly sentBytes: number };
   /** Peers that this host has banned, or that its tracker has set aside. `host` is their name, or null if it is unknown. */
@@ -168,17 +168,17 @@ export interface DaemonStatus {
     readonly problem: string;
   }[];
   /** Traffic by kind of connection. */
-  readonly network: NetworkView;
+  readonly network: NetworkSummary;
   /** This node's part in the origin budget. Undefined: no limit. In JSON, a missing limit is null. */
-  readonly originBudget: OriginBudgetView | undefined;
-  readonly limits: LimitsView;
+  readonly originBudget: OriginBudgetSummary | undefined;
+  readonly limits: Limits;
   /** Changes by operators that are not in the configuration. */
-  readonly control: ControlView;
+  readonly control: ControlSummary;
   /** Why this seeder has not stopped yet. Undefined: it was not told to stop. */
   readonly leaving: LeaveStatus | undefined;
 }
 
-export interface TrackerView {
+export interface TrackerSummary {
   readonly peer: string;
   /** Name of the host. Empty: unknown. */
   readonly host: string;
@@ -203,11 +203,11 @@ export interface OriginReadProgress {
   readonly totalBytes: number;
 }
 
-export interface ActivityView {
+export interface ActivitySummary {
   /**
    * Downloads of images to this host. `name` is the name of the image in Glance, or its reference if that is unknown.
    */
-  readonly downloads: readonly (TransferView & { readonly name: string })[];
+  readonly downloads: readonly (TransferSummary & { readonly name: string })[];
   readonly reads: readonly (OriginReadProgress & { readonly name: string })[];
   readonly sentBytesPerSecond: number;
   /** From other hosts. */
@@ -217,7 +217,7 @@ export interface ActivityView {
 }
 
 /** Image data on the link since the daemon started, without encryption. */
-export interface NetworkView {
+export interface NetworkSummary {
   /** The data port that this node announces: `host:port`, or `:port` for any address of this node. */
   readonly bulkAddresses: readonly string[];
   /** Number of open connections, in both directions. */
@@ -230,7 +230,7 @@ export interface NetworkView {
   readonly libp2p: { readonly sentBytes: number; readonly receivedBytes: number };
 }
 
-export interface OriginBudgetView {
+export interface OriginBudgetSummary {
   /** Peer id of the tracker that grants the budget. Undefined: this node uses its own share. */
   readonly grantor: string | undefined;
   readonly budget: { readonly bytesPerSecond: number | null; readonly reads: number | null };
@@ -241,7 +241,7 @@ export interface OriginBudgetView {
 }
 
 /** Changes by operators that are not in the configuration. */
-export interface ControlView {
+export interface ControlSummary {
   /** Whether reads from the origin are paused, and a seeder sends nothing new. Survives restarts. */
   readonly isPaused: boolean;
   /** Whether the node refuses new images. Survives restarts. */
@@ -256,7 +256,7 @@ export interface ControlView {
 }
 
 /** Progress of a node that is being drained. */
-export interface DrainView {
+export interface DrainSummary {
   /** Whether another node has each chunk of this one, as far as known, and no lazy file is incomplete. */
   readonly isSafe: boolean;
   /** Number of packs with chunks that only this node has, and of these chunks. */
@@ -269,7 +269,7 @@ export interface DrainView {
   /** Packs that belong to no known image, so no node can be asked to take them. */
   readonly orphanPacks: number;
   /** The incomplete ones. */
-  readonly lazyFiles: readonly LazyFileView[];
+  readonly lazyFiles: readonly LazyFileSummary[];
 }
 
 /** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */
@@ -292,7 +292,7 @@ export interface BannedPeer {
   readonly sinceMs: number;
 }
 
-export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetView | undefined {
+export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetSummary | undefined {
   if (!quota) return undefined;
   const { grantor, limit, current, takenBytes } = quota;
   const budget = { bytesPerSecond: finiteOrNull(limit.bytesPerSecond), reads: finiteOrNull(limit.reads) };
@@ -300,7 +300,7 @@ export function originBudgetOf(quota: QuotaStatus | undefined): OriginBudgetView
 }
 
 /** Null means no limit: JSON has no Infinity. */
-export function limitsOf(rates: SwarmRates): LimitsView {
+export function limitsOf(rates: SwarmRates): Limits {
   return {
     uploadBytesPerSecond: finiteOrNull(rates.uploadBytesPerSecond),
     downloadBytesPerSecond: finiteOrNull(rates.downloadBytesPerSecond),

@@ -5,7 +5,7 @@ import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { amount, fromJson, tryParse } from '@quarry/runtime/schema';
 import type { Role } from '@quarry/tracker';
 import * as v from 'valibot';
-import type { MemberViews } from '../cluster/member-views.ts';
+import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
@@ -14,8 +14,8 @@ import type { Config } from '../config/config.ts';
 interface DemandDeps {
   readonly config: Config;
   readonly self: { readonly role: Role };
-  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestView'>;
-  readonly memberViews: Pick<MemberViews, 'provide'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport'>;
+  readonly memberReports: Pick<MemberReports, 'provide'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -48,7 +48,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
     what: 'the counts of image requests',
     content: () => ({ version: 1, images: counts.state(clock.wallMs()) }),
   });
-  deps.memberViews.provide('demand', () => ({ images: counts.top(MAX_REPORTED, clock.wallMs()) }));
+  deps.memberReports.provide('demand', () => ({ images: counts.top(MAX_REPORTED, clock.wallMs()) }));
   const reports = new Map<string, { readonly atMs: number; readonly images: ReadonlyMap<string, number> }>();
   /** Requests per day on all other hosts. */
   let reported: ReadonlyMap<string, number> = new Map();
@@ -67,7 +67,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
         swarm.members().filter(({ role }) => role === 'node'),
         { clock, signal },
         async ({ peer }, options) => {
-          const images = reportedCounts(await swarm.requestView(peer, 'demand', {}, options));
+          const images = reportedCounts(await swarm.requestReport(peer, 'demand', {}, options));
           reports.set(peer, { atMs: clock.now(), images });
         },
         ({ peer }, error) => logger.debug('a host did not report its requests', { peer, code: errorCode(error) }),

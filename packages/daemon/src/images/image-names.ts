@@ -8,7 +8,7 @@ import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { MemberViews } from '../cluster/member-views.ts';
+import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { createSaver } from '../common/state-file.ts';
@@ -123,8 +123,8 @@ const MAX_AGE_MS = 10_000;
 export function createImageNames(deps: {
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
-  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestView' | 'findRecords' | 'listRecords'>;
-  readonly memberViews: MemberViews;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport' | 'findRecords' | 'listRecords'>;
+  readonly memberReports: MemberReports;
   readonly trustsPeer: (peer: string) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -138,7 +138,7 @@ export function createImageNames(deps: {
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
     return named.slice(0, MAX_NAMES).map(([ref, name, , isOfUser = false]) => [imageRef(ref), name, isOfUser]);
   };
-  deps.memberViews.provide('names', publicNames, { isForAll: true });
+  deps.memberReports.provide('names', publicNames, { isForAll: true });
 
   const learn: ImageNames['learn'] = async ({ signal }) => {
     if (clock.now() - learnedAtMs < MAX_AGE_MS) return;
@@ -148,7 +148,7 @@ export function createImageNames(deps: {
       seeders,
       { clock, signal },
       async ({ peer }, abortOptions) => {
-        const answer = await swarm.requestView(peer, 'names', {}, abortOptions);
+        const answer = await swarm.requestReport(peer, 'names', {}, abortOptions);
         for (const [ref, name, isOfUser] of namesIn(answer)) labels.note(ref, { ...labels.of(ref), name, isOfUser });
       },
       ({ peer }, error) => logger.debug('a seeder did not send names of images', { peer, code: errorCode(error) }),

@@ -10,7 +10,7 @@ import { errorCode, normalName, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { SeededImages } from '@quarry/seeder/signing';
 import * as v from 'valibot';
-import type { MemberViews } from '../cluster/member-views.ts';
+import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { VersionOf } from './content-versions.ts';
@@ -36,8 +36,8 @@ export interface PublicListDeps {
   readonly glance: Pick<GlanceOrigin, 'listPublic'> | undefined;
   readonly seededImages: SeededImages;
   readonly versionOf: VersionOf;
-  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestView'>;
-  readonly memberViews: Pick<MemberViews, 'provide'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport'>;
+  readonly memberReports: Pick<MemberReports, 'provide'>;
   readonly trustsPeer: (peer: string) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -70,7 +70,7 @@ export function createPublicList(
 ): (name: string, abortOptions: Abortable) => Promise<PublicEntry[]> {
   const { self, swarm, clock, logger } = deps;
   const ownList = self.role === 'seeder' ? cached(clock, (abortOptions) => listOwn(deps, abortOptions)) : undefined;
-  if (ownList) deps.memberViews.provide('public', (_, abortOptions) => ownList(abortOptions), { isForAll: true });
+  if (ownList) deps.memberReports.provide('public', (_, abortOptions) => ownList(abortOptions), { isForAll: true });
   const findSeeders = (): string[] => [
     ...(ownList ? [self.peer] : []),
     ...swarm.members().flatMap(({ peer }) => (deps.trustsPeer(peer) ? peer : [])),
@@ -86,7 +86,7 @@ export function createPublicList(
     const ask = async (seeder: string): Promise<void> => {
       const member = swarm.members().find(({ peer }) => peer === seeder);
       const sent = await (member
-        ? swarm.requestView(member.peer, 'public', {}, abortOptions)
+        ? swarm.requestReport(member.peer, 'public', {}, abortOptions)
         : ownList?.(abortOptions));
       const { images, isComplete } = v.parse(sentList, sent);
       for (const [name, encoded, version] of images) {

@@ -34,7 +34,7 @@ function hostOf({ config, operator }: Parts): LazyFilesHost {
       const { freeBytes, totalBytes } = await readDiskRoom(directory);
       return Math.max(0, freeBytes - config.store.minFree * totalBytes);
     },
-    isDraining: () => operator.view().isDraining,
+    isDraining: () => operator.summary().isDraining,
   };
 }
 

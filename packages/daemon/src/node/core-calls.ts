@@ -4,7 +4,7 @@ import type { ImageRef, PackId } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';
 import { limitsOf, originBudgetOf } from '../common/call-types.ts';
-import type { ActivityView, DaemonStatus } from '../common/call-types.ts';
+import type { ActivitySummary, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { groupByVersion } from '../common/host-versions.ts';
 import * as api from '../control/control-api.ts';
@@ -32,7 +32,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
   const storeMaxBytes = deps.config.store.maxBytes;
   const startedMs = clock.now();
   metrics.onScrape(() => {
-    const { isPaused, isDraining } = operator.view();
+    const { isPaused, isDraining } = operator.summary();
     metrics.set('quarry_paused', Number(isPaused));
     metrics.set('quarry_draining', Number(isDraining));
     metrics.set('quarry_audit_failures_total', operator.audit.failures);
@@ -77,7 +77,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         role: self.role,
         zone: self.zone,
         uptimeMs: clock.now() - startedMs,
-        activity: activityView(deps),
+        activity: activitySummary(deps),
         lazyFiles,
         today: deps.history.totals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
@@ -94,7 +94,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
           peers: peers.map(({ peer }) => ({ peer, sentBytes: 0, receivedBytes: 0, ...transfer.peers.get(peer) })),
           banned: operator.banned.all.map(({ peer, reason }) => ({ peer, reason })),
         },
-        tracker: deps.trackerView(),
+        tracker: deps.trackerSummary(),
         originBudget: originBudgetOf(figures.quota),
         offenders: [
           ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
@@ -110,7 +110,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
           libp2p: transfer.libp2p,
         },
         limits: limitsOf(swarm.rates()),
-        control: operator.view(),
+        control: operator.summary(),
         leaving: figures.leaving,
       };
     }),
@@ -154,7 +154,7 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
       );
       return byDemand ? listed.toSorted((a, b) => b.perDay - a.perDay) : listed;
     }),
-    ...fetchRoutes({ ...deps, findImage, nameOf, isDraining: () => operator.view().isDraining }),
+    ...fetchRoutes({ ...deps, findImage, nameOf, isDraining: () => operator.summary().isDraining }),
     routeOf(api.seedImages, async ({ args, ...options }) => {
       if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
       const report = await seeding.seed(await deps.seedSources(textsOf(args, 'what'), options), options);
@@ -220,12 +220,12 @@ function storeRoutes(deps: Core): readonly ControlRoute[] {
   ];
 }
 
-function activityView({
+function activitySummary({
   rates,
   transfers,
   originReads,
   labels,
-}: Pick<Cluster, 'rates' | 'transfers'> & Pick<Images, 'originReads' | 'labels'>): ActivityView {
+}: Pick<Cluster, 'rates' | 'transfers'> & Pick<Images, 'originReads' | 'labels'>): ActivitySummary {
   const named = <T extends { readonly image: string }>(item: T): T & { readonly name: string } => ({
     ...item,
     name: labels.of(imageRef(item.image)).name,
@@ -255,7 +255,7 @@ async function packsOf({ catalog }: Disk, image: string): Promise<readonly PackI
  */
 export function createHealthCheck({ operator, expectsPeers, swarm }: Core): HealthCheck {
   return () => {
-    const problem = operator.view().isDraining
+    const problem = operator.summary().isDraining
       ? 'this host is being drained'
       : expectsPeers && swarm.members().length === 0
         ? 'no other host of the cluster is connected'

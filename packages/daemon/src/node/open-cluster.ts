@@ -2,11 +2,11 @@ import { parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { hostNames } from '../cluster/member-names.ts';
-import { createMemberFigures, createMemberViews } from '../cluster/member-views.ts';
+import { createMemberFigures, createMemberReports } from '../cluster/member-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { createRateRing, createTransferViews } from '../cluster/transfer-rates.ts';
-import type { TrackerView } from '../common/call-types.ts';
+import { createRateRing, createTransferSummaries } from '../cluster/transfer-rates.ts';
+import type { TrackerSummary } from '../common/call-types.ts';
 import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
 import { createPressureLog, createThreadReader } from '../fetch-records/pressure.ts';
 import type { MetricTable } from '../metrics/core-metrics.ts';
@@ -82,7 +82,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   };
   const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
-  const transfers = createTransferViews({ clock, self, fetches: () => swarm.fetches() });
+  const transfers = createTransferSummaries({ clock, self, fetches: () => swarm.fetches() });
 
   const names = new Map<string, string>();
   const namesNow = (): ReadonlyMap<string, string> => {
@@ -91,16 +91,16 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       names.set(peer, name);
     return names;
   };
-  const memberViews = createMemberViews({ clock, trusts: trustsPeer });
+  const memberReports = createMemberReports({ clock, trusts: trustsPeer });
   const ownFigures = createMemberFigures({
     ...deps,
     storeMaxBytes: config.store.maxBytes,
     swarm,
     rates,
-    operator: operator.view,
+    operator: operator.summary,
   });
   swarm.handle({
-    onView: (view, query, from) => memberViews.answer(view, query, from),
+    onReport: (report, query, from) => memberReports.answer(report, query, from),
     onBanned(peer, reason) {
       namesNow(); // a banned host is no member any more
       const seenAt = swarm.tracker()?.isTrusted && swarm.members().find((one) => one.peer === peer)?.seenAt;
@@ -117,7 +117,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     /** Running downloads of this node. */
     transfers,
     ownFigures,
-    memberViews,
+    memberReports,
     metrics,
     history,
     /** Lets the heap grow for some seconds. */
@@ -129,7 +129,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     /** Names of all hosts by peer id, also of hosts that left or are banned. */
     hostNames: namesNow,
     /** Null while this host is looking for a tracker. */
-    trackerView: (): TrackerView | null => {
+    trackerSummary: (): TrackerSummary | null => {
       const peer = swarm.tracker()?.peer;
       if (peer === undefined) return null;
       const isSeeder = peer === self.peer ? self.role === 'seeder' : trustsPeer(peer);

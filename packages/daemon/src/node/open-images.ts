@@ -87,7 +87,7 @@ export async function openImages(
 
   swarm.handle({
     mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
-    onReplicate: (request) => (operator.view().isDraining ? DRAINING : peerReplicas.replicate(request)),
+    onReplicate: (request) => (operator.summary().isDraining ? DRAINING : peerReplicas.replicate(request)),
     replicaState: (manifest) => peerReplicas.state(manifest),
     onRelease: (manifest, from) => peerReplicas.release(manifest, from),
     onTombstoned(ref, key, publishers) {

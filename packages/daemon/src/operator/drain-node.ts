@@ -5,7 +5,7 @@ import type { LazyFiles } from '@quarry/files';
 import type { Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type { SolePack } from '../cluster/find-sole.ts';
-import type { AffectedImages, DrainView } from '../common/call-types.ts';
+import type { AffectedImages, DrainSummary } from '../common/call-types.ts';
 import { replicateToSeeder, rankSeeders } from '../images/choose-targets.ts';
 import { affectedImages } from '../images/purge-images.ts';
 import type { AffectedDeps } from '../images/purge-images.ts';
@@ -75,7 +75,7 @@ export function createNodeDrain(deps: DrainNodeDeps) {
         (await findUncopied(deps, options)).unconfirmed.map(({ pack }) => pack),
         options,
       ),
-    async round({ isAnew = false, ...options }: AbortOptions & { readonly isAnew?: boolean }): Promise<DrainView> {
+    async round({ isAnew = false, ...options }: AbortOptions & { readonly isAnew?: boolean }): Promise<DrainSummary> {
       const { unconfirmed, found } = await findUncopied(deps, options);
       // other hosts can find a private image only by its hash, so without one it cannot be handed over
       const images = found.filter(({ record }) => record.domain === publicDomain || record.hash !== undefined);

@@ -2,7 +2,7 @@
  * Bans, the lock and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
  * is saved first and then applied, so it survives a restart.
  */
-import type { LimitsView } from '@quarry/console';
+import type { Limits } from '@quarry/console';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
@@ -98,15 +98,15 @@ interface LiveControlDeps {
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
   /** The configured limits. Null: none. */
-  readonly configured: () => Pick<LimitsView, 'originBytesPerSecond' | 'originReads'>;
+  readonly configured: () => Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
   readonly warnings: Warnings;
   readonly logger: Logger;
 }
 
 function createLiveControl(deps: LiveControlDeps) {
   const { self, swarm, state, settings, banned, audit, logger } = deps;
-  const limits = (): LimitsView => limitsOf(swarm.rates());
-  const setLimits = (change: LimitsChange): LimitsView => {
+  const limits = (): Limits => limitsOf(swarm.rates());
+  const setLimits = (change: LimitsChange): Limits => {
     const named = Object.entries(change).filter(([, value]) => value !== undefined);
     if (named.length > 0) {
       swarm.setRates(Object.fromEntries(named.map(([name, value]) => [name, value ?? Infinity])));

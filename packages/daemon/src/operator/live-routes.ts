@@ -1,17 +1,17 @@
-import type { LimitsView } from '@quarry/console';
+import type { Limits } from '@quarry/console';
 import { parsePeerId } from '@quarry/network';
 import type { AbortOptions, Logger } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';
 import type { Member, SettingChange } from '@quarry/tracker';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import type { BannedPeer, ClusterReport, ControlView, LimitsChange } from '../common/call-types.ts';
+import type { BannedPeer, ClusterReport, ControlSummary, LimitsChange } from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
 import type { StateFile } from '../common/state-file.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { NodeDrain } from './drain-node.ts';
-import { viewOf } from './operator-state.ts';
+import { summaryOf } from './operator-state.ts';
 import type { BannedPeers, SavedState, SettingFile } from './operator-state.ts';
 
 const MAX_REASON_BYTES = 255;
@@ -19,8 +19,8 @@ const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;
 
 /** The changes that both an operator and a setting of the cluster can make. */
 interface LiveChanges {
-  limits(): LimitsView;
-  setLimits(change: LimitsChange): LimitsView;
+  limits(): Limits;
+  setLimits(change: LimitsChange): Limits;
   checkPeer(peer: string): void;
   ban(peer: string, reason: string): Promise<void>;
   unban(peer: string): Promise<boolean>;
@@ -41,19 +41,19 @@ interface LiveRoutesDeps {
 /** What operators change while the daemon runs. Trusted nodes may call these, too. */
 export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   const { live, swarm, state, settings, banned, drain, logger } = deps;
-  const view = (): ControlView => viewOf(state.value, settings);
+  const summary = (): ControlSummary => summaryOf(state.value, settings);
   const setState = async (
     change: Partial<SavedState>,
     note: WorkOptions['note'],
     message: string,
-  ): Promise<ControlView> => {
-    note?.({ before: view() });
+  ): Promise<ControlSummary> => {
+    note?.({ before: summary() });
     await state.update((saved) => ({ ...saved, ...change }));
-    note?.({ after: view() });
+    note?.({ after: summary() });
     logger.info(message);
-    return view();
+    return summary();
   };
-  const setPaused = async (isPaused: boolean, note: WorkOptions['note']): Promise<ControlView> => {
+  const setPaused = async (isPaused: boolean, note: WorkOptions['note']): Promise<ControlSummary> => {
     const message = isPaused ? 'paused: this host does not read from Glance' : 'resumed';
     const after = await setState({ isPaused }, note, message);
     swarm.setPaused(isPaused);
@@ -92,12 +92,12 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     }),
     routeOf(api.previewDrain, ({ signal }) => drain.preview({ signal })),
     routeOf(api.continueDrain, async ({ signal }) => {
-      if (!view().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not being drained');
+      if (!summary().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not being drained');
       return await drain.round({ signal });
     }),
     routeOf(api.undrain, ({ note }) => setState({ isDraining: false }, note, 'this host takes new images again')),
     routeOf(api.lock, async ({ args, signal, note }) => {
-      note?.({ before: view() });
+      note?.({ before: summary() });
       if (args.isLocked === false) return await issue({ kind: 'unlock' }, { signal });
       // A host that was broken into may have connected under more than one peer id.
       for (const { peer, reason } of othersAtSameHost(banned.all, located()))
@@ -143,11 +143,7 @@ function limitsChange(args: { readonly [Name in keyof LimitsChange]?: unknown })
 }
 
 /** Sets the cluster's limits on reads from Glance. Omitted limits keep the value that this node has. */
-function budgetChange(
-  { isReset }: { readonly isReset?: unknown },
-  change: LimitsChange,
-  now: LimitsView,
-): SettingChange {
+function budgetChange({ isReset }: { readonly isReset?: unknown }, change: LimitsChange, now: Limits): SettingChange {
   if (change.uploadBytesPerSecond !== undefined || change.downloadBytesPerSecond !== undefined)
     throw new ControlError(
       'CONTROL_BAD_REQUEST',

@@ -4,7 +4,7 @@ import { decodeSetting, encodeSetting, subjectOf } from '@quarry/tracker';
 import type { ClusterSetting } from '@quarry/tracker';
 import * as v from 'valibot';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
-import type { BannedPeer, ControlView } from '../common/call-types.ts';
+import type { BannedPeer, ControlSummary } from '../common/call-types.ts';
 import { openStateFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
@@ -61,7 +61,7 @@ export async function openOperatorState(
     configured: () => limitsOf(configured),
     /** Replaces the configured limits. The caller applies them. */
     configure: (limits: Config['limits']): void => void (configured = limits),
-    view: (): ControlView => viewOf(state.value, settings),
+    summary: (): ControlSummary => summaryOf(state.value, settings),
     /** Whether the peer may connect. All may, unless an operator has locked the cluster. */
     admits(peer: string): boolean {
       const { admitted } = state.value;
@@ -81,7 +81,7 @@ export interface SavedState {
   readonly admitted?: readonly string[] | undefined;
 }
 
-export function viewOf({ isPaused, isDraining, admitted }: SavedState, { budget }: SettingFile): ControlView {
+export function summaryOf({ isPaused, isDraining, admitted }: SavedState, { budget }: SettingFile): ControlSummary {
   return { isPaused, isDraining, isLocked: admitted !== undefined, clusterBudget: budget ?? null };
 }
 
@@ -143,7 +143,7 @@ async function openSettingFile(directory: string, warnings: Warnings) {
       return [...all.values()];
     },
     /** The budget of the cluster. Undefined: each host uses the one of its configuration. Null stands for no limit. */
-    get budget(): NonNullable<ControlView['clusterBudget']> | undefined {
+    get budget(): NonNullable<ControlSummary['clusterBudget']> | undefined {
       const change = [...all.values()].find((setting) => setting.change.kind === 'budget')?.change;
       if (change?.kind !== 'budget') return undefined;
       return { bytesPerSecond: finiteOrNull(change.budget.bytesPerSecond), reads: finiteOrNull(change.budget.reads) };

@@ -12,7 +12,7 @@ import { createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKe
 import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { viewRequest } from '../../src/cluster/peer-call-messages.ts';
+import { reportRequest } from '../../src/cluster/peer-call-messages.ts';
 import { createPeerCalls } from '../../src/cluster/peer-calls.ts';
 import type { ReplicaRequest, ReplicaState, PeerHandlers } from '../../src/cluster/peer-calls.ts';
 
@@ -136,18 +136,18 @@ describe('a member that is asked to hold an image', () => {
   });
 });
 
-describe('a view', () => {
-  test('is sent to an authorised peer, and other peers cannot tell a refused view from an unknown one', async () => {
+describe('a report', () => {
+  test('is sent to an authorised peer, and other peers cannot tell a refused report from an unknown one', async () => {
     const { caller, target, curious } = await start({
-      onView: async (view, query, { peer }) =>
-        peer === caller.peer && view === 'fetches' ? [query, 'Zürich'] : undefined,
+      onReport: async (report, query, { peer }) =>
+        peer === caller.peer && report === 'fetches' ? [query, 'Zürich'] : undefined,
     });
     for (const query of [{ image: 'a' }, null])
-      expect(await caller.requestView(target.peer, 'fetches', query)).toEqual([query, 'Zürich']);
+      expect(await caller.requestReport(target.peer, 'fetches', query)).toEqual([query, 'Zürich']);
     const refusals = [
-      curious.requestView(target.peer, 'fetches', {}),
-      curious.requestView(target.peer, 'nothing', {}),
-      caller.requestView(curious.peer, 'fetches', {}),
+      curious.requestReport(target.peer, 'fetches', {}),
+      curious.requestReport(target.peer, 'nothing', {}),
+      caller.requestReport(curious.peer, 'fetches', {}),
     ];
     for (const error of await Promise.all(refusals.map((refusal) => refusal.catch((cause: unknown) => cause))))
       expect(error).toMatchObject({
@@ -158,14 +158,14 @@ describe('a view', () => {
 
   test('that is too large is not sent, and an invalid query reaches no handler', async () => {
     let calls = 0;
-    const { caller, target } = await start({ onView: async () => String((calls += 1)).padEnd(2 ** 20) });
-    await expect(caller.requestView(target.peer, 'fetches', 'x'.repeat(4095))).rejects.toThrow(RangeError);
-    await expect(caller.requestView(target.peer, '', {})).rejects.toThrow(TypeError);
-    await expect(caller.requestView(target.peer, 'fetches', undefined)).rejects.toThrow(TypeError);
-    await expect(caller.requestView(target.peer, 'fetches', {})).rejects.toMatchObject(code('UNREACHABLE'));
+    const { caller, target } = await start({ onReport: async () => String((calls += 1)).padEnd(2 ** 20) });
+    await expect(caller.requestReport(target.peer, 'fetches', 'x'.repeat(4095))).rejects.toThrow(RangeError);
+    await expect(caller.requestReport(target.peer, '', {})).rejects.toThrow(TypeError);
+    await expect(caller.requestReport(target.peer, 'fetches', undefined)).rejects.toThrow(TypeError);
+    await expect(caller.requestReport(target.peer, 'fetches', {})).rejects.toMatchObject(code('UNREACHABLE'));
     for (const query of ['', '{}\0', '"\xff"']) {
-      const request = viewRequest.encode({ view: 'fetches', query: Buffer.from(query, 'latin1') });
-      await expect(caller.network.call(target.peer, 'view', request, { maxBytes: 9 })).rejects.toThrow();
+      const request = reportRequest.encode({ report: 'fetches', query: Buffer.from(query, 'latin1') });
+      await expect(caller.network.call(target.peer, 'report', request, { maxBytes: 9 })).rejects.toThrow();
     }
     expect(calls).toBe(1);
   });
@@ -174,7 +174,7 @@ describe('a view', () => {
     const network = { dial: async () => {}, handle: () => () => {}, call: async () => Buffer.from('{"a"') };
     const deps = { clock: createVirtualClock(), logger: silentLogger, isSigned: () => true, hasTombstone: () => false };
     const calls = createPeerCalls({ ...deps, network, client: { members: () => new Map() } });
-    await expect(calls.requestView(publisher.peerId, 'fetches', {})).rejects.toMatchObject(code('BAD_MESSAGE'));
+    await expect(calls.requestReport(publisher.peerId, 'fetches', {})).rejects.toMatchObject(code('BAD_MESSAGE'));
   });
 });
 

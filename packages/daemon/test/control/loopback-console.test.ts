@@ -5,7 +5,7 @@ import { connect } from 'node:net';
 import { createLifecycle, createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import type { RefusedAttempt } from '../../src/control/audit-log.ts';
-import { routeOf, view, work } from '../../src/control/control-call.ts';
+import { query, routeOf, work } from '../../src/control/control-call.ts';
 import { createLoopbackConsole } from '../../src/control/loopback-console.ts';
 
 function start() {
@@ -15,8 +15,8 @@ function start() {
   const changes: unknown[] = [];
   const refusals: RefusedAttempt[] = [];
   const routes = [
-    routeOf(view('/', { role: 'public' }), () => 'page'),
-    routeOf(view('/v1/thing'), () => 'secret'),
+    routeOf(query('/', { role: 'public' }), () => 'page'),
+    routeOf(query('/v1/thing'), () => 'secret'),
     routeOf(work('/v1/gc'), ({ caller }) => changes.push(caller)),
     routeOf(work('/v1/seed', { isLocalOnly: true }), ({ caller }) => changes.push(caller)),
   ];

@@ -30,14 +30,14 @@ async function during(
   const lifecycle = createLifecycle();
   const swarm = {
     members: () => Object.keys(answers).map((peer) => memberOf(peer)),
-    async requestView(peer: string): Promise<unknown> {
+    async requestReport(peer: string): Promise<unknown> {
       if (answers[peer] instanceof Error) throw answers[peer];
       return answers[peer];
     },
   };
   const config = loadConfig({ flags: { 'node.dataDirectory': directory } });
   const deps = { config, clock, logger: silentLogger, self: { role: 'seeder' as const }, swarm };
-  await use(await openImageDemand({ ...deps, memberViews: { provide() {} } }, lifecycle));
+  await use(await openImageDemand({ ...deps, memberReports: { provide() {} } }, lifecycle));
   await lifecycle.close();
 }
 

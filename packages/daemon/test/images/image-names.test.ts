@@ -4,8 +4,8 @@ import { sampleRecord } from '@quarry/content/conformance';
 import { createMemoryImageCatalog } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { createMemberViews } from '../../src/cluster/member-views.ts';
-import type { MemberViews } from '../../src/cluster/member-views.ts';
+import { createMemberReports } from '../../src/cluster/member-reports.ts';
+import type { MemberReports } from '../../src/cluster/member-reports.ts';
 import { createImageLabels, createImageNames, matchImages } from '../../src/images/image-names.ts';
 import type { ImageLabels, ImageNames } from '../../src/images/image-names.ts';
 import { memberOf } from '../support/member.ts';
@@ -19,7 +19,7 @@ const signal = new AbortController().signal;
 interface Host {
   readonly records: readonly ImageRecord[];
   readonly labels: ImageLabels;
-  readonly memberViews: MemberViews;
+  readonly memberReports: MemberReports;
   readonly names: ImageNames;
 }
 
@@ -28,7 +28,7 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
   const clock = createVirtualClock();
   const catalog = createMemoryImageCatalog();
   const labels = createImageLabels();
-  const memberViews = createMemberViews({ clock, trusts: () => false });
+  const memberReports = createMemberReports({ clock, trusts: () => false });
   const records = Object.keys(images).map((ref) => sampleRecord({ ref }));
   for (const record of records) {
     await catalog.putRecord(record);
@@ -38,18 +38,19 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
   const names = createImageNames({
     catalog,
     labels,
-    memberViews,
+    memberReports,
     clock,
     logger: silentLogger,
     trustsPeer: (peer) => peer === SEEDER,
     swarm: {
       members: () => (seeder ? [memberOf(SEEDER, '', 'seeder')] : []),
-      requestView: async (_, view, query) => await seeder?.memberViews.answer(view, query, { peer: 'node', signal }),
+      requestReport: async (_, view, query) =>
+        await seeder?.memberReports.answer(view, query, { peer: 'node', signal }),
       findRecords: async (ref) => (await listRecords()).filter((record) => record.ref === ref),
       listRecords,
     },
   });
-  return { records, labels, memberViews, names };
+  return { records, labels, memberReports, names };
 }
 
 test('an image is found by its name, its id, and the first characters of its id', async () => {

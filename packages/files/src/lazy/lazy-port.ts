@@ -37,7 +37,7 @@ export interface CompleteFile extends LazyOwner {
 }
 
 /** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
-export interface LazyFileView {
+export interface LazyFileSummary {
   /** The id of the file's manifest. */
   readonly file: string;
   readonly image: string;
@@ -91,5 +91,5 @@ export interface LazyFiles {
   onComplete(directory: string, linkService: LinkService): void;
   release(name: string, owner: LazyOwner): Promise<void>;
   /** The files that are being filled. */
-  list(abortOptions?: AbortOptions): Promise<readonly LazyFileView[]>;
+  list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
 }

@@ -11,7 +11,7 @@ import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
 import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
-import type { GuestView, LazyFiles, LazyFileView, LinkService } from './lazy-port.ts';
+import type { GuestView, LazyFiles, LazyFileSummary, LinkService } from './lazy-port.ts';
 import { isHere, progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, lazyId } from './lazy-state.ts';
@@ -153,7 +153,7 @@ async function describe(
   { state: { view, directory, owners }, problem }: LazyFile,
   linkService: LinkService | undefined,
   options: AbortOptions,
-): Promise<LazyFileView> {
+): Promise<LazyFileSummary> {
   const [file, image] = [view.manifest.id, imageOfGuestView(view.record.ref) ?? view.record.ref];
   const find = async (label: string, requesting: Abortable): Promise<readonly string[]> =>
     (await linkService?.findInstances?.({ name: file, directory, label }, requesting)) ?? [];

@@ -7,7 +7,7 @@ import type { WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import { createOfferTable, type OfferTable } from './offer-table.ts';
 import type { SeedService } from './seed-service.ts';
-import type { WatchMetrics, WatchView } from './watch-view.ts';
+import type { WatchMetrics, WatchSummary } from './watch-summary.ts';
 
 interface SeedQueueDeps {
   readonly table: WatchTable;
@@ -45,7 +45,7 @@ export interface SeedQueue {
   readonly noteUpload: OfferTable['noteUpload'];
   mayRead(): boolean;
   isReading(ref: ImageRef): boolean;
-  reads(): WatchView['reads'];
+  reads(): WatchSummary['reads'];
   /** Bytes read from the origin since the start. */
   readBytes(): number;
   /** Resolves when no image is being read. The signal must be aborted before. */
@@ -146,7 +146,7 @@ export function createSeedQueue(
     addOffer: offers.add,
     mayRead,
     isReading: (ref: ImageRef): boolean => reads.has(ref),
-    reads: (): WatchView['reads'] =>
+    reads: (): WatchSummary['reads'] =>
       [...reads.values()].map(({ image, begunMs, doneBytes }) => ({
         image: image.ref,
         name: image.name,

@@ -8,7 +8,7 @@ import type { WatchTable } from '../watch-table.ts';
 import type { ImageLister, ListedEntry } from './image-lister.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { SeedService } from './seed-service.ts';
-import type { PassView, WatchMetrics } from './watch-view.ts';
+import type { PassSummary, WatchMetrics } from './watch-summary.ts';
 
 export interface PassDeps {
   readonly table: WatchTable;
@@ -46,7 +46,7 @@ export interface Watch {
   wholeAtMs: number;
   wholeTookMs: number;
   nextPassAtMs: number | undefined;
-  lastPass: PassView | undefined;
+  lastPass: PassSummary | undefined;
   held: SuspendedDeletion | undefined;
   cancelPass: () => void;
   passing: Promise<void>;
@@ -95,7 +95,7 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   const { markMs } = table.state();
   const changedSinceMs = isDue || markMs === undefined ? undefined : markMs - OVERLAP_MS;
   const isWhole = changedSinceMs === undefined;
-  const finish = (counts: Pick<PassView, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
+  const finish = (counts: Pick<PassSummary, 'listed' | 'added' | 'changed' | 'dropped'>, error?: string): void => {
     watch.lastPass = { isWhole, atMs, tookMs: clock.now() - begunMs, ...counts, error };
     metrics.count('quarry_watch_passes_total', 1, { result: error === undefined ? 'ok' : 'failed' });
   };

@@ -13,7 +13,7 @@ import type { ListedEntry } from './image-lister.ts';
 import { createSeedQueue } from './seed-queue.ts';
 import { createSignRequests, isSignedEarlier, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
 import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
-import type { WatchView } from './watch-view.ts';
+import type { WatchSummary } from './watch-summary.ts';
 
 export interface WatcherDeps extends PassDeps, Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
   /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
@@ -43,7 +43,7 @@ export interface Watcher {
   readonly answer: AnswerRequest | undefined;
   /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
-  view(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchView;
+  summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
   close(): Promise<void>;
 }
 
@@ -108,7 +108,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     noteUpload: queue.noteUpload,
-    view: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...viewOf(watch, what) }),
+    summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {
       closing.abort(new Error('the daemon stops'));
       watch.cancelPass();
@@ -119,10 +119,10 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   };
 }
 
-function viewOf(
+function summaryOf(
   { deps: { table, clock }, queue, lastPass, nextPassAtMs, held }: Watch,
   { stage, limit = 0 }: { readonly stage?: WatchStage | undefined; readonly limit?: number } = {},
-): Omit<WatchView, 'store' | 'isPaused'> {
+): Omit<WatchSummary, 'store' | 'isPaused'> {
   const all = table.images();
   const bytesOf = (of: WatchStage): number =>
     all.reduce((sum, image) => sum + (image.stage === of ? image.imageBytes : 0), 0);

@@ -55,7 +55,7 @@ test('an offer is still used after other images have made room for it', async ()
   const { peer, record } = await trueOffer(addHost(), { ...key, domain: publicDomain }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
-  expect(watcher.view({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: key.ref }]);
+  expect(watcher.summary({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: key.ref }]);
   expect(glance.use.opened).toEqual([ofUser.ref]);
 });
 
@@ -78,7 +78,7 @@ test('reads that run at the same time do not overfill the store', async () => {
   await ask({ kind: 'await', key: glance.add(bytesOf(1), PUBLIC) });
   glance.add(bytesOf(2), { image_type: 'snapshot' });
   await watcher.passNow();
-  await expect.poll(() => glance.use.opened.length + watcher.view().counts.skipped).toBe(2);
+  await expect.poll(() => glance.use.opened.length + watcher.summary().counts.skipped).toBe(2);
   gate.resolve();
   await idle(watcher);
   expect(store.usage().presentBytes).toBe(IMAGE_BYTES);

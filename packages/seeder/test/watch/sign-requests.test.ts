@@ -45,10 +45,10 @@ test.for([PUBLIC, SNAPSHOT])(
     await watcher.passNow();
     await clock.advance(ANSWER_MS);
     await ask(awaiting(key));
-    expect(watcher.view().reads.map(({ image }) => image)).toEqual([others[0]?.ref, key.ref]);
+    expect(watcher.summary().reads.map(({ image }) => image)).toEqual([others[0]?.ref, key.ref]);
     gate.resolve();
     await idle(watcher);
-    expect(watcher.view().counts).toMatchObject({ seeded: 5 });
+    expect(watcher.summary().counts).toMatchObject({ seeded: 5 });
   },
 );
 
@@ -65,7 +65,7 @@ test('outside of watch.hours, only an awaited image is read', async () => {
   await ask(awaiting(awaited));
   await idle(watcher);
   expect(glance.use.opened).toEqual([awaited.ref]);
-  expect(watcher.view().counts).toMatchObject({ seeded: 1, queued: 2 });
+  expect(watcher.summary().counts).toMatchObject({ seeded: 1, queued: 2 });
 });
 
 test('a snapshot waits for its offer while a host reports its upload, and is read from Glance if none comes', async () => {
@@ -159,7 +159,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
     if (stage !== 'unlisted') await watcher.passNow();
     if (stage === 'seeded') await ask(awaiting(key));
     await idle(watcher);
-    const before = watcher.view().counts;
+    const before = watcher.summary().counts;
     expect(Object.keys(before).filter((name) => before[name as 'queued'] > 0)).toEqual(
       stage === 'unlisted' ? [] : [stage],
     );
@@ -172,7 +172,7 @@ test.for(['unlisted', 'skipped', 'queued', 'seeded'])(
       expect(ofUnknown.state).toBe('gone');
       for (const wrong of wrongKeys) expect(await ask({ kind, key: wrong })).toEqual(ofUnknown);
     }
-    expect(watcher.view()).toMatchObject({ counts: before, reads: [] });
+    expect(watcher.summary()).toMatchObject({ counts: before, reads: [] });
     expect(tombstoned).toEqual([]);
   },
 );

@@ -73,7 +73,7 @@ async function pass(watcher: Watcher): Promise<Record<string, string>> {
   await watcher.passNow();
   await idle(watcher);
   const stages = (['queued', 'seeded', 'skipped'] as const).flatMap(
-    (stage) => watcher.view({ stage, limit: 9 }).images,
+    (stage) => watcher.summary({ stage, limit: 9 }).images,
   );
   return Object.fromEntries(stages.map(({ ref, stage }) => [ref, stage]));
 }
@@ -138,10 +138,10 @@ test('a list that breaks off is told, and costs nothing', async () => {
   await pass(watcher);
   failWith(new Error('HTTP 503'));
   expect(await pass(watcher)).toEqual({ old: 'seeded' });
-  expect(watcher.view().lastPass).toMatchObject({ error: 'HTTP 503' });
+  expect(watcher.summary().lastPass).toMatchObject({ error: 'HTTP 503' });
   failWith(undefined);
   await pass(watcher);
-  expect(watcher.view().lastPass?.error).toBeUndefined();
+  expect(watcher.summary().lastPass?.error).toBeUndefined();
   await watcher.close();
 });
 
@@ -176,9 +176,9 @@ test('outside of its hours it lists and reads nothing, and it begins with them b
   put('image', 1);
   expect(await pass(watcher)).toEqual({ image: 'queued' });
   await clock.advance(119 * 60_000);
-  expect(watcher.view()).toMatchObject({ mayRead: false, counts: { queued: 1 } });
+  expect(watcher.summary()).toMatchObject({ mayRead: false, counts: { queued: 1 } });
   await clock.advance(60_000);
-  while (watcher.view().counts.queued > 0) await new Promise((resolve) => setImmediate(resolve));
-  expect(watcher.view().counts.seeded).toBe(1);
+  while (watcher.summary().counts.queued > 0) await new Promise((resolve) => setImmediate(resolve));
+  expect(watcher.summary().counts.seeded).toBe(1);
   await watcher.close();
 });

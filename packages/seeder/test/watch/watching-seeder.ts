@@ -71,7 +71,7 @@ export function minuteOfDay(clock: Clock): number {
 
 /** Resolves when no image is being read. */
 export async function idle(watcher: Watcher): Promise<void> {
-  while (watcher.view().reads.length > 0) await new Promise(setImmediate);
+  while (watcher.summary().reads.length > 0) await new Promise(setImmediate);
 }
 
 /** Glance in memory. It remembers deletions, and counts what it is asked. */

@@ -24,7 +24,7 @@ import { startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { createDemoDisplay, demoText } from './demo-report.ts';
-import type { DemoDisplay, DemoReport, HostView, DemoResult, StormView } from './demo-report.ts';
+import type { DemoDisplay, DemoReport, HostSummary, DemoResult, StormSummary } from './demo-report.ts';
 
 interface DemoFlags {
   readonly size: string;
@@ -97,7 +97,7 @@ interface Stage extends DemoDisplay, DemoOptions {
 type StartDaemon = (name: string, words: readonly string[]) => Promise<RunningDaemon>;
 
 /** Downloads one image into a file and reports what it received so far. */
-type Download = (image: MadeImage, host: number, onReceived: (received: HostView) => void) => Promise<void>;
+type Download = (image: MadeImage, host: number, onReceived: (received: HostSummary) => void) => Promise<void>;
 
 /**
  * Several hosts start virtual machines from different snapshots at the same time: first each host reads them from the
@@ -180,16 +180,16 @@ async function runWithQuarry(
 async function runStorm(stage: Stage, title: string, download: Download): Promise<DemoResult> {
   const { clock, images, link, show, signal } = stage;
   await mkdir(join(stage.root, 'images'));
-  const received = images.map((): HostView => ({ disk: 0, peers: 0, store: 0 }));
+  const received = images.map((): HostSummary => ({ disk: 0, peers: 0, store: 0 }));
   const sentBytes = link.stats().downstreamBytes;
   const startMs = clock.now();
   const hosts = Array.from({ length: HOSTS }, (_, host) => host);
   let isComplete = false;
-  const view = (): StormView => ({
+  const summary = (): StormSummary => ({
     title,
     isComplete,
     seconds: (clock.now() - startMs) / 1000,
-    hosts: hosts.map((host) => received.filter((_, i) => hostOf(i) === host).reduce(addViews)),
+    hosts: hosts.map((host) => received.filter((_, i) => hostOf(i) === host).reduce(addSummaries)),
     hostBytes: images.slice(0, IMAGES_PER_HOST).reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
   });
   const downloadAll = async (host: number): Promise<void> => {
@@ -198,10 +198,10 @@ async function runStorm(stage: Stage, title: string, download: Download): Promis
   };
   const all = Promise.all(hosts.map(downloadAll)).then(() => (isComplete = true));
   while (!isComplete) {
-    show(view());
+    show(summary());
     await Promise.race([all, clock.sleep(REDRAW_MS, { signal })]);
   }
-  const last = view();
+  const last = summary();
   show(last);
   return { seconds: last.seconds, storeBytes: link.stats().downstreamBytes - sentBytes, hosts: last.hosts };
 }
@@ -210,7 +210,7 @@ function hostOf(image: number): number {
   return Math.floor(image / IMAGES_PER_HOST);
 }
 
-function addViews(a: HostView, b: HostView): HostView {
+function addSummaries(a: HostSummary, b: HostSummary): HostSummary {
   return { disk: a.disk + b.disk, peers: a.peers + b.peers, store: a.store + b.store };
 }
 
@@ -244,15 +244,15 @@ function quarryDownload(stage: Stage, hosts: readonly RunningDaemon[]): Download
         onProgress({ doneBytes, bytesBySource }) {
           if (!bytesBySource) return;
           const { peer, seeder, origin } = bytesBySource;
-          onReceived(viewOf({ ...bytesBySource, local: doneBytes - peer - seeder - origin }));
+          onReceived(summaryOf({ ...bytesBySource, local: doneBytes - peer - seeder - origin }));
         },
       },
     );
-    onReceived(viewOf(report.bytesBySource));
+    onReceived(summaryOf(report.bytesBySource));
   };
 }
 
-function viewOf({ local, peer, seeder, origin }: HostSources): HostView {
+function summaryOf({ local, peer, seeder, origin }: HostSources): HostSummary {
   return { disk: local, peers: peer, store: seeder + origin };
 }
 

@@ -2,17 +2,17 @@ import type { Terminal } from '@quarry/daemon';
 import { formatBytes } from '@quarry/runtime';
 
 /** Where the bytes of a host's images came from. */
-export interface HostView {
+export interface HostSummary {
   readonly disk: number;
   readonly peers: number;
   readonly store: number;
 }
 
-export interface StormView {
+export interface StormSummary {
   readonly title: string;
   readonly isComplete: boolean;
   readonly seconds: number;
-  readonly hosts: readonly HostView[];
+  readonly hosts: readonly HostSummary[];
   /** Size of the images of one host. */
   readonly hostBytes: number;
 }
@@ -22,7 +22,7 @@ export interface DemoResult {
   readonly seconds: number;
   /** Bytes that crossed the link of the store. */
   readonly storeBytes: number;
-  readonly hosts: readonly HostView[];
+  readonly hosts: readonly HostSummary[];
 }
 
 /** What `npm run demo -- --json FILE` writes. */
@@ -42,7 +42,7 @@ const BAR = 30;
 
 export interface DemoDisplay {
   readonly note: (line: string) => void;
-  readonly show: (view: StormView) => void;
+  readonly show: (summary: StormSummary) => void;
 }
 
 /** Shows what each host receives: as a table that changes on a terminal, and as a line every 5 seconds in a log. */
@@ -56,25 +56,25 @@ export function createDemoDisplay(terminal: Terminal): DemoDisplay {
   };
   return {
     note: (line) => finish([line]),
-    show(view) {
-      if (view.isComplete) {
-        finish(tableLines(view));
+    show(summary) {
+      if (summary.isComplete) {
+        finish(tableLines(summary));
         loggedSeconds = 0;
-      } else if (terminal.canRedraw) terminal.redraw([...finished, ...tableLines(view)].join('\n'));
-      else if (view.seconds - loggedSeconds >= LOG_EVERY_SECONDS) {
-        terminal.note(progressLine(view));
-        loggedSeconds = view.seconds;
+      } else if (terminal.canRedraw) terminal.redraw([...finished, ...tableLines(summary)].join('\n'));
+      else if (summary.seconds - loggedSeconds >= LOG_EVERY_SECONDS) {
+        terminal.note(progressLine(summary));
+        loggedSeconds = summary.seconds;
       }
     },
   };
 }
 
-function progressLine({ title, seconds, hosts, hostBytes }: StormView): string {
+function progressLine({ title, seconds, hosts, hostBytes }: StormSummary): string {
   const doneBytes = hosts.reduce((sum, { disk, peers, store }) => sum + disk + peers + store, 0);
   return `  ${title}, ${seconds.toFixed(0)} s: ${formatBytes(doneBytes)} of ${formatBytes(hostBytes * hosts.length)}`;
 }
 
-function tableLines({ title, seconds, hosts, hostBytes }: StormView): string[] {
+function tableLines({ title, seconds, hosts, hostBytes }: StormSummary): string[] {
   const cells = (texts: readonly string[]): string => texts.map((text) => text.padStart(11)).join('');
   const width = (bytes: number): number => Math.round((BAR * bytes) / hostBytes);
   return [

@@ -3,12 +3,12 @@ import { createServer, request as send } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream';
 import { json } from 'node:stream/consumers';
-import { viewPaths } from '@quarry/console';
-import type { SessionView } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
+import type { SessionSummary } from '@quarry/console';
 import type { Lifecycle } from '@quarry/runtime';
 
 /** The page and what it reads. The socket gives every caller all rights, so nothing else may pass. */
-const READ_ONLY = /^\/(page\.js|look\.css|v1\/(images|audit|view(\/[\w-]+)+)(\?.*)?)?$/;
+const READ_ONLY = /^\/(page\.js|look\.css|v1\/(images|audit|summary(\/[\w-]+)+)(\?.*)?)?$/;
 /** With these headers, the daemon refuses requests of other web sites. Some others would make `send` throw. */
 const SITE_HEADERS = ['host', 'origin', 'sec-fetch-site'];
 
@@ -24,11 +24,12 @@ export async function forwardConsole(socketPath: string, lifecycle: Lifecycle): 
     }
     const headers = Object.fromEntries(Object.entries(all).filter(([name]) => SITE_HEADERS.includes(name)));
     const forwarded = send({ socketPath, path, headers, agent: false }, (answer) => {
-      if (path !== viewPaths.session || answer.statusCode !== 200)
+      if (path !== summaryPaths.session || answer.statusCode !== 200)
         return void pipeline(answer, response.writeHead(answer.statusCode ?? 502, answer.headers), () => {});
       response.setHeader('content-type', 'application/json');
       json(answer).then(
-        (session) => response.end(JSON.stringify({ ...(session as SessionView), caller: 'storm', mayControl: false })),
+        (session) =>
+          response.end(JSON.stringify({ ...(session as SessionSummary), caller: 'storm', mayControl: false })),
         () => response.destroy(),
       );
     });

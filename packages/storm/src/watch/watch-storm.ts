@@ -1,4 +1,4 @@
-import { viewPaths } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
 import type { Overview } from '@quarry/console';
 import type { Abortable } from '@quarry/runtime';
 import type { AttemptAccount, Contestant } from '../contestant.ts';
@@ -6,7 +6,7 @@ import { forwardConsole } from './forward-console.ts';
 import { recordCourse } from './record-course.ts';
 import type { Course } from './record-course.ts';
 
-const showOverview = { method: 'GET', path: viewPaths.overview, role: 'view', isWork: false } as const;
+const showOverview = { method: 'GET', path: summaryPaths.overview, role: 'view', isWork: false } as const;
 
 /** Measurements for the report that the result of a contestant lacks. */
 export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;

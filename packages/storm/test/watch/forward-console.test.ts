@@ -15,19 +15,19 @@ test('forwards only what the console reads, and survives the end of the daemon',
   lifecycle.onClose('the directory', () => rm(directory, { recursive: true }));
   onTestFinished(() => lifecycle.close());
   const daemon = createServer(({ url, headers }, response) =>
-    response.end(url === '/v1/view/session' ? JSON.stringify({ mayControl: true, headers }) : url),
+    response.end(url === '/v1/summary/session' ? JSON.stringify({ mayControl: true, headers }) : url),
   );
   await once(daemon.listen(join(directory, 's')), 'listening');
   const url = await forwardConsole(join(directory, 's'), lifecycle);
   const request = (path: string, method = 'GET'): Promise<Response> => fetch(new URL(path, url), { method });
-  for (const path of ['/', '/page.js', '/v1/view/overview', '/v1/view/fetches/7?host=a', '/v1/images'])
+  for (const path of ['/', '/page.js', '/v1/summary/overview', '/v1/summary/fetches/7?host=a', '/v1/images'])
     expect(await (await request(path)).text()).toBe(path);
-  for (const path of ['/v1/tokens', '/v1/view/..%2ftokens', '/v1/images/a'])
+  for (const path of ['/v1/tokens', '/v1/summary/..%2ftokens', '/v1/images/a'])
     expect((await request(path)).status).toBe(403);
   expect((await request('/v1/images', 'POST')).status).toBe(403);
   // Node refuses to send the header "trailer" without a body.
   const stranger = connect(Number(new URL(url).port), '127.0.0.1');
-  stranger.write('GET /v1/view/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n');
+  stranger.write('GET /v1/summary/session HTTP/1.0\r\nhost: a\r\norigin: b\r\nsec-fetch-site: c\r\ntrailer: d\r\n\r\n');
   expect(JSON.parse((await text(stranger)).split('\r\n\r\n')[1] ?? '')).toMatchObject({
     mayControl: false,
     headers: { host: 'a', origin: 'b', 'sec-fetch-site': 'c' },

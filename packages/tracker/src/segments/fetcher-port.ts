@@ -20,7 +20,7 @@ export interface FetcherDeps {
 /** The host's half of the segment service: it reports needs and holdings, and runs the streams that it is assigned. */
 export interface Fetcher extends Pick<Swarm, 'fetch'> {
   /** Running fetches. */
-  fetches(): readonly FetchView[];
+  fetches(): readonly FetchSnapshot[];
   /** The running streams, as if they were aborted now. */
   runningStreams(): readonly StreamEvent[];
   figures(): FetcherFigures;
@@ -43,7 +43,7 @@ export interface Fetcher extends Pick<Swarm, 'fetch'> {
   close(): Promise<void>;
 }
 
-export interface FetchView extends FetchProgress {
+export interface FetchSnapshot extends FetchProgress {
   /** Grows from fetch to fetch. */
   readonly id: number;
   /** The label that the caller gave. Undefined for a part of another fetch. */

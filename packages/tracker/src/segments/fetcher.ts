@@ -2,7 +2,7 @@
 import type { FetchReport, PackId, PackWant } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { FetchTable } from './fetch-table.ts';
-import type { Fetcher, FetcherDeps, FetcherFigures, FetchView, StreamEvent } from './fetcher-port.ts';
+import type { Fetcher, FetcherDeps, FetcherFigures, FetchSnapshot, StreamEvent } from './fetcher-port.ts';
 import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
 import type { Reporter } from './reporter.ts';
@@ -18,7 +18,7 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
   return {
     ...createSegmentQueries(deps),
     fetch: (wants, fetchOptions = {}) => fetcher.fetch(wants, fetchOptions),
-    fetches: () => fetcher.views(),
+    fetches: () => fetcher.running(),
     runningStreams: () => fetcher.runningStreams(),
     figures: () => fetcher.figures(),
     close: () => fetcher.close(),
@@ -91,7 +91,7 @@ class SegmentFetcher {
     }
   }
 
-  views(): FetchView[] {
+  running(): FetchSnapshot[] {
     return [...this.#fetches.all].map((fetch) => {
       const { id, options, beganAtMs, packs } = fetch;
       return { id, label: options.label, beganAtMs, packs: packs.size, ...fetch.progress() };

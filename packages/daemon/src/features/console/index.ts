@@ -1,7 +1,7 @@
 /** The web console: its page, and the data that it shows as JSON. Each host reports itself to the tracker for it. */
 import { hostname } from 'node:os';
-import { viewPaths } from '@quarry/console';
-import type { SessionView, WithHost } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
+import type { SessionSummary, WithHost } from '@quarry/console';
 import { createLifecycle } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
@@ -10,7 +10,7 @@ import { limitsOf } from '../../common/call-types.ts';
 import { SESSION_HOURS } from '../../control/console-sessions.ts';
 import type { ConsoleUser } from '../../control/console-sessions.ts';
 import { openConsole } from '../../control/control-api.ts';
-import { view } from '../../control/control-call.ts';
+import { query } from '../../control/control-call.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
@@ -20,27 +20,27 @@ async function open(node: Node): Promise<void> {
   const { clock, self, swarm, operator } = node;
   const { summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
   const { openReports } = await import('./open-reports.ts');
-  const { createClusterViews } = await import('./cluster-views.ts');
-  const { createClusterView, loadPage, pageRoutes, rightsOf } = await import('./views.ts');
+  const { createClusterSummaries } = await import('./cluster-summaries.ts');
+  const { createClusterSummary, loadPage, pageRoutes, rightsOf } = await import('./summaries.ts');
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
-  const show = createClusterViews(node, await openReports(node, lifecycle));
-  const cluster = createClusterView({
+  const show = createClusterSummaries(node, await openReports(node, lifecycle));
+  const cluster = createClusterSummary({
     clock,
     self,
     addresses: () => node.network.addresses(),
     selfFigures: node.ownFigures,
     members: () => swarm.members(),
-    tracker: () => node.trackerView()?.peer ?? null,
+    tracker: () => node.trackerSummary()?.peer ?? null,
     banned: () => operator.banned.all,
   });
-  const withHosts = <T extends { readonly node: string }>(views: readonly T[]): readonly WithHost<T>[] => {
+  const withHosts = <T extends { readonly node: string }>(summaries: readonly T[]): readonly WithHost<T>[] => {
     const hosts = node.hostNames();
-    return views.map((view) => ({ ...view, host: hosts.get(view.node) ?? '' }));
+    return summaries.map((summary) => ({ ...summary, host: hosts.get(summary.node) ?? '' }));
   };
   node.addRoutes(pageRoutes(loadPage));
-  node.serve(view<SessionView>(viewPaths.session), ({ caller }) => ({
+  node.serve(query<SessionSummary>(summaryPaths.session), ({ caller }) => ({
     ...rightsOf(caller),
     self: self.peer,
     host: self.host,
@@ -48,13 +48,13 @@ async function open(node: Node): Promise<void> {
     zone: self.zone,
     version,
     startedAtMs,
-    isPaused: operator.view().isPaused,
+    isPaused: operator.summary().isPaused,
     limits: limitsOf(swarm.rates()),
   }));
-  node.serve(view(viewPaths.overview), (request) => show('overview', request));
-  node.serve(view(viewPaths.cluster), async (request) => cluster(await show('hosts', request)));
-  node.serve(view(viewPaths.transfers), async (request) => withHosts(await show('transfers', request)));
-  node.serve(view(viewPaths.clusterFetches), async (request) => {
+  node.serve(query(summaryPaths.overview), (request) => show('overview', request));
+  node.serve(query(summaryPaths.cluster), async (request) => cluster(await show('hosts', request)));
+  node.serve(query(summaryPaths.transfers), async (request) => withHosts(await show('transfers', request)));
+  node.serve(query(summaryPaths.clusterFetches), async (request) => {
     const hosts = node.hostNames();
     return withHosts(await show('fetches', request)).map((fetch) => summaryWithHosts(fetch, hosts));
   });

@@ -1,5 +1,5 @@
 /** Makes the first page of the console from the reports of the hosts. Pure. */
-import type { FindingView, HostProgress, Overview, Savings } from '@quarry/console';
+import type { Finding, HostProgress, Overview, Savings } from '@quarry/console';
 import { counted } from '@quarry/runtime';
 import { dayOf, sumDays, WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
 import { named } from '../../fetch-records/explain-fetch.ts';
@@ -83,9 +83,9 @@ export function silentHosts({
   return hosts.filter(({ peer, seenAtMs }) => !members.has(peer) && wallMs - seenAtMs < SILENT_MS);
 }
 
-function findProblems(facts: OverviewFacts): FindingView[] {
+function findProblems(facts: OverviewFacts): Finding[] {
   const { hosts, members, names, wallMs, self } = facts;
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   const add = (check: string, of: readonly KnownHost[], message: string, advice: string): void => {
     const list = of.slice(0, NAMED_HOSTS).map(({ peer, host }) => names.get(peer) || host || peer);
     const more = of.length > NAMED_HOSTS ? ` and ${of.length - NAMED_HOSTS} more` : '';

@@ -1,5 +1,5 @@
 /** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
-import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferView } from '@quarry/console';
+import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferSummary } from '@quarry/console';
 import { pb } from '@quarry/network/messages';
 import type { FieldType } from '@quarry/network/messages';
 import { channelNumbers } from '@quarry/tracker';
@@ -30,7 +30,7 @@ export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'download
 type Downloads = HostProgress['downloads'];
 
 type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
-type Transfer = Omit<TransferView, 'node' | 'zone'>;
+type Transfer = Omit<TransferSummary, 'node' | 'zone'>;
 type Ended = Omit<FetchSummary, 'node' | 'zone'>;
 
 export interface HostReport {

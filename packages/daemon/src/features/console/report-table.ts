@@ -2,7 +2,7 @@
  * The last report of each host, and the traffic of all of them. Each host counts for itself, so a new tracker knows the
  * totals at once, and the false figures of a host disappear when it is banned.
  */
-import type { MemberView, OriginTraffic } from '@quarry/console';
+import type { MemberSummary, OriginTraffic } from '@quarry/console';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -10,7 +10,7 @@ import { dayOf, daySchema, WEEK_DAYS } from '../../fetch-records/daily-totals.ts
 import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 import type { HostReport, Progress, Traffic } from './report-messages.ts';
 
-export type Reporter = Pick<MemberView, 'peer' | 'host' | 'zone' | 'role'>;
+export type Reporter = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
 
 /** What the tracker saves of a host, because the host may not come back. */
 export interface SavedHost extends Reporter {

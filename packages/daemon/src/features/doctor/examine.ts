@@ -1,4 +1,4 @@
-import type { FindingView, HealthView } from '@quarry/console';
+import type { Finding, HealthSummary } from '@quarry/console';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';
@@ -12,7 +12,7 @@ import type { ExaminedHost } from './host.ts';
 
 export { keyReader } from '../../cluster/open-network.ts';
 
-type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly FindingView[]>;
+type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly Finding[]>;
 
 /** Quick checks. They write a few small files at most, and the console repeats them. */
 const quickChecks: Readonly<Record<string, Check>> = {
@@ -46,12 +46,12 @@ const WITHIN_MS = 10_000;
 export async function examine(
   host: ExaminedHost,
   { signal, isThorough }: { readonly signal?: AbortSignal | undefined; readonly isThorough: boolean },
-): Promise<HealthView> {
+): Promise<HealthSummary> {
   signal?.throwIfAborted();
   const late = new AbortController();
   const cancelLate = host.clock.after(WITHIN_MS, () => late.abort(new Error(`took longer than ${WITHIN_MS / 1000} s`)));
   const ending = AbortSignal.any(signal ? [signal, late.signal] : [late.signal]);
-  const run = async (name: string, check: () => Promise<readonly FindingView[]>): Promise<readonly FindingView[]> => {
+  const run = async (name: string, check: () => Promise<readonly Finding[]>): Promise<readonly Finding[]> => {
     try {
       return await unlessAborted(check(), { signal: ending });
     } catch (error) {

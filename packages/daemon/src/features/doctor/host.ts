@@ -1,9 +1,9 @@
-import type { FindingLevel, FindingView, HealthView, LimitsView } from '@quarry/console';
+import type { FindingLevel, Finding, HealthSummary, Limits } from '@quarry/console';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
 import type { DataProblem, Role } from '@quarry/tracker';
 import type { DataFinding } from '../../cluster/data-problems.ts';
 import type { KeyReader } from '../../cluster/open-network.ts';
-import type { OriginBudgetView, TrackerView } from '../../common/call-types.ts';
+import type { OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
@@ -27,7 +27,7 @@ export interface DaemonFacts {
   /** Multiaddrs of the daemon. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
-  readonly tracker: TrackerView | null;
+  readonly tracker: TrackerSummary | null;
   /** Hosts that the tracker of this daemon does not use as sources for now. */
   readonly setAside: readonly { readonly host: string; readonly reason: string }[];
   /** Hosts that tried to connect with another cluster key, the latest first. */
@@ -37,13 +37,13 @@ export interface DaemonFacts {
   readonly banned: readonly { readonly peer: string; readonly reason: string }[];
   readonly dataFinding: DataFinding | undefined;
   /** Current limits. `quarry limits` may have changed the configured ones. */
-  readonly limits: Pick<LimitsView, 'originBytesPerSecond' | 'originReads'>;
-  readonly originBudget: OriginBudgetView | undefined;
+  readonly limits: Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
+  readonly originBudget: OriginBudgetSummary | undefined;
   readonly storedBytes: number;
   readonly maxBytes: number;
   readonly pinnedPacks: number;
   /** Checks of features, by name. */
-  readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly FindingView[]>>;
+  readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly Finding[]>>;
 }
 
 export interface MemberFacts {
@@ -60,11 +60,11 @@ export interface MemberFacts {
 
 /** Creates the findings of one check. `check` is its name for scripts and the console. */
 export interface Findings {
-  readonly ok: (message: string) => FindingView;
+  readonly ok: (message: string) => Finding;
   /** It works, but badly or not for long. */
-  readonly warning: (message: string, advice: string) => FindingView;
+  readonly warning: (message: string, advice: string) => Finding;
   /** It does not work. */
-  readonly error: (message: string, advice: string) => FindingView;
+  readonly error: (message: string, advice: string) => Finding;
 }
 
 export function findingsOf(check: string): Findings {
@@ -77,7 +77,7 @@ export function findingsOf(check: string): Findings {
 
 const LEVELS: readonly FindingLevel[] = ['ok', 'warning', 'error'];
 
-export function healthOf(findings: readonly FindingView[]): HealthView {
+export function healthOf(findings: readonly Finding[]): HealthSummary {
   const worst = Math.max(0, ...findings.map(({ level }) => LEVELS.indexOf(level)));
   return { level: LEVELS[worst] ?? 'error', findings };
 }

@@ -1,12 +1,12 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
-import { viewPaths } from '@quarry/console';
-import type { FindingView, HealthView } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
+import type { Finding, HealthSummary } from '@quarry/console';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { verifyStore } from '../../control/control-api.ts';
-import { view, work } from '../../control/control-call.ts';
+import { query, work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
 import { healthOf } from './host.ts';
@@ -16,9 +16,9 @@ import type { DaemonFacts } from './host.ts';
  * Examines the daemon's host. `isThorough` includes checks that take seconds, write to the disk or connect to other
  * hosts.
  */
-export const examineHost = work<HealthView, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
+export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
 /** The quick checks, for the console. */
-export const showHealth = view<HealthView>(viewPaths.health);
+export const showHealth = query<HealthSummary>(summaryPaths.health);
 
 /** The console polls in every open browser. Glance is not asked each time. */
 const MAX_AGE_MS = 15_000;
@@ -29,7 +29,7 @@ export const doctor: Feature = {
   async open(node) {
     const { config, self, clock, random } = node;
     const startedMs = clock.now();
-    const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthView> => {
+    const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthSummary> => {
       const checks = await import('./examine.ts');
       const daemon = { ...factsOf(node), uptimeMs: clock.now() - startedMs, checks: node.checks };
       return await checks.examine(
@@ -37,7 +37,7 @@ export const doctor: Feature = {
         { signal, isThorough },
       );
     };
-    let last: { readonly atMs: number; readonly health: Promise<HealthView> } | undefined;
+    let last: { readonly atMs: number; readonly health: Promise<HealthSummary> } | undefined;
 
     node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
@@ -48,7 +48,7 @@ export const doctor: Feature = {
   },
 };
 
-function factsOf({ config, store, swarm, network, operator, trackerView, hostNames }: Core) {
+function factsOf({ config, store, swarm, network, operator, trackerSummary, hostNames }: Core) {
   const { scheduler, quota } = swarm.figures();
   const { storedBytes, pinnedPacks } = store.usage();
   const [ownAheadMs, names] = [swarm.clockAheadMs(), hostNames()];
@@ -60,7 +60,7 @@ function factsOf({ config, store, swarm, network, operator, trackerView, hostNam
       host: names.get(member.peer) ?? '',
       clockAheadMs: ownAheadMs - member.clockAheadMs,
     })),
-    tracker: trackerView(),
+    tracker: trackerSummary(),
     setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
     strangers: network.strangers(),
     unreachable: network.unreachable(),
@@ -75,7 +75,7 @@ function factsOf({ config, store, swarm, network, operator, trackerView, hostNam
 }
 
 /** Scripts can tell from the exit code how bad the worst finding is. */
-const exitCodes: Readonly<Record<HealthView['level'], number>> = { ok: 0, warning: 1, error: 2 };
+const exitCodes: Readonly<Record<HealthSummary['level'], number>> = { ok: 0, warning: 1, error: 2 };
 
 interface DoctorFlags {
   readonly quick?: boolean;
@@ -111,7 +111,7 @@ function addCommands(cli: Cli): void {
 }
 
 /** Runs the checks in the daemon, or in this process if no daemon runs. */
-async function runChecks({ send, config, clock, signal }: Session, isThorough: boolean): Promise<HealthView> {
+async function runChecks({ send, config, clock, signal }: Session, isThorough: boolean): Promise<HealthSummary> {
   try {
     return await send(examineHost, { isThorough });
   } catch (error) {
@@ -130,13 +130,13 @@ async function runChecks({ send, config, clock, signal }: Session, isThorough: b
   return await checks.examine(host, { signal, isThorough });
 }
 
-async function examineNova({ config, clock, signal }: Session): Promise<readonly FindingView[]> {
+async function examineNova({ config, clock, signal }: Session): Promise<readonly Finding[]> {
   const { checkNova } = await import('./checks/nova.ts');
   return await checkNova({ config: config(), root: '/', clock }, { signal });
 }
 
 /** Hashes every chunk in the store. */
-async function examineChunks({ send }: Session): Promise<FindingView> {
+async function examineChunks({ send }: Session): Promise<Finding> {
   const { checkedBytes, badChunks } = await send(verifyStore);
   const message = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
   return badChunks.length === 0
@@ -150,10 +150,10 @@ async function examineChunks({ send }: Session): Promise<FindingView> {
       };
 }
 
-const MARKS: Readonly<Record<FindingView['level'], string>> = { ok: 'ok     ', warning: 'WARNING', error: 'ERROR  ' };
+const MARKS: Readonly<Record<Finding['level'], string>> = { ok: 'ok     ', warning: 'WARNING', error: 'ERROR  ' };
 
-function toText({ findings }: HealthView, isVerbose: boolean): string {
-  const count = (level: FindingView['level']): number => findings.filter((finding) => finding.level === level).length;
+function toText({ findings }: HealthSummary, isVerbose: boolean): string {
+  const count = (level: Finding['level']): number => findings.filter((finding) => finding.level === level).length;
   const displayed = findings.filter(({ level, advice }) => isVerbose || level !== 'ok' || advice !== '');
   const lines = displayed.flatMap(({ check, level, message, advice }) => [
     `${MARKS[level]} ${check}: ${message}`,

@@ -1,5 +1,5 @@
 /** `quarry explain`: why a download took as long as it did. The core records the downloads, in `fetch-records/`. */
-import { viewPaths } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import type { PeerId } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
@@ -10,19 +10,19 @@ import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { findMember } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { textOf, view } from '../../control/control-call.ts';
+import { query, textOf } from '../../control/control-call.ts';
 import type { Feature, Node } from '../../node/node.ts';
 
 /** `host` names another node: a peer id, the end of one, an address, or a zone with one node. */
-export const listFetches = view<readonly FetchSummary[], { host?: string }>(viewPaths.fetches);
+export const listFetches = query<readonly FetchSummary[], { host?: string }>(summaryPaths.fetches);
 /** `rest` names a fetch, or an image: then its latest fetch. */
-export const explainFetch = view<FetchExplanation, { rest: string; host?: string }>(`${viewPaths.fetches}/*`);
+export const explainFetch = query<FetchExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
 
 export const explain: Feature = { name: 'explain', addCommands, open };
 
 /** Serves the downloads of this node, and those of other nodes that trust it. */
 async function open(node: Node): Promise<void> {
-  const { history, labels, memberViews, self, swarm, network, hostNames } = node;
+  const { history, labels, memberReports, self, swarm, network, hostNames } = node;
   const { imageRef } = await import('@quarry/content');
   const { explanationWithHosts, summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
   const { notableFetches, parseRemoteFetch, parseRemoteFetches } = await import(
@@ -35,11 +35,11 @@ async function open(node: Node): Promise<void> {
     const [named] = matchImages(what, known);
     return history.find(what) ?? (named && history.find(named.fetch));
   };
-  memberViews.provide('fetches', (query) => {
+  memberReports.provide('fetches', (query) => {
     const most = tryParse(v.object({ most: v.number() }), query)?.most;
     return most === undefined ? history.list() : notableFetches(history.list(), most);
   });
-  memberViews.provide('fetch', (query) => {
+  memberReports.provide('fetch', (query) => {
     const what = tryParse(v.object({ fetch: v.string() }), query)?.fetch;
     return what === undefined ? undefined : find(what);
   });
@@ -50,13 +50,13 @@ async function open(node: Node): Promise<void> {
     signal: AbortSignal,
   ): Promise<unknown> => {
     try {
-      return await swarm.requestView(peer, name, query, { signal });
+      return await swarm.requestReport(peer, name, query, { signal });
     } catch (cause) {
       if (errorCode(cause) !== 'SWARM_REFUSED') throw cause;
       throw new DaemonError(
         'DAEMON_READ_REFUSED',
         `${peer} does not show ${name === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers hosts in its trust.publishers. Run the command there, or on a seeder`,
-        { cause, details: { peer, view: name } },
+        { cause, details: { peer, report: name } },
       );
     }
   };

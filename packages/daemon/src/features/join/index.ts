@@ -5,12 +5,12 @@ import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { novaKeyOf } from '../../config/nova-section.ts';
-import { view, work } from '../../control/control-call.ts';
+import { query, work } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import type { JoinOptions } from './join-cluster.ts';
 
-interface JoinTokenView {
+interface JoinTokenSummary {
   readonly token: string;
   readonly command: string;
   /** Unix milliseconds. */
@@ -18,7 +18,7 @@ interface JoinTokenView {
 }
 
 /** A token for new hosts. Only on the unix socket, because its holder gets the cluster key. */
-export const showJoinToken = view<JoinTokenView, { readonly expires?: string | undefined }>('/v1/join', {
+export const showJoinToken = query<JoinTokenSummary, { readonly expires?: string | undefined }>('/v1/join', {
   role: 'control',
   isLocalOnly: true,
 });
@@ -63,7 +63,7 @@ async function open(node: Node): Promise<void> {
 }
 
 /** Tells a person how to use the token without making it the argument of a command. */
-export function joinAdvice({ token, expiresMs }: JoinTokenView): string {
+export function joinAdvice({ token, expiresMs }: JoinTokenSummary): string {
   const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
   return `On each compute host, run "quarry join --glance URL" (without OpenStack: "quarry join --public-images") and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
 }

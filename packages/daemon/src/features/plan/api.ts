@@ -3,7 +3,7 @@
  *
  * The daemon only reports facts. The command line makes the forecast, so that a busy seeder has nothing to compute.
  */
-import type { LimitsView } from '@quarry/console';
+import type { Limits } from '@quarry/console';
 import type { Role } from '@quarry/tracker';
 import { work } from '../../control/control-call.ts';
 import type { PlanTask } from '../../images/run-prefetch-plan.ts';
@@ -55,7 +55,7 @@ export interface PlanFacts {
   /** Peer id of the daemon that answers. */
   readonly self: string;
   /** Limits on the origin are those of the cluster, the others those of this daemon. */
-  readonly limits: LimitsView;
+  readonly limits: Limits;
   /** All nodes, including this daemon. */
   readonly members: readonly PlanMember[];
   /** The packs of all images, each once. `PackRuns.pack` is an index in this list. */

@@ -1,5 +1,5 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
-import type { LimitsView } from '@quarry/console';
+import type { Limits } from '@quarry/console';
 import { chunkNeeds, imageRef, isOfImage } from '@quarry/content';
 import type {
   ChunkSet,
@@ -42,7 +42,7 @@ export interface PlanningDeps {
   readonly origin: Origin | undefined;
   readonly trusts: (record: ImageRecord) => boolean;
   readonly ownLink: () => Promise<MemberLink>;
-  readonly limits: () => LimitsView;
+  readonly limits: () => Limits;
   readonly wireRatio: () => number;
   readonly clock: Clock;
   readonly logger: Logger;

@@ -22,7 +22,7 @@ export const plan: Feature<{}, typeof metrics> = {
   metrics,
   addCommands,
   async open(all) {
-    const { self, swarm, network, memberViews, trust, store, ...node } = all;
+    const { self, swarm, network, memberReports, trust, store, ...node } = all;
     await openRehearsals(all);
     node.serve(listShelved, ({ signal }) => findShelved(node, signal));
     const limits = () => limitsOf(swarm.rates());
@@ -30,7 +30,7 @@ export const plan: Feature<{}, typeof metrics> = {
       const { uploadBytesPerSecond, downloadBytesPerSecond } = limits();
       return { linkBytesPerSecond: node.linkBytesPerSecond ?? null, uploadBytesPerSecond, downloadBytesPerSecond };
     };
-    memberViews.provide('link', ownLink);
+    memberReports.provide('link', ownLink);
     const deps: PlanningDeps = {
       ...node,
       self: { ...self, addresses: network.addresses() },
@@ -38,7 +38,7 @@ export const plan: Feature<{}, typeof metrics> = {
       swarm,
       members: () => swarm.members(),
       holdings: (packs, abortOptions) => swarm.holdings(packs, abortOptions),
-      requestLink: (peer, abortOptions) => swarm.requestView(peer, 'link', {}, abortOptions),
+      requestLink: (peer, abortOptions) => swarm.requestReport(peer, 'link', {}, abortOptions),
       trusts: ({ publisher }) => trust.publishers.some((key) => Buffer.compare(key, publisher) === 0),
       ownLink,
       limits,
@@ -62,7 +62,7 @@ async function openRehearsals(node: Node<{}, typeof metrics>): Promise<void> {
     ...node,
     freeBytes: () => node.storeBudget.freeBytes(),
     received: () => swarm.figures().fetcher.receivedBySource,
-    acceptsImages: () => node.role === 'node' && !node.operator.view().isDraining,
+    acceptsImages: () => node.role === 'node' && !node.operator.summary().isDraining,
   });
   swarm.handle(handlers);
   const rehearsals = createRehearsals({

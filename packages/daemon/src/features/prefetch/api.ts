@@ -1,7 +1,7 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
-import { viewPaths } from '@quarry/console';
+import { summaryPaths } from '@quarry/console';
 import type { Progress } from '../../common/call-types.ts';
-import { view, work } from '../../control/control-call.ts';
+import { query, work } from '../../control/control-call.ts';
 import type { PrefetchTargets } from '../../images/choose-targets.ts';
 import type { PlanTask } from '../../images/run-prefetch-plan.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
@@ -14,16 +14,16 @@ export const metrics = {
 /** Resolves when the plan has ended, or with `watch: false` as soon as it is saved. */
 export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: boolean | undefined }>('/v1/prefetch');
 /** Latest first. */
-export const listPrefetches = view<readonly PrefetchSummary[]>('/v1/prefetch/plans');
+export const listPrefetches = query<readonly PrefetchSummary[]>('/v1/prefetch/plans');
 /** `rest` is the id of the plan. */
-export const showPrefetch = view<PrefetchReport, { rest: string }>('/v1/prefetch/plan/*');
+export const showPrefetch = query<PrefetchReport, { rest: string }>('/v1/prefetch/plan/*');
 /** Like `showPrefetch`, but resolves when the plan has ended. */
 export const watchPrefetch = work<PrefetchReport, { rest: string }>('/v1/prefetch/watch/*', {
   method: 'GET',
   role: 'view',
 });
 /** `rest` is the id of an image. The result is that of `Coverage.copies`. */
-export const showCopies = view<number | null, { rest: string }>(`${viewPaths.copies}/*`);
+export const showCopies = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
 export const cancelPrefetch = work<PrefetchReport, { id: string }>('/v1/prefetch/cancel');
 export const resumePrefetch = work<PrefetchReport, { id: string }>('/v1/prefetch/resume');
 

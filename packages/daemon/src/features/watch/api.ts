@@ -1,6 +1,6 @@
 /** What other programs see of this feature: control calls, and what they return. */
-import type { WatchView } from '@quarry/seeder';
-import { view, work } from '../../control/control-call.ts';
+import type { WatchSummary } from '@quarry/seeder';
+import { query, work } from '../../control/control-call.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
@@ -19,8 +19,8 @@ export const metrics = {
 };
 
 /** With `stage` the view also lists up to `limit` images of that stage. */
-export const showWatch = view<WatchView, { stage?: string | undefined; limit: number }>('/v1/watch');
+export const showWatch = query<WatchSummary, { stage?: string | undefined; limit: number }>('/v1/watch');
 /** Lists the whole store now, and retries images that could not be read. */
-export const listNow = work<WatchView>('/v1/watch/now');
+export const listNow = work<WatchSummary>('/v1/watch/now');
 /** Lists the whole store now, and drops all images that are missing from the list, however many. */
-export const confirmDeletions = work<WatchView>('/v1/watch/confirm');
+export const confirmDeletions = work<WatchSummary>('/v1/watch/confirm');

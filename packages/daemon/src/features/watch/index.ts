@@ -2,9 +2,9 @@
  * `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation:
  * docs/planning.md.
  */
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { counted, formatBytes, formatDuration } from '@quarry/runtime';
-import type { PassView, WatchView } from '@quarry/seeder';
+import type { PassSummary, WatchSummary } from '@quarry/seeder';
 import type { Watcher } from '@quarry/seeder/watch';
 import { Argument } from 'commander';
 import { CliError } from '../../cli/cli-error.ts';
@@ -37,13 +37,13 @@ export const watch: Feature<{}, typeof metrics> = {
     // Without lists, a seeder still reads the images of Glance that hosts need.
     if (signing && origin && (isListing || node.glance)) {
       const { openWatcher } = await import('./open-watcher.ts');
-      const isPaused = (): boolean => operator.view().isPaused;
+      const isPaused = (): boolean => operator.summary().isPaused;
       const onHidden = (ref: string): void =>
         node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
       const watcher = await openWatcher({ ...node, origin, signing, isPaused, onHidden }, config);
       opened = watcher;
       if (watcher.answer) node.swarm.handle({ onSignRequest: watcher.answer, onUpload: watcher.noteUpload });
-      node.addCheck('watch', async () => watchFindings(watcher.view({ stage: 'queued', limit: MAX_IMAGES })));
+      node.addCheck('watch', async () => watchFindings(watcher.summary({ stage: 'queued', limit: MAX_IMAGES })));
       let isClosing = false;
       const onChecked = (): void => {
         if (!isListing || isClosing) return; // `quarry seed` is still reading its images
@@ -71,15 +71,15 @@ export const watch: Feature<{}, typeof metrics> = {
       const limit = Number(args.limit ?? 0);
       if (!Number.isSafeInteger(limit) || limit < 0)
         throw new ControlError('CONTROL_BAD_REQUEST', '"limit" must be a whole number');
-      return watching().view({ stage, limit: Math.min(limit, MAX_IMAGES) });
+      return watching().summary({ stage, limit: Math.min(limit, MAX_IMAGES) });
     });
     node.serve(listNow, async () => {
       await watching().passNow({ retriesFailed: true });
-      return watching().view();
+      return watching().summary();
     });
     node.serve(confirmDeletions, async () => {
       await watching().passNow({ areDeletionsConfirmed: true });
-      return watching().view();
+      return watching().summary();
     });
   },
 };
@@ -89,7 +89,7 @@ export function watchFindings({
   held,
   lastPass,
   images,
-}: Pick<WatchView, 'held' | 'lastPass' | 'images'>): FindingView[] {
+}: Pick<WatchSummary, 'held' | 'lastPass' | 'images'>): Finding[] {
   const problems: (readonly [message: string, advice: string])[] = [];
   if (lastPass?.error !== undefined)
     problems.push([
@@ -128,20 +128,20 @@ function addCommands(cli: Cli): void {
   cli.run(command, async ({ send, terminal }, { stage, limit }: { stage?: string; limit: string }, [action]) => {
     if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
     const relist = action === 'now' ? listNow : action === 'confirm' ? confirmDeletions : undefined;
-    const view = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
-    terminal.result(view, watchText);
-    if (view.lastPass?.error !== undefined)
-      throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${view.lastPass.error}`);
+    const summary = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
+    terminal.result(summary, watchText);
+    if (summary.lastPass?.error !== undefined)
+      throw new CliError('CLI_INCOMPLETE', `cannot list the images of the origin: ${summary.lastPass.error}`);
   });
 }
 
-function watchText(view: WatchView): string {
-  const { counts, lastPass, nextPassMs, held, reads, skipped, images } = view;
-  const state = view.isPaused ? 'paused' : view.mayRead ? 'reading' : 'waits for watch.hours';
+function watchText(summary: WatchSummary): string {
+  const { counts, lastPass, nextPassMs, held, reads, skipped, images } = summary;
+  const state = summary.isPaused ? 'paused' : summary.mayRead ? 'reading' : 'waits for watch.hours';
   return [
-    `watching  ${view.store}, ${state}`,
-    `images    ${counts.seeded} seeded (${formatBytes(view.seededBytes)}), ${counts.queued} to read (${formatBytes(view.queuedBytes)}), ${counts.skipped} skipped`,
-    `read      ${formatBytes(view.readBytes)} since this daemon started`,
+    `watching  ${summary.store}, ${state}`,
+    `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} to read (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,
+    `read      ${formatBytes(summary.readBytes)} since this daemon started`,
     `listed    ${lastPass ? passText(lastPass) : 'not yet'}${nextPassMs === undefined ? '' : `; again in ${formatDuration(nextPassMs)}`}`,
     ...(held
       ? [
@@ -165,7 +165,7 @@ function watchText(view: WatchView): string {
   ].join('\n');
 }
 
-function passText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PassView): string {
+function passText({ isWhole, atMs, tookMs, listed, added, changed, dropped, error }: PassSummary): string {
   const when = `${new Date(atMs).toISOString()}, ${isWhole ? 'everything' : 'what had changed'}`;
   if (error !== undefined) return `${when}: failed, so nothing changed: ${error}`;
   return `${when}: ${listed} in ${formatDuration(tookMs)}, ${added} new, ${changed} changed, ${dropped} dropped`;

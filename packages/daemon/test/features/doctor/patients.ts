@@ -4,7 +4,7 @@ import type { RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { generateClusterKey } from '@quarry/network';
 import { keyReader } from '../../../src/cluster/open-network.ts';
@@ -90,7 +90,7 @@ export async function findingsFor(
   patient: ExaminedHost,
   check: string,
   isThorough = false,
-): Promise<readonly FindingView[]> {
+): Promise<readonly Finding[]> {
   const { findings } = await examine(patient, { isThorough });
   return findings.filter((finding) => finding.check === check);
 }

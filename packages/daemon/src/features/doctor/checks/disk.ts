@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { open, stat, statfs, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { errorCode, formatBytes, formatRate, type Abortable } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
@@ -16,12 +16,12 @@ function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 
 }
 
 /** Compares the free space of the file system with what the store may take. */
-export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly Finding[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory);
   const [freeBytes, allBytes] = [bavail * bsize, blocks * bsize];
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   const wanted = config.store.maxBytes;
   const stored = daemon?.storedBytes ?? 0;
   const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} are free at ${directory}`;
@@ -84,7 +84,7 @@ const ENOUGH_MS = 3000;
 export async function checkDiskSpeed(
   { config, clock, random }: ExaminedHost,
   { signal }: Abortable,
-): Promise<readonly FindingView[]> {
+): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('disk-speed');
   const path = join(
     await existing(config.node.dataDirectory),
@@ -137,7 +137,7 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
 ]);
 
 /** Checks whether this user can write to the data directory, and whether its file system suits a store. */
-export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, [levelOfFault({ config, role })]: fault } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);
   const { type } = await statfs(parent);

@@ -1,6 +1,6 @@
 import { access, constants, readdir, readFile } from 'node:fs/promises';
 import { json } from 'node:stream/consumers';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { requestOverHttp, errorCode, formatRate, messageOf, type Abortable } from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
@@ -46,7 +46,7 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
   }
 }
 
-export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readonly FindingView[] {
+export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('glance');
   if (seen.kind === 'none') return [];
   const what = config.origin.kind === 'http' ? 'the origin' : 'Glance';
@@ -57,7 +57,7 @@ export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readon
         'Check the URL (origin.url, gateway.glance), that the service runs and that its port is open. With https, also check its certificate (origin.caFile).',
       ),
     ];
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   const { status, tookMs, listStatus, tokenTrouble } = seen;
   if (status >= 500) findings.push(error(`${what} at ${seen.url} fails with HTTP ${status}`, 'Look at its log.'));
   else if (status === 404 && what === 'Glance')
@@ -139,7 +139,7 @@ async function query(
 }
 
 /** Checks origins that are directories. The check `glance` covers Glance and web servers. */
-export async function checkOrigin({ config }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkOrigin({ config }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('origin');
   const { kind, path } = config.origin;
   if (kind === 'none') return [ok('this host has no origin of its own. It downloads images that other hosts have')];
@@ -165,7 +165,7 @@ const TINY_BYTES_PER_SECOND = 1e6;
 const YOUNG_MS = 60_000;
 
 /** Checks the limit on reads from the store: whether one is set, makes sense, and is granted by a node. */
-export async function checkBudget({ config, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkBudget({ config, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('budget');
   const limits = daemon?.limits ?? config.limits;
   const [rate, reads] = [limits.originBytesPerSecond ?? Infinity, limits.originReads ?? Infinity];
@@ -175,7 +175,7 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
     if (!hasOrigin) return [ok('this host reads nothing from Glance')];
     return [ok('there is no limit on reads from Glance (limits.originBytesPerSecond, the same on all hosts)')];
   }
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   if (rate < TINY_BYTES_PER_SECOND)
     findings.push(
       warning(
@@ -198,9 +198,9 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
 function grantFindings(
   view: NonNullable<NonNullable<ExaminedHost['daemon']>['originBudget']>,
   own: { readonly rate: number; readonly reads: number },
-): readonly FindingView[] {
+): readonly Finding[] {
   const { warning } = findingsOf('budget');
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   if (view.grantor === undefined)
     findings.push(
       warning(

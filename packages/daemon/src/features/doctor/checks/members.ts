@@ -1,4 +1,4 @@
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
@@ -13,7 +13,7 @@ const RECENT_MS = 10 * 60_000;
 const YOUNG_MS = 30_000;
 
 /** Checks which nodes the daemon sees. Without a daemon `reachability` checks whether it could see them. */
-export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('members');
   if (!daemon)
     return [
@@ -23,7 +23,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
       ),
     ];
   const { members, banned, uptimeMs } = daemon;
-  const findings: FindingView[] = [...dataFindings(daemon), ...connectionFindings(daemon)];
+  const findings: Finding[] = [...dataFindings(daemon), ...connectionFindings(daemon)];
   const expects = config.network.bootstrap.length > 0;
   if (members.length === 0 && uptimeMs > YOUNG_MS && expects && daemon.unreachable.size === 0)
     findings.push(
@@ -64,7 +64,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
 }
 
 /** Other hosts are named with their problem, but they do not make this host unhealthy. */
-function dataFindings({ dataFinding, members }: DaemonFacts): readonly FindingView[] {
+function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[] {
   const { ok, warning, error } = findingsOf('data');
   const others = brokenHostLines(members).map((line) => ({ ...ok(line), advice: 'Run "quarry doctor" on that host.' }));
   if (!dataFinding) return others;
@@ -72,7 +72,7 @@ function dataFindings({ dataFinding, members }: DaemonFacts): readonly FindingVi
   return [(dataFinding.problem === 'receives-nothing' ? error : warning)(message, advice), ...others];
 }
 
-function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly FindingView[] {
+function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly Finding[] {
   const { ok, warning } = findingsOf('tracker');
   // Other findings explain why a host is alone.
   if (!tracker || members.length === 0) return [];
@@ -91,7 +91,7 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
 }
 
 /** Connections that failed in either direction, each with its reason. */
-function connectionFindings({ members, unreachable, strangers }: DaemonFacts): readonly FindingView[] {
+function connectionFindings({ members, unreachable, strangers }: DaemonFacts): readonly Finding[] {
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
     const { message, advice } = explainConnection(address, cause);
@@ -108,7 +108,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
   return [...outgoing, ...incoming];
 }
 
-function zoneFindings(own: string, zones: readonly string[]): readonly FindingView[] {
+function zoneFindings(own: string, zones: readonly string[]): readonly Finding[] {
   const { ok, warning } = findingsOf('zone');
   const known = new Set(zones.filter((zone) => zone !== ''));
   if (known.size === 0) return [];
@@ -130,10 +130,10 @@ function zoneFindings(own: string, zones: readonly string[]): readonly FindingVi
 }
 
 /** Finds nodes with different versions. They work together, but an upgrade may have stopped half-way. */
-export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('versions');
   if (!daemon) return [];
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   if (daemon.version !== ownVersion)
     findings.push(
       warning(
@@ -160,7 +160,7 @@ export async function checkVersions({ daemon }: ExaminedHost): Promise<readonly 
 const MAX_MEMBERS = 8;
 
 /** Checks whether this host can connect to some of the others. */
-export async function checkReachability(host: ExaminedHost, { signal }: Abortable): Promise<readonly FindingView[]> {
+export async function checkReachability(host: ExaminedHost, { signal }: Abortable): Promise<readonly Finding[]> {
   const { daemon, clock, random } = host;
   const { ok, warning } = findingsOf('reachability');
   const ports =
@@ -206,7 +206,7 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
 async function bootstrapFindings(
   { config: { network }, clock, keys }: ExaminedHost,
   { signal }: Abortable,
-): Promise<readonly FindingView[]> {
+): Promise<readonly Finding[]> {
   const { ok, error, warning } = findingsOf('bootstrap');
   const { bootstrap, clusterKeyFile } = network;
   if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for others')];

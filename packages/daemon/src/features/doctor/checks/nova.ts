@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
 import { parseNovaSettings, readNovaFiles } from '@quarry/nova/host';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
@@ -18,7 +18,7 @@ const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
 export async function checkNova(
   { config, root, clock }: Pick<ExaminedHost, 'config' | 'root' | 'clock'>,
   { signal }: Abortable,
-): Promise<readonly FindingView[]> {
+): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('nova');
   const gateway = parseHostAndPort(config.gateway.listen);
   if (!gateway || config.gateway.glance === '') return [];
@@ -40,7 +40,7 @@ export async function checkNova(
   const withPlugIn = ok(`Nova is set to download images with the plug-in (${PLUG_IN_SETTINGS})`);
   const gatewayUrl = `http://${ANY_ADDRESS.has(gateway.host) ? `127.0.0.1:${gateway.port}` : config.gateway.listen}`;
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
-  const bypassed = (message: string, what = advice): FindingView[] => [hasPlugIn ? withPlugIn : warning(message, what)];
+  const bypassed = (message: string, what = advice): Finding[] => [hasPlugIn ? withPlugIn : warning(message, what)];
 
   if (valueOf('api_servers') !== '')
     return bypassed(

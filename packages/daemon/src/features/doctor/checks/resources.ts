@@ -3,7 +3,7 @@ import { createServer } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { digestBackend } from '@quarry/content';
 import { errorCode, formatBytes, openFileLimit, type Abortable } from '@quarry/runtime';
 import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';
@@ -21,8 +21,8 @@ const MIN_FDS = 4096;
 const FEW_FDS = 16_384;
 
 /** Checks memory, cores, the native library and file descriptors of this process, which is the daemon if one runs. */
-export async function checkResources({ root, daemon }: ExaminedHost): Promise<readonly FindingView[]> {
-  const findings: FindingView[] = [];
+export async function checkResources({ root, daemon }: ExaminedHost): Promise<readonly Finding[]> {
+  const findings: Finding[] = [];
   const memory = findingsOf('memory');
   // respects the memory limit of the cgroup, if there is one
   const available = process.availableMemory() + (daemon ? process.memoryUsage.rss() : 0);
@@ -76,7 +76,7 @@ const LEAST_WINDOW_BYTES = 2 ** 20;
 const DEFAULT_WINDOW_BYTES = 4 * 2 ** 20;
 
 /** Checks whether the TCP windows were made too small for the link. */
-export async function checkKernel({ root }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkKernel({ root }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('kernel');
   const read = async (name: string): Promise<string | undefined> =>
     (await readFile(join(root, 'proc/sys/net/ipv4', name), 'utf8').catch(() => undefined))?.trim();
@@ -85,7 +85,7 @@ export async function checkKernel({ root }: ExaminedHost): Promise<readonly Find
   const linkBytesPerSecond = (await findLinkSpeed(root)) ?? 125e6;
   const wanted = Math.max(LEAST_WINDOW_BYTES, linkBytesPerSecond * ROUND_TRIP_SECONDS * 2);
   const needed = Math.min(DEFAULT_WINDOW_BYTES, wanted);
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   for (const [name, text] of [
     ['tcp_rmem', rmem],
     ['tcp_wmem', wmem],
@@ -110,15 +110,15 @@ const ADVICE =
   'Check the time service ("timedatectl", "chronyc tracking"). With a wrong clock, hosts can keep a public image that was deleted soon after its publication.';
 
 /** Compares the clock of this host with those of Glance and of other nodes. */
-export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly FindingView[] {
+export function checkClock({ daemon }: ExaminedHost, glance: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('clock');
-  const evaluate = (aheadMs: number, than: string): FindingView => {
+  const evaluate = (aheadMs: number, than: string): Finding => {
     const seconds = Math.round(Math.abs(aheadMs) / 1000);
     const message = `the clock of this host is ${seconds} s ${aheadMs > 0 ? 'ahead of' : 'behind'} ${than}`;
     if (Math.abs(aheadMs) > BREAK_MS) return error(message, ADVICE);
     return Math.abs(aheadMs) > WARN_MS ? warning(message, ADVICE) : ok(`the clock of this host agrees with ${than}`);
   };
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   if (glance.kind === 'answered' && glance.clockAheadMs !== undefined)
     findings.push(evaluate(glance.clockAheadMs, 'the clock of Glance'));
   const ahead = (daemon?.members ?? []).map(({ clockAheadMs }) => clockAheadMs).toSorted((a, b) => a - b);
@@ -144,10 +144,10 @@ interface Port extends TcpAddress {
 export async function checkPorts(
   { config, daemon, clock }: ExaminedHost,
   { signal }: Abortable,
-): Promise<readonly FindingView[]> {
+): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('ports');
   const ports = portsOf(config).filter(({ port }) => port !== 0);
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   for (const { setting, host, port } of ports) {
     const at = `${showTcp({ host, port })} (${setting})`;
     const trouble = daemon

@@ -1,5 +1,5 @@
 /** Finds the reasons why a seeder does not sign images, or does not notice their deletion. */
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import * as v from 'valibot';
 import { HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC, type Warnings } from '../../../common/warnings.ts';
 import { findingsOf } from '../host.ts';
@@ -31,7 +31,7 @@ const ADVICE = [
   { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
 ] as const;
 
-export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly FindingView[] {
+export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Finding[] {
   return ADVICE.flatMap(({ topic, check, advice }) => {
     const message = warnings.find(topic);
     return message === undefined ? [] : [findingsOf(check).warning(message, advice)];
@@ -52,7 +52,7 @@ export async function seesOtherProjects(request: RequestGlance): Promise<boolean
 }
 
 /** `seesOthers` is the result of `seesOtherProjects`. */
-export function checkAccount(seesOthers: boolean | undefined): readonly FindingView[] {
+export function checkAccount(seesOthers: boolean | undefined): readonly Finding[] {
   const { ok, warning } = findingsOf('account');
   if (seesOthers === undefined) return [];
   if (seesOthers) return [ok('the account of this seeder sees the images of all projects')];
@@ -64,7 +64,7 @@ export function checkAccount(seesOthers: boolean | undefined): readonly FindingV
   ];
 }
 
-export async function checkDeletions({ config, role }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkDeletions({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
   const { kind, url } = config.origin;
   const hasGlance = (kind === 'glance' || kind === 'glance-store') && url !== '';
   if (role !== 'seeder' || !hasGlance || config.watch.everyMs > 0) return [];

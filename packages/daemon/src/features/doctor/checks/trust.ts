@@ -1,13 +1,13 @@
 import { stat } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
-import type { FindingView } from '@quarry/console';
+import type { Finding } from '@quarry/console';
 import { counted, errorCode, messageOf } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
 /** Checks which seeders this node trusts. */
-export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('trust');
   const { publishers } = config.trust;
   const wrong = publishers.filter((peer) => !keys.isPeerId(peer));
@@ -38,9 +38,9 @@ export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): 
   ];
 }
 
-export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('cluster-key');
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   const path = config.network.clusterKeyFile;
   try {
     const fingerprint = await keys.fingerprint(path);
@@ -60,7 +60,7 @@ export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<r
 }
 
 /** The daemon creates the identity at its first start. */
-async function identityFinding(path: string): Promise<readonly FindingView[]> {
+async function identityFinding(path: string): Promise<readonly Finding[]> {
   const { ok, error } = findingsOf('identity');
   try {
     const { mode } = await stat(path);
@@ -84,9 +84,9 @@ async function identityFinding(path: string): Promise<readonly FindingView[]> {
 }
 
 /** Finds listeners that should not be public, and traffic that others on the network can read. */
-export async function checkExposure({ config }: ExaminedHost): Promise<readonly FindingView[]> {
+export async function checkExposure({ config }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('exposure');
-  const findings: FindingView[] = [];
+  const findings: Finding[] = [];
   if (config.gateway.publicImages)
     findings.push(ok(`every client that reaches ${config.gateway.listen} can read the public images`));
   if (config.gateway.listen !== '' && config.gateway.glance !== '' && !isLoopback(config.gateway.listen))

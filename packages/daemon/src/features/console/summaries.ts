@@ -1,6 +1,6 @@
 /** The files of the page, the rights of its user, and the list of hosts that it shows. */
 import { readdir, readFile } from 'node:fs/promises';
-import type { Caller, ClusterView, MemberFigures, MemberView, SessionView } from '@quarry/console';
+import type { Caller, ClusterSummary, MemberFigures, MemberSummary, SessionSummary } from '@quarry/console';
 import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { hostNames } from '../../cluster/member-names.ts';
@@ -9,7 +9,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import type { ControlAnswer, ControlRoute } from '../../control/control-call.ts';
 
 /** The name of the caller, and whether it may change anything. */
-export function rightsOf(caller: Caller): Pick<SessionView, 'caller' | 'mayControl'> {
+export function rightsOf(caller: Caller): Pick<SessionSummary, 'caller' | 'mayControl'> {
   switch (caller.via) {
     case 'console':
       return { caller: caller.name, mayControl: caller.role === 'control' };
@@ -78,13 +78,13 @@ async function madePage(): Promise<PageFiles> {
 }
 
 /** A member with the addresses that it announces. */
-type PlacedMember = Pick<MemberView, 'peer' | 'host' | 'zone' | 'role'> & {
+type PlacedMember = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'> & {
   readonly addresses: readonly string[];
 };
 
-interface ClusterViewDeps {
+interface ClusterSummaryDeps {
   readonly clock: Clock;
-  readonly self: Pick<MemberView, 'peer' | 'host' | 'zone' | 'role'>;
+  readonly self: Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
   /** Of this daemon. */
   readonly addresses: () => readonly string[];
   readonly selfFigures: () => MemberFigures;
@@ -107,7 +107,7 @@ export interface ReportedHosts {
 const SHOW_SILENT_MS = 900_000;
 
 /** Works only when it is called. A member that was seen earlier and is missing now is shown as silent. */
-export function createClusterView(deps: ClusterViewDeps): (reported: ReportedHosts) => ClusterView {
+export function createClusterSummary(deps: ClusterSummaryDeps): (reported: ReportedHosts) => ClusterSummary {
   const { clock, self } = deps;
   const seen = new Map<string, { readonly member: Omit<PlacedMember, 'addresses'>; readonly atMs: number }>();
   return (reported) => {
@@ -120,7 +120,7 @@ export function createClusterView(deps: ClusterViewDeps): (reported: ReportedHos
     for (const { peer, zone, role } of present)
       seen.set(peer, { member: { peer, host: hosts.get(peer) ?? '', zone, role }, atMs: nowMs });
     const figures = deps.selfFigures();
-    const members: MemberView[] = [{ ...self, host: hosts.get(self.peer) ?? '', state: figures.state, figures }];
+    const members: MemberSummary[] = [{ ...self, host: hosts.get(self.peer) ?? '', state: figures.state, figures }];
     for (const [peer, { member, atMs }] of seen) {
       if (banned.has(peer)) continue;
       if (nowMs - atMs > SHOW_SILENT_MS) {

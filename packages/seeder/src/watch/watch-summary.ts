@@ -1,7 +1,7 @@
 import type { WatchedImage } from '../watch-state.ts';
 
 /** The state of the watcher. It contains names of images, which callers with the role `view` can see. */
-export interface WatchView {
+export interface WatchSummary {
   /** Kind of the origin that is watched. */
   readonly store: string;
   readonly isPaused: boolean;
@@ -12,19 +12,19 @@ export interface WatchView {
   readonly seededBytes: number;
   /** Bytes read from the store since the daemon started. */
   readonly readBytes: number;
-  readonly lastPass: PassView | undefined;
+  readonly lastPass: PassSummary | undefined;
   /** Time until the next listing. Undefined while a listing runs. */
   readonly nextPassMs: number | undefined;
   /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
   readonly held: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
-  readonly reads: readonly ReadView[];
+  readonly reads: readonly ReadSummary[];
   /** Number of skipped images for the most frequent reasons. */
   readonly skipped: readonly { readonly reason: string; readonly images: number }[];
   /** The images of the requested stage. */
   readonly images: readonly WatchedImage[];
 }
 
-export interface PassView {
+export interface PassSummary {
   readonly isWhole: boolean;
   /** Unix milliseconds. */
   readonly atMs: number;
@@ -37,7 +37,7 @@ export interface PassView {
   readonly error: string | undefined;
 }
 
-interface ReadView {
+interface ReadSummary {
   readonly image: string;
   readonly name: string;
   readonly doneBytes: number;

@@ -1,9 +1,9 @@
 import type { MemberFigures } from '@quarry/console';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createTransferViews } from '../../../src/cluster/transfer-rates.ts';
-import type { TransferViewsDeps } from '../../../src/cluster/transfer-rates.ts';
-import { createClusterView, rightsOf } from '../../../src/features/console/views.ts';
+import { createTransferSummaries } from '../../../src/cluster/transfer-rates.ts';
+import type { TransferSummariesDeps } from '../../../src/cluster/transfer-rates.ts';
+import { createClusterSummary, rightsOf } from '../../../src/features/console/summaries.ts';
 
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
 
@@ -35,7 +35,7 @@ describe('the cluster', () => {
     ];
     const said: Record<string, MemberFigures> = {};
     let banned: { peer: string; reason: string; sinceMs: number }[] = [];
-    const make = createClusterView({
+    const make = createClusterSummary({
       clock,
       self,
       addresses: () => ['/ip4/127.0.0.1/tcp/1'],
@@ -44,11 +44,11 @@ describe('the cluster', () => {
       tracker: () => 'me',
       banned: () => banned,
     });
-    const view = () => make({ figures: said, silent: [] });
+    const summary = () => make({ figures: said, silent: [] });
     const states = (): Record<string, string> =>
-      Object.fromEntries(view().members.map(({ peer, state }) => [peer, state]));
+      Object.fromEntries(summary().members.map(({ peer, state }) => [peer, state]));
     expect(states()).toEqual({ me: 'ok', a: 'ok', b: 'ok' });
-    expect(view().members.map(({ host }) => host)).toEqual(['storage-1', '10.0.0.7', 'compute-2']);
+    expect(summary().members.map(({ host }) => host)).toEqual(['storage-1', '10.0.0.7', 'compute-2']);
     said.a = { ...figures, state: 'draining' };
     expect(states()).toMatchObject({ a: 'draining' });
     members = members.slice(0, 1);
@@ -58,7 +58,7 @@ describe('the cluster', () => {
     members = [];
     await clock.advance(1_000_000);
     expect(states()).toEqual({ me: 'ok', a: 'banned' });
-    expect(view().members[1]).toMatchObject({ host: '10.0.0.7', zone: 'z' });
+    expect(summary().members[1]).toMatchObject({ host: '10.0.0.7', zone: 'z' });
   });
 });
 
@@ -77,19 +77,19 @@ describe('fetches', () => {
       wireBytes: 0,
       wireBytesBySource: bytesBySource,
     };
-    let fetches: ReturnType<TransferViewsDeps['fetches']> = [fetch, { ...fetch, id: 2, label: undefined }];
-    const views = createTransferViews({ clock, self, fetches: () => fetches });
-    expect(views()).toMatchObject([{ image: 'image', bytesPerSecond: 0, etaMs: null }]);
+    let fetches: ReturnType<TransferSummariesDeps['fetches']> = [fetch, { ...fetch, id: 2, label: undefined }];
+    const summaries = createTransferSummaries({ clock, self, fetches: () => fetches });
+    expect(summaries()).toMatchObject([{ image: 'image', bytesPerSecond: 0, etaMs: null }]);
     for (let second = 1; second <= 8; second += 1) {
       await clock.advance(1000);
       fetches = [{ ...fetch, fetchedBytes: second <= 4 ? second * 10 : 40 + (second - 4) * 100 }];
-      views();
+      summaries();
     }
-    const [view] = views();
-    expect(view?.bytesPerSecond).toBeGreaterThan(80);
-    expect(view?.etaMs).toBeCloseTo((560 * 1000) / (view?.bytesPerSecond ?? 1), 0);
+    const [summary] = summaries();
+    expect(summary?.bytesPerSecond).toBeGreaterThan(80);
+    expect(summary?.etaMs).toBeCloseTo((560 * 1000) / (summary?.bytesPerSecond ?? 1), 0);
     fetches = [];
-    expect(views()).toEqual([]);
+    expect(summaries()).toEqual([]);
   });
 });
 

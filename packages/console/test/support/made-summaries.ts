@@ -2,22 +2,22 @@ import { createSeededRandom } from '@quarry/runtime';
 import type { Random } from '@quarry/runtime';
 import type {
   AuditEntry,
-  ClusterView,
+  ClusterSummary,
   Caller,
   FetchExplanation,
   FetchSummary,
-  HealthView,
+  HealthSummary,
   HostProgress,
   ImageListing,
-  LimitsView,
-  MemberView,
+  Limits,
+  MemberSummary,
   Overview,
   Savings,
-  TransferView,
+  TransferSummary,
   WithHost,
 } from '../../src/index.ts';
 
-/** The views of an invented cluster, the same each time. */
+/** The summaries of an invented cluster, the same each time. */
 export const MADE_AT_MS: number = Date.UTC(2026, 10, 23, 9, 30);
 
 const GIB = 1024 ** 3;
@@ -39,10 +39,10 @@ function madeImage(random: Random): string {
   return [hex.slice(0, 8), hex.slice(8, 12), `4${hex.slice(13, 16)}`, `a${hex.slice(17, 20)}`, hex.slice(20)].join('-');
 }
 
-export function madeCluster(count: number, zones: number): ClusterView {
+export function madeCluster(count: number, zones: number): ClusterSummary {
   const random = createSeededRandom(7);
-  const odd: readonly MemberView['state'][] = ['draining', 'paused', 'silent', 'banned'];
-  const members = Array.from({ length: count }, (_, index): MemberView => {
+  const odd: readonly MemberSummary['state'][] = ['draining', 'paused', 'silent', 'banned'];
+  const members = Array.from({ length: count }, (_, index): MemberSummary => {
     const isSeeder = index < zones;
     const state = !isSeeder && random.next() < 0.04 ? (odd[Math.floor(random.next() * odd.length)] ?? 'ok') : 'ok';
     const maxBytes = 400 * GIB;
@@ -134,9 +134,9 @@ export function madeImages(count: number): readonly ImageListing[] {
   });
 }
 
-export function madeTransfers(count: number, atMs: number = MADE_AT_MS): readonly WithHost<TransferView>[] {
+export function madeTransfers(count: number, atMs: number = MADE_AT_MS): readonly WithHost<TransferSummary>[] {
   const random = createSeededRandom(5);
-  return Array.from({ length: count }, (_, index): WithHost<TransferView> => {
+  return Array.from({ length: count }, (_, index): WithHost<TransferSummary> => {
     const totalBytes = index % 7 === 6 ? null : Math.round((2 + 18 * random.next()) * GIB);
     const doneBytes = Math.round((totalBytes ?? 5 * GIB) * random.next());
     const [local, peer, seeder] = [random.next(), 3 * random.next(), random.next()];
@@ -225,7 +225,7 @@ export function madeExplanation(fetch: FetchSummary): FetchExplanation {
   };
 }
 
-export const madeHealth: HealthView = {
+export const madeHealth: HealthSummary = {
   level: 'error',
   findings: [
     { check: 'clock', level: 'ok', message: 'The clock is within 12 ms of that of the members.', advice: '' },
@@ -245,7 +245,7 @@ export const madeHealth: HealthView = {
   ],
 };
 
-export const madeLimits: LimitsView = {
+export const madeLimits: Limits = {
   uploadBytesPerSecond: null,
   downloadBytesPerSecond: 200 * MIB,
   originBytesPerSecond: 100 * MIB,

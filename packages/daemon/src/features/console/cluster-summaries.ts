@@ -1,5 +1,5 @@
 /** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
-import type { FetchSummary, Overview, TransferView } from '@quarry/console';
+import type { FetchSummary, Overview, TransferSummary } from '@quarry/console';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
@@ -11,26 +11,29 @@ import type { OperatorState } from '../../operator/operator-state.ts';
 import { makeOverview, silentHosts } from './make-overview.ts';
 import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
-import type { ReportedHosts } from './views.ts';
+import type { ReportedHosts } from './summaries.ts';
 
-interface ClusterViews {
+interface ClusterSummaries {
   readonly overview: Overview;
   readonly hosts: ReportedHosts;
-  readonly transfers: readonly TransferView[];
+  readonly transfers: readonly TransferSummary[];
   readonly fetches: readonly FetchSummary[];
 }
 
-type ShowView = <Name extends keyof ClusterViews>(name: Name, options: Abortable) => Promise<ClusterViews[Name]>;
+type ShowSummary = <Name extends keyof ClusterSummaries>(
+  name: Name,
+  options: Abortable,
+) => Promise<ClusterSummaries[Name]>;
 
 /** An answer to another seeder may have 1 MiB. */
 const MAX_TRANSFERS = 1500;
 const MAX_FETCHES = 600;
 const REQUEST_TIMEOUT_MS = 3000;
 
-export function createClusterViews(
+export function createClusterSummaries(
   node: Base & Disk & Omit<Cluster, 'metrics'> & { readonly operator: OperatorState },
   table: ReportTable,
-): ShowView {
+): ShowSummary {
   const { clock, self, swarm, operator } = node;
   const isTracker = (): boolean => swarm.tracker()?.peer === self.peer && mayShowCluster(node);
   const facts = () => ({
@@ -43,12 +46,12 @@ export function createClusterViews(
     facts().hosts.flatMap((host) =>
       host.peer === self.peer ? [] : (list(host) ?? []).map((one) => ({ ...one, node: host.peer, zone: host.zone })),
     );
-  const views: { readonly [Name in keyof ClusterViews]: () => ClusterViews[Name] } = {
+  const summaries: { readonly [Name in keyof ClusterSummaries]: () => ClusterSummaries[Name] } = {
     overview() {
       const more = { nowMs: clock.now(), self: self.peer, names: node.hostNames(), traffic: table.traffic() };
       const overview = makeOverview({ ...facts(), ...more, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
-      const tracker = node.trackerView();
+      const tracker = node.trackerSummary();
       const where = `For the cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
       return { ...overview, onlyThisHost: `These are the figures of this host only. ${where}` };
     },
@@ -70,9 +73,9 @@ export function createClusterViews(
     },
     fetches: () => notableFetches([...node.history.list(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
   };
-  node.memberViews.provide('console', (query) => {
+  node.memberReports.provide('console', (query) => {
     const name = tryParse(v.object({ name: v.string() }), query)?.name ?? '';
-    return isTracker() && Object.hasOwn(views, name) ? views[name as keyof ClusterViews]() : undefined;
+    return isTracker() && Object.hasOwn(summaries, name) ? summaries[name as keyof ClusterSummaries]() : undefined;
   });
   return async (name, { signal }) => {
     const tracker = swarm.tracker();
@@ -81,9 +84,9 @@ export function createClusterViews(
       (self.role === 'seeder' || node.trustsPeer(self.peer)) && tracker?.isTrusted && tracker.peer !== self.peer;
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>
-          swarm.requestView(tracker.peer, 'console', { name }, options),
+          swarm.requestReport(tracker.peer, 'console', { name }, options),
         ).catch(() => {})
       : undefined;
-    return (answer as ClusterViews[typeof name] | undefined) ?? views[name]();
+    return (answer as ClusterSummaries[typeof name] | undefined) ?? summaries[name]();
   };
 }

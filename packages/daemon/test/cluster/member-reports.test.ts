@@ -1,0 +1,32 @@
+import { createVirtualClock } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { createMemberReports } from '../../src/cluster/member-reports.ts';
+
+const { signal } = new AbortController();
+
+test('an untrusted peer gets no answer, and the report is not computed', async () => {
+  let reads = 0;
+  const reports = createMemberReports({ clock: createVirtualClock(), trusts: (peer) => peer === 'seeder' });
+  reports.provide('fetches', () => (reads += 1));
+  expect(await reports.answer('fetches', {}, { peer: 'curious', signal })).toBeUndefined();
+  expect(reads).toBe(0);
+  expect(await reports.answer('fetches', {}, { peer: 'seeder', signal })).toBe(1);
+  expect(await reports.answer('nothing', {}, { peer: 'seeder', signal })).toBeUndefined();
+});
+
+test('a trusted peer that asks without end is refused until time has passed', async () => {
+  const clock = createVirtualClock();
+  const reports = createMemberReports({ clock, trusts: () => true });
+  reports.provide('link', () => 'told');
+  const request = (): Promise<unknown> => reports.answer('link', {}, { peer: 'seeder', signal });
+  for (let i = 0; i < 64; i += 1) expect(await request()).toBe('told');
+  expect(await request()).toBeUndefined();
+  await clock.advance(50);
+  expect(await request()).toBe('told');
+});
+
+test('one name has one reader', () => {
+  const reports = createMemberReports({ clock: createVirtualClock(), trusts: () => true });
+  reports.provide('link', () => 1);
+  expect(() => reports.provide('link', () => 2)).toThrow(TypeError);
+});
