@@ -269,7 +269,7 @@ tests:
   - name: one seeder holds its watch, one cannot list, and one fails now and then
     interval: 1m
     input_series:
-      - { series: 'quarry_watch_held_images{job="quarry",instance="a"}', values: "9x40" }
+      - { series: 'quarry_watch_suspended_deletions{job="quarry",instance="a"}', values: "9x40" }
       - { series: 'quarry_watch_passes_total{job="quarry",instance="b",result="failed"}', values: "0+1x40" }
       - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="failed"}', values: "0+1x40" }
       - { series: 'quarry_watch_passes_total{job="quarry",instance="c",result="ok"}', values: "0+1x40" }

@@ -198,7 +198,7 @@ groups:
 
       - alert: QuarryWatchStands
         expr: |
-          quarry_watch_held_images > 0
+          quarry_watch_suspended_deletions > 0
             or (increase(quarry_watch_passes_total{result="failed"}[15m]) > 0
               unless on (job, instance) increase(quarry_watch_passes_total{result="ok"}[15m]) > 0)
         for: 15m
@@ -207,7 +207,7 @@ groups:
           summary: The seeder on {{ $labels.instance }} does not follow Glance
           description: It cannot list the images, or it keeps many images that Glance no longer lists.
           runbook: |
-            1. `quarry watch` on the seeder shows the error, or the number of images that are held.
+            1. `quarry watch` on the seeder shows the error, or the number of suspended deletions.
             2. If these images were really deleted, run `quarry watch confirm`.
 
       - alert: QuarryWrongBytes

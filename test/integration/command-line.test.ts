@@ -66,11 +66,11 @@ describe('the command line', () => {
     };
     expect(planned.images.map((image) => image.name)).not.toContain(name);
     const kept = JSON.parse((await runQuarry(['gc', '--max', '0', '--json', ...socket])).out) as {
-      heldBytes: number;
+      protectedBytes: number;
       keptBytes: number;
     };
-    expect(kept.heldBytes).toBeGreaterThan(0);
-    expect(kept.keptBytes).toBe(kept.heldBytes);
+    expect(kept.protectedBytes).toBeGreaterThan(0);
+    expect(kept.keptBytes).toBe(kept.protectedBytes);
     expect((await runQuarry(['pin', name, '--remove', ...socket])).code).toBe(0);
     expect(JSON.parse((await runQuarry(['gc', '--max', '0', '--json', ...socket])).out)).toMatchObject({
       keptBytes: 0,

@@ -86,12 +86,12 @@ describeWithOpenStack('deletions in a real Glance', () => {
 
     for (const id of ids.slice(0, 12)) await alice.delete(id);
     const summary = await seeder.client.call(listNow);
-    expect([summary.held, summary.counts.skipped]).toEqual([undefined, skipped - 12]);
+    expect([summary.suspended, summary.counts.skipped]).toEqual([undefined, skipped - 12]);
     await writeFile(tokenFile, cloud.bob.token);
     await seeder.kill('SIGTERM');
     const demoted = await own.startSeeder([], [...origin, '--watch', '1h']);
-    const { held, counts } = await demoted.client.call(listNow);
-    expect([held?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
+    const { suspended, counts } = await demoted.client.call(listNow);
+    expect([suspended?.reason, counts.skipped]).toEqual([expect.stringContaining('lost its role'), skipped - 12]);
   });
 
   test.for([

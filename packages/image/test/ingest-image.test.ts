@@ -264,7 +264,7 @@ describe('an ingest with several threads', () => {
     await expect(ingestImage({ ...node, store, compute }, given)).rejects.toMatchObject({ name: 'ImageError', code });
     expect(staged()).toBe(0);
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
-    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, heldBytes: 0 });
+    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
   });
 });
 
@@ -276,7 +276,7 @@ describe('an ingest that cannot succeed', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
     expect(staged()).toBe(0);
     // Nothing is referenced any more: all of it can go.
-    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, heldBytes: 0 });
+    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
   }
 
   test.for([

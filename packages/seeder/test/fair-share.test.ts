@@ -115,8 +115,10 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared,
     table.list(images, { isWhole: true, wallMs: 0 });
     let reads = 0;
     for (let image = table.next(0, IDLE); image; image = table.next(0, IDLE)) {
-      const heldBytes = table.images().reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
-      const missingBytes = heldBytes + image.imageBytes - 5000;
+      const protectedBytes = table
+        .images()
+        .reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
+      const missingBytes = protectedBytes + image.imageBytes - 5000;
       if (missingBytes > 0) for (const ref of table.postponed(image.ref, 'full', missingBytes)) table.lost(ref, 0);
       else {
         table.seeded(image, 0);

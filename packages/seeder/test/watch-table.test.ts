@@ -59,7 +59,7 @@ describe('a table of a watched store', () => {
   test.each([
     ['nothing at all', 20, () => [], 'the list of images is empty'],
     ['far fewer', 100, (all: ListedImage[]) => all.slice(0, 79), 'more than 20 %'],
-  ])('where a list has %s, what is missing is held until somebody confirms it', (_, count, left, reason) => {
+  ])('where a list has %s, what is missing is kept until somebody confirms it', (_, count, left, reason) => {
     const table = tableOf();
     const all = many(count);
     table.list(all, { isWhole: true, wallMs: 0 });

@@ -85,12 +85,12 @@ export async function evictPacks(
     }
   }
   await sweeper.sweep();
-  let heldBytes = 0;
-  for (const pack of known.all()) if (protections.isProtected(pack.id)) heldBytes += known.storedBytesOf(pack);
-  return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), heldBytes };
+  let protectedBytes = 0;
+  for (const pack of known.all()) if (protections.isProtected(pack.id)) protectedBytes += known.storedBytesOf(pack);
+  return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), protectedBytes };
 }
 
-/** Evicts the chunks of a pack that its linked image file does not have. Returns false if the pack is used or held. */
+/** Evicts the chunks of a pack that its linked image file does not have. Returns false if the pack is used or protected. */
 async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boolean> {
   const { presence } = pack;
   const descriptor = await parts.lifecycle.descriptorOf(pack);
@@ -154,7 +154,7 @@ export interface EvictionPlan<Id> {
 }
 
 /**
- * Selects the least recently used packs until the others have at most `maxBytes`. Skips held packs. Also selects empty
+ * Selects the least recently used packs until the others have at most `maxBytes`. Skips protected packs. Also selects empty
  * packs, because nothing else removes their descriptors.
  */
 export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], maxBytes: number): EvictionPlan<Id> {
@@ -191,8 +191,8 @@ async function discardPacks(
     const fate = await lifecycle.discard(pack);
     if (fate === 'pinned') pinnedPacks.push(id);
     if (fate === 'removed') removedPacks.push(id);
-    if (fate === 'held') referencedPacks.push(id);
-    if (fate === 'removed' || fate === 'held') bytes += storedBytes;
+    if (fate === 'referenced') referencedPacks.push(id);
+    if (fate === 'removed' || fate === 'referenced') bytes += storedBytes;
   }
   // The data is deleted with the file of its image. Other images can fetch their chunks again.
   for (const path of paths) {

@@ -52,7 +52,7 @@ export function createImageFiles(
           if (pack) pack.users += 1;
           packs.set(descriptor.id, pack ?? (await lifecycle.enter(descriptor)));
         }
-        return await sweeper.hold(prefix, () => work({ image, directory, prefix, packs, check }));
+        return await sweeper.lock(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
         throw ioError(error, `writing an image file in ${directory}`, { directory });

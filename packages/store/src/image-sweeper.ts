@@ -33,8 +33,8 @@ type Parts = Pick<
 export function createImageSweeper(parts: Parts): ImageSweeper {
   const { known, directories } = parts;
   const sweeping = createSemaphore(1);
-  const held = createKeyedLock<string>();
-  const isHeld = (path: string): boolean => held.isBusy(prefixOfImageFile(path));
+  const locks = createKeyedLock<string>();
+  const isLocked = (path: string): boolean => locks.isBusy(prefixOfImageFile(path));
 
   /** Whether the caller may still be going to rename the file. */
   const isRecent = async (path: string): Promise<boolean> => {
@@ -50,16 +50,16 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
     });
   };
   return {
-    hold: (prefix, work) => held.run(prefix, work),
+    lock: (prefix, work) => locks.run(prefix, work),
     removeIfEmpty,
     sweep: ({ mayEvict = true } = {}) =>
       sweeping.run(async () => {
         for (const path of known.sourcePaths()) {
-          if (!directories.hasFile(path) || isHeld(path)) continue;
-          await held.run(prefixOfImageFile(path), () => checkFile(parts, path, mayEvict));
+          if (!directories.hasFile(path) || isLocked(path)) continue;
+          await locks.run(prefixOfImageFile(path), () => checkFile(parts, path, mayEvict));
         }
         for (const path of await directories.list()) {
-          const isNeeded = path.endsWith(TAKEN) ? await isRecent(path) : isHeld(path);
+          const isNeeded = path.endsWith(TAKEN) ? await isRecent(path) : isLocked(path);
           if (!isNeeded) await removeIfEmpty(path);
         }
         for (const path of known.linked.difference(known.sourcePaths())) known.linked.delete(path);

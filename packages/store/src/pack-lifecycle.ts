@@ -30,7 +30,7 @@ export interface PackLifecycle {
   isInUse(id: PackId): boolean;
   /** Runs `work` while no call can add the pack. Does not run it if the pack exists. */
   whileUnknown(id: PackId, work: () => Promise<void>): Promise<void>;
-  /** Removes a pack unless it is used or held. Returns whether it was removed. */
+  /** Removes a pack unless it is used or protected. Returns whether it was removed. */
   remove(pack: KnownPack): Promise<boolean>;
   /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
   discard(pack: KnownPack): Promise<DiscardFate>;
@@ -71,7 +71,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
     await deps.index.add(pack, descriptor);
     return pack;
   };
-  /** Makes a hidden pack visible again. Its chunks are unchanged, because its users have held it. */
+  /** Makes a hidden pack visible again. Its chunks are unchanged, because its users have protected it. */
   const unhide = (pack: KnownPack, descriptor: PackDescriptor): Promise<void> =>
     deps.exclusively(async () => {
       const { presence } = pack;
@@ -143,7 +143,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
 }
 
 /** Result of discarding a pack. `gone`: it did not exist any more. */
-export type DiscardFate = 'gone' | 'pinned' | 'held' | 'removed';
+export type DiscardFate = 'gone' | 'pinned' | 'referenced' | 'removed';
 
 /** Removes packs with their records and files. The caller prevents other changes of the pack. */
 export interface PackRemoval {
@@ -154,7 +154,7 @@ export interface PackRemoval {
   readonly undeleted: Set<PackId>;
   /** Whether the pack is in use or referenced. */
   isUsed(pack: KnownPack): boolean;
-  /** Removes a pack. Returns false if it is used or held, unless `isForced`. */
+  /** Removes a pack. Returns false if it is used or protected, unless `isForced`. */
   remove(pack: KnownPack, options: { readonly isForced: boolean }): Promise<boolean>;
   /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
   discard(pack: KnownPack): Promise<DiscardFate>;
@@ -237,7 +237,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
       else known.remove(pack);
       deps.onAbsent(pack.id);
       await deleteRecord(pack.id, [{ key: discardedKey(pack.id), value: new Uint8Array(0) }]);
-      return isProtected ? 'held' : 'removed';
+      return isProtected ? 'referenced' : 'removed';
     });
     if (fate === 'removed') await removeDiscarded(pack);
     return fate;

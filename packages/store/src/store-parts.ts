@@ -48,7 +48,7 @@ export interface ImageSweeper {
   /** `mayEvict: false` keeps all packs whose files are intact. Default: true. */
   sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;
   /** Runs `work` while no other call of `hold` has this prefix, and no sweep removes a path that begins with it. */
-  hold<T>(prefix: string, work: () => Promise<T>): Promise<T>;
+  lock<T>(prefix: string, work: () => Promise<T>): Promise<T>;
   /** Removes the store's name of a file unless a pack has chunks in it. Never rejects. */
   removeIfEmpty(path: string): Promise<void>;
 }

@@ -247,7 +247,7 @@ export interface EvictionReport {
   readonly evictedBytes: number;
   /** Stored bytes after the eviction, and how many of them cannot be evicted because they are pinned or referenced. */
   readonly keptBytes: number;
-  readonly heldBytes: number;
+  readonly protectedBytes: number;
 }
 
 export interface DiscardReport {

@@ -140,7 +140,7 @@ function keepCalls(
         evictedPacks: victims.length,
         evictedBytes,
         keptBytes: state.presentBytes(),
-        heldBytes: state.heldBytes(),
+        protectedBytes: state.protectedBytes(),
       };
     },
     evictable(maxBytes) {

@@ -52,7 +52,7 @@ export class MemoryPacks {
     return this.references.has(id) || this.isPinned(id);
   }
 
-  heldBytes(): number {
+  protectedBytes(): number {
     return sum([...this.packs].filter(([id]) => this.isProtected(id)).map(([, pack]) => pack.presentBytes));
   }
 

@@ -4,7 +4,7 @@ import type { Progress } from '../common/call-types.ts';
 
 /**
  * Output of a command: results on standard output, everything else on standard error. Control characters are shown as
- * escapes, so that a name cannot steer the terminal or add a line.
+ * escapes, so that a name cannot control the terminal or add a line.
  */
 export interface Terminal {
   readonly isJson: boolean;

@@ -78,8 +78,8 @@ export function addGc(cli: Cli): void {
     if (!(await confirm(session, flags, preview, (list) => `Deletes all or parts of ${list}`))) return;
     terminal.result(
       await send(api.evictPacks, { maxBytes }),
-      ({ evictedBytes, keptBytes, heldBytes }) =>
-        `Freed ${formatBytes(evictedBytes)}. The store has ${formatBytes(keptBytes)}, of which ${formatBytes(heldBytes)} are pinned or in use.`,
+      ({ evictedBytes, keptBytes, protectedBytes }) =>
+        `Freed ${formatBytes(evictedBytes)}. The store has ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} are pinned or in use.`,
     );
   });
 }

@@ -52,7 +52,7 @@ export function createStoreBudget(
     const minFreeBytes = limits.minFree * room.totalBytes;
     let { freeBytes } = room;
     if (storedBytes > allowed) {
-      const { evictedBytes, keptBytes, heldBytes } = await store.evict(allowed);
+      const { evictedBytes, keptBytes, protectedBytes } = await store.evict(allowed);
       metrics.count('quarry_store_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
         logger.warn('other programs need disk space, so images that were not used recently were deleted', {
@@ -62,7 +62,7 @@ export function createStoreBudget(
       if (keptBytes > limits.maxBytes)
         logger.warn('the store is larger than store.maxBytes, but no more images can be deleted', {
           keptBytes,
-          heldBytes,
+          protectedBytes,
           ...limits,
         });
       freeBytes += evictedBytes;

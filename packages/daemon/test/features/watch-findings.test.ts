@@ -6,11 +6,11 @@ const pass = { isWhole: true, atMs: 0, tookMs: 1, listed: 0, added: 0, changed: 
 const queued = (attempts: number) => ({ ref: 'one', attempts, reason: 'reading failed: HTTP 503' }) as WatchedImage;
 
 test('a seeder is healthy only while it follows its origin', () => {
-  expect(watchFindings({ held: undefined, lastPass: undefined, images: [] })).toEqual([]);
-  expect(watchFindings({ held: undefined, lastPass: pass, images: [queued(0), queued(1)] })).toEqual([]);
-  const held = { images: 9, ofKnown: 10, reason: '' };
-  expect(watchFindings({ held, lastPass: { ...pass, error: 'HTTP 401' }, images: [queued(2)] })).toMatchObject(
-    ['HTTP 401', 'HTTP 503', 'held: 9 of 10'].map((text) => ({
+  expect(watchFindings({ suspended: undefined, lastPass: undefined, images: [] })).toEqual([]);
+  expect(watchFindings({ suspended: undefined, lastPass: pass, images: [queued(0), queued(1)] })).toEqual([]);
+  const suspended = { images: 9, ofKnown: 10, reason: '' };
+  expect(watchFindings({ suspended, lastPass: { ...pass, error: 'HTTP 401' }, images: [queued(2)] })).toMatchObject(
+    ['HTTP 401', 'HTTP 503', 'suspended: 9 of 10'].map((text) => ({
       level: 'warning',
       message: expect.stringContaining(text),
     })),

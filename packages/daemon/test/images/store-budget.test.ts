@@ -33,7 +33,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
           const evictedBytes = storedBytes - maxBytes;
           storedBytes = maxBytes;
           disk.freeBytes += evictedBytes;
-          return { evictedPacks: 1, evictedBytes, keptBytes: storedBytes, heldBytes: 0 };
+          return { evictedPacks: 1, evictedBytes, keptBytes: storedBytes, protectedBytes: 0 };
         },
       },
     },

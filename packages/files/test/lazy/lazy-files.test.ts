@@ -24,7 +24,7 @@ const open = async ({ daemon, directory }: LazyHost, opened: View, label = 'base
 const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 100_000, interval: 5 });
 const untilGone = (host: LazyHost): Promise<void> =>
   until(async () => expect([await readdir(join(host.root, 'lazy')), await host.daemon.files.list()]).toEqual([[], []]));
-async function expectNothingHeld({ daemon, directory, world }: LazyHost): Promise<void> {
+async function expectNothingKept({ daemon, directory, world }: LazyHost): Promise<void> {
   expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
   expect((await readdir(directory)).filter((name) => /\.(json|link)$/.test(name))).toEqual([]);
 }
@@ -55,7 +55,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
     Object.assign(world, { mayFill: true, isStoreFailing: false, isPlacerAway: false });
     await untilGone(host);
     for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
-    await expectNothingHeld(host);
+    await expectNothingKept(host);
   });
   await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? 4) });
 });
@@ -102,7 +102,7 @@ test.for([false, true])('an idle file is filled only if its link is used: %s', a
   world.isLinkUsed = isLinkUsed;
   await removeImage(host.daemon, view.record.ref);
   await untilGone(host);
-  await expectNothingHeld(host);
+  await expectNothingKept(host);
   if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
   else expect([world.fetches, host.daemon.store.usage().presentBytes]).toEqual([[], 0]);
 });
@@ -186,9 +186,9 @@ test.each([
   host.daemon.catalog.onChange(onChange);
   await expect(open(host, view)).rejects.toMatchObject({ code });
   expect(onChange.mock.calls.filter(([, records]) => records.length === 0)).toEqual([]);
-  await expectNothingHeld(host);
+  await expectNothingKept(host);
   await host.restart();
-  await expectNothingHeld(host);
+  await expectNothingKept(host);
 });
 
 test('a file remains until its last owner releases it', async () => {
@@ -199,7 +199,7 @@ test('a file remains until its last owner releases it', async () => {
   expect(await host.read(name, 0, 9)).toEqual(view.bytes.subarray(0, 9));
   await daemon.files.release(name, { directory, label: 'two' });
   await expect(host.read(name, 0, 9)).rejects.toThrow('404');
-  await expectNothingHeld(host);
+  await expectNothingKept(host);
 });
 
 test.for(['the download', 'a read'])('the seeders get a report when %s finds no source', async (waiter) => {

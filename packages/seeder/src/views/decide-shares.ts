@@ -38,24 +38,24 @@ export interface Wanted {
 export function yieldingTo<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
   const shares = Array.from(
     Map.groupBy(holdings, ({ project }) => project),
-    ([project, held]) => ({
+    ([project, ofProject]) => ({
       project,
-      bytes: held.reduce((sum, { imageBytes, viewBytes }) => sum + imageBytes + viewBytes, 0),
-      views: held.filter(({ viewBytes }) => viewBytes > 0).sort((a, b) => b.viewBytes - a.viewBytes),
+      bytes: ofProject.reduce((sum, { imageBytes, viewBytes }) => sum + imageBytes + viewBytes, 0),
+      views: ofProject.filter(({ viewBytes }) => viewBytes > 0).sort((a, b) => b.viewBytes - a.viewBytes),
     }),
   );
   const own = shares.find(({ project }) => project === wanted.project);
   const ownBytes = wanted.project === undefined ? 0 : (own?.bytes ?? 0) + wanted.bytes;
-  const ranked: { readonly holding: T; readonly heldBytes: number }[] = [];
+  const ranked: { readonly holding: T; readonly usedBytes: number }[] = [];
   for (const share of shares) {
     if (share === own || share.project === undefined) continue;
-    let heldBytes = share.bytes;
+    let usedBytes = share.bytes;
     for (const holding of share.views) {
-      if (heldBytes > ownBytes) ranked.push({ holding, heldBytes });
-      heldBytes -= holding.viewBytes;
+      if (usedBytes > ownBytes) ranked.push({ holding, usedBytes });
+      usedBytes -= holding.viewBytes;
     }
   }
-  const ofOthers = ranked.sort((a, b) => b.heldBytes - a.heldBytes).map(({ holding }) => holding);
+  const ofOthers = ranked.sort((a, b) => b.usedBytes - a.usedBytes).map(({ holding }) => holding);
   return wanted.kind === 'image' ? [...ofOthers, ...(own?.views ?? [])] : ofOthers;
 }
 

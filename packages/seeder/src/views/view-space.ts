@@ -59,8 +59,8 @@ export function createViewSpace(
     const neededBytes = imageBytes + sumOf(reservations(), ({ storedBytes }) => storedBytes);
     const freeBytes = await deps.freeBytes();
     if (freeBytes >= neededBytes) return 0;
-    const { keptBytes, heldBytes } = await deps.store.evict(Infinity); // evicts nothing
-    return neededBytes - freeBytes - (keptBytes - heldBytes);
+    const { keptBytes, protectedBytes } = await deps.store.evict(Infinity); // evicts nothing
+    return neededBytes - freeBytes - (keptBytes - protectedBytes);
   };
   const makeRoom = async (project: Project, space: NeededSpace): Promise<void> => {
     let missingBytes = await missingForView(space);

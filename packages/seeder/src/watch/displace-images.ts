@@ -15,8 +15,8 @@ const REASON = 'the store is full, and the guest view of a public image needs th
  * users. Does nothing if both free too little.
  */
 export async function displaceImages({ store, table, seedService }: DisplaceDeps, missingBytes: number): Promise<void> {
-  const { keptBytes, heldBytes } = await store.evict(Infinity); // evicts nothing
-  const ofUsersBytes = missingBytes - (keptBytes - heldBytes);
+  const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing
+  const ofUsersBytes = missingBytes - (keptBytes - protectedBytes);
   const displaced = table.displace(ofUsersBytes, REASON);
   if (ofUsersBytes > 0 && displaced.length === 0) return;
   for (const ref of displaced) seedService.letGo(ref);

@@ -39,14 +39,14 @@ async function makeRoom(deps: RoomDeps, image: OriginImage, neededBytes: number)
   const { store, storeMaxBytes: maxBytes } = deps;
   const viewBytes = (await deps.viewMaker?.giveWay(neededBytes, image)) ?? 0;
   if (store.usage().storedBytes + neededBytes <= maxBytes) return;
-  const { heldBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
-  if (heldBytes + neededBytes <= maxBytes) {
+  const { protectedBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
+  if (protectedBytes + neededBytes <= maxBytes) {
     const { keptBytes } = await store.evict(maxBytes - neededBytes);
     if (keptBytes + neededBytes <= maxBytes) return;
   }
   const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
-  const missingBytes = heldBytes - viewBytes + neededBytes - maxBytes;
+  const missingBytes = protectedBytes - viewBytes + neededBytes - maxBytes;
   throw new SeederError('SEEDER_NO_ROOM', message, {
-    details: { image: image.ref, heldBytes, maxBytes, missingBytes },
+    details: { image: image.ref, protectedBytes, maxBytes, missingBytes },
   });
 }

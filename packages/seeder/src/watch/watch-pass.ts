@@ -47,7 +47,7 @@ export interface Watch {
   wholeTookMs: number;
   nextPassAtMs: number | undefined;
   lastPass: PassSummary | undefined;
-  held: SuspendedDeletion | undefined;
+  suspended: SuspendedDeletion | undefined;
   cancelPass: () => void;
   passing: Promise<void>;
 }
@@ -129,17 +129,17 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
     changed,
   } = table.list(all, { isWhole, wallMs: atMs, areDeletionsConfirmed });
   if (isWhole || added + changed > 0) await file.save(() => table.state());
-  const before = watch.held;
-  if (isWhole) watch.held = suspicion;
-  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.held !== undefined));
+  const before = watch.suspended;
+  if (isWhole) watch.suspended = suspicion;
+  const dropped = (await drop(watch, deactivated, false)) + (await drop(watch, absent, watch.suspended !== undefined));
   if (isWhole) {
-    const held = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
-    if (held && !before)
+    const suspended = absent.some(({ ref }) => table.find(ref)) ? suspicion : undefined;
+    if (suspended && !before)
       logger.error(
         'many images are missing in Glance, so this seeder keeps them. To delete them, run "quarry watch confirm"',
-        { ...held },
+        { ...suspended },
       );
-    watch.held = held;
+    watch.suspended = suspended;
   }
   await retainSelected(watch);
   if (dropped > 0) await file.save(() => table.state());

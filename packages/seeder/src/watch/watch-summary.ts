@@ -16,7 +16,7 @@ export interface WatchSummary {
   /** Time until the next listing. Undefined while a listing runs. */
   readonly nextPassMs: number | undefined;
   /** Images that the last whole list lacks and that are kept all the same; undefined where there are none. */
-  readonly held: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
+  readonly suspended: { readonly images: number; readonly ofKnown: number; readonly reason: string } | undefined;
   readonly reads: readonly ReadSummary[];
   /** Number of skipped images for the most frequent reasons. */
   readonly skipped: readonly { readonly reason: string; readonly images: number }[];
@@ -51,7 +51,7 @@ type Labels = Readonly<Record<string, string>>;
 export interface WatchMetrics {
   count(name: WatchCounter, amount: number, labels?: Labels): void;
   set(
-    name: 'quarry_watch_images' | 'quarry_watch_reads' | 'quarry_watch_held_images',
+    name: 'quarry_watch_images' | 'quarry_watch_reads' | 'quarry_watch_suspended_deletions',
     value: number,
     labels?: Labels,
   ): void;

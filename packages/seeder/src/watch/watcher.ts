@@ -79,14 +79,14 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     wholeTookMs: 0,
     nextPassAtMs: undefined,
     lastPass: undefined,
-    held: undefined,
+    suspended: undefined,
     cancelPass() {},
     passing: Promise.resolve(),
   };
   metrics.onScrape(() => {
     for (const [stage, images] of Object.entries(table.counts())) metrics.set('quarry_watch_images', images, { stage });
     metrics.set('quarry_watch_reads', watch.queue.reads().length);
-    metrics.set('quarry_watch_held_images', watch.held?.images ?? 0);
+    metrics.set('quarry_watch_suspended_deletions', watch.suspended?.images ?? 0);
   });
   return {
     start() {
@@ -120,7 +120,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
 }
 
 function summaryOf(
-  { deps: { table, clock }, queue, lastPass, nextPassAtMs, held }: Watch,
+  { deps: { table, clock }, queue, lastPass, nextPassAtMs, suspended }: Watch,
   { stage, limit = 0 }: { readonly stage?: WatchStage | undefined; readonly limit?: number } = {},
 ): Omit<WatchSummary, 'store' | 'isPaused'> {
   const all = table.images();
@@ -137,7 +137,7 @@ function summaryOf(
     readBytes: queue.readBytes(),
     lastPass,
     nextPassMs: nextPassAtMs === undefined ? undefined : Math.max(0, nextPassAtMs - clock.now()),
-    held,
+    suspended,
     reads: queue.reads(),
     skipped: [...reasons]
       .map(([reason, images]) => ({ reason, images }))

@@ -79,7 +79,7 @@ test('a view is made once, also across a restart, and is not evicted while its i
     await seeder.seed('a', noise(1), { format: 'raw' }),
   ];
   references[0]?.release();
-  await expect.poll(async () => (await seeder.store.evict(Infinity)).heldBytes).toBe(2 * BYTES);
+  await expect.poll(async () => (await seeder.store.evict(Infinity)).protectedBytes).toBe(2 * BYTES);
   expect(seeder.lines).toHaveLength(1);
   references[1]?.release();
   expect((await seeder.store.evict(0)).keptBytes).toBe(0);

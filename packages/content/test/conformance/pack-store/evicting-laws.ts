@@ -12,7 +12,7 @@ export function evictingLaws({ open }: Laws): void {
       evictedPacks: 0,
       evictedBytes: 0,
       keptBytes: pack.bytes.length,
-      heldBytes: 0,
+      protectedBytes: 0,
     });
     expect(knownIds(store)).toEqual([pack.descriptor.id]);
   });
@@ -31,7 +31,7 @@ export function evictingLaws({ open }: Laws): void {
       evictedPacks: 1,
       evictedBytes: b.bytes.length,
       keptBytes: a.bytes.length + c.bytes.length,
-      heldBytes: 0,
+      protectedBytes: 0,
     });
     expect(knownIds(store)).toEqual([a.descriptor.id, c.descriptor.id].sort());
   });
@@ -121,10 +121,10 @@ export function referenceLaws({ open }: Laws): void {
       evictedPacks: 0,
       evictedBytes: 0,
       keptBytes: pack.bytes.length,
-      heldBytes: pack.bytes.length,
+      protectedBytes: pack.bytes.length,
     });
     second.release();
-    expect(await store.evict(0)).toMatchObject({ evictedPacks: 1, keptBytes: 0, heldBytes: 0 });
+    expect(await store.evict(0)).toMatchObject({ evictedPacks: 1, keptBytes: 0, protectedBytes: 0 });
   });
 
   test('a reference holds also a pack that becomes known later', async () => {
@@ -144,7 +144,7 @@ export function referenceLaws({ open }: Laws): void {
     await store.pin([pack.descriptor.id], 'image b');
     expect(store.usage().pinnedPacks).toBe(1);
     await store.unpin('image a');
-    expect(await store.evict(0)).toMatchObject({ evictedPacks: 0, heldBytes: pack.bytes.length });
+    expect(await store.evict(0)).toMatchObject({ evictedPacks: 0, protectedBytes: pack.bytes.length });
     await store.unpin('image b');
     await store.unpin('never pinned');
     expect(store.usage().pinnedPacks).toBe(0);
@@ -170,7 +170,11 @@ export function referenceLaws({ open }: Laws): void {
     await store.pin([oldest.descriptor.id], 'golden');
     await addWhole(store, { seed: 3 });
     const report = await store.evict(oldest.bytes.length);
-    expect(report).toMatchObject({ evictedPacks: 2, keptBytes: oldest.bytes.length, heldBytes: oldest.bytes.length });
+    expect(report).toMatchObject({
+      evictedPacks: 2,
+      keptBytes: oldest.bytes.length,
+      protectedBytes: oldest.bytes.length,
+    });
     expect(knownIds(store)).toEqual([oldest.descriptor.id]);
   });
 

@@ -96,7 +96,7 @@ export function stateLaws({ open }: Laws): void {
   test('an empty store has nothing to sync, evict, verify or list', async () => {
     const store = await open();
     await store.sync();
-    expect(await store.evict(0)).toEqual({ evictedPacks: 0, evictedBytes: 0, keptBytes: 0, heldBytes: 0 });
+    expect(await store.evict(0)).toEqual({ evictedPacks: 0, evictedBytes: 0, keptBytes: 0, protectedBytes: 0 });
     expect(await store.verify()).toEqual({
       packs: 0,
       checkedChunks: 0,

@@ -6,7 +6,7 @@ import { counter, gauge } from '../../metrics/core-metrics.ts';
 export const metrics = {
   quarry_watch_images: gauge('Images in the list of the watched store, by stage: queued, seeded, skipped.', 'stage'),
   quarry_watch_reads: gauge('Images that this seeder reads now.'),
-  quarry_watch_held_images: gauge(
+  quarry_watch_suspended_deletions: gauge(
     'Seeded images that are missing in the list but are kept, because too many disappeared at once (`quarry watch confirm`).',
   ),
   quarry_watch_passes_total: counter('Lists of the watched store, by result: ok, failed.', 'result'),

@@ -86,10 +86,10 @@ export const watch: Feature<{}, typeof metrics> = {
 
 /** A seeder that does not follow its origin is not healthy. */
 export function watchFindings({
-  held,
+  suspended,
   lastPass,
   images,
-}: Pick<WatchSummary, 'held' | 'lastPass' | 'images'>): Finding[] {
+}: Pick<WatchSummary, 'suspended' | 'lastPass' | 'images'>): Finding[] {
   const problems: (readonly [message: string, advice: string])[] = [];
   if (lastPass?.error !== undefined)
     problems.push([
@@ -102,9 +102,9 @@ export function watchFindings({
       `this seeder keeps failing to read ${counted(failing.length, 'image')}, such as ${failing[0].ref}: ${failing[0].reason}`,
       '"quarry watch --stage queued" lists them. After a repair, run "quarry watch now".',
     ]);
-  if (held)
+  if (suspended)
     problems.push([
-      `the watch is held: ${held.images} of ${held.ofKnown} images are missing in the origin, and this seeder keeps them`,
+      `deletions are suspended: ${suspended.images} of ${suspended.ofKnown} images are missing in the origin, and this seeder keeps them`,
       'If they were deleted, run "quarry watch confirm". Otherwise check what the account of this seeder may see.',
     ]);
   return problems.map(([message, advice]) => ({ check: 'watch', level: 'warning', message, advice }));
@@ -136,16 +136,16 @@ function addCommands(cli: Cli): void {
 }
 
 function watchText(summary: WatchSummary): string {
-  const { counts, lastPass, nextPassMs, held, reads, skipped, images } = summary;
+  const { counts, lastPass, nextPassMs, suspended, reads, skipped, images } = summary;
   const state = summary.isPaused ? 'paused' : summary.mayRead ? 'reading' : 'waits for watch.hours';
   return [
     `watching  ${summary.store}, ${state}`,
     `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} to read (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,
     `read      ${formatBytes(summary.readBytes)} since this daemon started`,
     `listed    ${lastPass ? passText(lastPass) : 'not yet'}${nextPassMs === undefined ? '' : `; again in ${formatDuration(nextPassMs)}`}`,
-    ...(held
+    ...(suspended
       ? [
-          `HELD      ${held.images} of ${held.ofKnown} images are missing in Glance, but this seeder keeps them: ${held.reason}. To delete them, run "quarry watch confirm"`,
+          `SUSPENDED ${suspended.images} of ${suspended.ofKnown} images are missing in Glance, but this seeder keeps them: ${suspended.reason}. To delete them, run "quarry watch confirm"`,
         ]
       : []),
     ...reads.map(
