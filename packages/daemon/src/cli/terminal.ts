@@ -53,7 +53,8 @@ export function createTerminal(
   let isDrawn = false;
   let redrawnLines = 0;
   let step: string | undefined;
-  let [started, displayed]: Mark[] = [];
+  let started: Mark | undefined;
+  let displayed: Mark | undefined;
   /** Removes the progress bar, so that other lines can follow. */
   const endProgress = (): void => {
     if (isDrawn) err.write('\r\u001b[K');
@@ -88,7 +89,8 @@ export function createTerminal(
       const now = { atMs: clock.now(), doneBytes: progress.doneBytes };
       if (!started || !displayed || step !== `${progress.step} ${progress.image}`) {
         step = `${progress.step} ${progress.image}`;
-        [started, displayed] = [now, now];
+        started = now;
+        displayed = now;
       }
       if (!isDue(progress, displayed, now.atMs)) return;
       displayed = now;

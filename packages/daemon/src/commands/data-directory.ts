@@ -36,6 +36,7 @@ function lockHolderOf(error: unknown): string {
  * Rejects with DAEMON_DIRECTORY_UNUSABLE.
  */
 export async function refusePlantedLinks(directory: string): Promise<void> {
+  // A new directory has no links. If the disk fails, the start of the daemon reports that.
   const owner = (await stat(directory).catch(() => undefined))?.uid;
   if (process.getuid?.() !== 0 || owner === 0) return;
   for (const entry of await readdir(directory, { recursive: true, withFileTypes: true }).catch(() => [])) {

@@ -53,6 +53,7 @@ export async function fetchImage(
   /** The daemon needs the reason before the connection closes. If the daemon has failed, it knows the better reason. */
   const fail = async (error: unknown): Promise<void> => {
     const failure = { id, code: codesOf(error)[0] ?? 'failed', message: messageOf(error) };
+    // If this call fails too, the caller still gets the first error.
     const isSent = await client.call(endFetch, failure, working).then(
       () => true,
       () => false,

@@ -52,6 +52,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
 async function destinationFile(dest: string, image: string): Promise<string> {
   if (dest === '-') return dest;
   const path = resolve(dest);
+  // The path need not exist yet. Opening the file reports other errors.
   const isDirectory = await stat(path).then(
     (found) => found.isDirectory(),
     () => dest.endsWith('/'),

@@ -42,6 +42,7 @@ export async function openImageTarget(
   options: { readonly mayOverwrite: boolean; readonly writeOut: WriteOut },
 ): Promise<ImageTarget> {
   if (isStandardOutput(destination)) return streamTarget(options.writeOut, async () => {});
+  // The destination need not exist yet. Opening it reports other errors.
   const found = await stat(destination).catch(() => undefined);
   await refuseForeignLinks(destination);
   if (found?.isBlockDevice()) return await deviceTarget(destination, options.mayOverwrite);
@@ -98,6 +99,7 @@ async function deviceTarget(destination: string, mayOverwrite: boolean): Promise
       await device.sync();
       await device.close();
     },
+    // The caller reports the error that made it discard the image.
     discard: () => device.close().catch(() => {}),
   };
 }
@@ -115,6 +117,7 @@ function streamTarget(write: WriteOut, close: () => Promise<void>): ImageTarget 
       await target.finish();
       await closeOnce();
     },
+    // The caller reports the error that made it discard the image.
     discard: () => closeOnce().catch(() => {}),
   };
 }
@@ -170,7 +173,10 @@ async function sizeOf(device: FileHandle): Promise<number> {
   const has = async (offset: number): Promise<boolean> => (await device.read(byte, 0, 1, offset)).bytesRead === 1;
   let low = 0;
   let high = 512;
-  while (await has(high - 1)) [low, high] = [high, 2 * high];
+  while (await has(high - 1)) {
+    low = high;
+    high *= 2;
+  }
   while (high - low > 1) {
     const middle = Math.floor((low + high) / 2);
     if (await has(middle - 1)) low = middle;

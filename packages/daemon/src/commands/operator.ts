@@ -180,7 +180,8 @@ export function addBan(cli: Cli): void {
       throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
     const request = { peer, isClusterWide, node };
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
-    const state = remove ? (done.wasBanned === false ? 'was not banned' : 'is no longer banned') : 'is banned';
+    const removed = done.wasBanned === false ? 'was not banned' : 'is no longer banned';
+    const state = remove ? removed : 'is banned';
     const others = done.others ?? [];
     await print(done, (displayed, known) =>
       [

@@ -142,7 +142,8 @@ function activityLines({ role, activity, origin }: DaemonStatus): string[] {
     ...(reads.length > 0 ? [`reads ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
     ...(sentBytesPerSecond > 0 ? [`sends ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
   ];
-  const summary = work.length > 0 ? work.join(', ') : role === 'seeder' ? 'waits for requests' : 'no downloads';
+  const idle = role === 'seeder' ? 'waits for requests' : 'no downloads';
+  const summary = work.length > 0 ? work.join(', ') : idle;
   const bars = [...downloads, ...reads];
   const nameWidth = Math.min(MAX_NAME, Math.max(0, ...bars.map(({ name }) => name.length)));
   const more = bars.length - MAX_BARS;
@@ -176,6 +177,7 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
   const isWholeDay = since.getHours() + since.getMinutes() === 0;
   const images = `${counted(today.images, 'image')} downloaded${isWholeDay ? '' : ` since ${timeOf(since)}`}`;
   const saved = local + peer;
+  const because = today.whyNotShared ? `, because ${today.whyNotShared}` : '';
   return [
     `${images}, ${formatBytes(total)}: ${sources
       .filter(([bytes]) => bytes > 0)
@@ -183,7 +185,7 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
       .join(', ')}`,
     saved > 0
       ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)} %) of reads from the image store`
-      : `nothing saved yet${today.whyNotShared ? `, because ${today.whyNotShared}` : ''}`,
+      : `nothing saved yet${because}`,
     ...failed,
   ];
 }

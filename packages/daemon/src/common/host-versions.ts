@@ -25,7 +25,8 @@ export function groupByVersion(hosts: readonly { readonly host: string; readonly
 
 /** The order of semver.org, except that the part after "+" counts: a package has the time of its commit there. */
 function compareVersions(a: string, b: string): number {
-  const [first, second] = [partsOf(a), partsOf(b)];
+  const first = partsOf(a);
+  const second = partsOf(b);
   return (
     byNumbers(first.release, second.release) ||
     Number(first.preRelease === '') - Number(second.preRelease === '') ||

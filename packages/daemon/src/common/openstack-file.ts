@@ -28,6 +28,7 @@ export function recogniseOpenStackFile(path: string): string | undefined {
  * @throws DaemonError DAEMON_OPENSTACK_FILE
  */
 export async function refuseOpenStackFile(name: string, path: string | undefined): Promise<void> {
+  // A path that cannot be resolved cannot be read either. Reading it reports the error.
   const target = path === undefined ? name : await realpath(path).catch(() => path);
   for (const file of [target, name]) {
     const what = recogniseOpenStackFile(file);

@@ -27,7 +27,8 @@ export type ServiceManager = ReturnType<typeof createServiceManager>;
 export function createServiceManager(deps: ServiceManagerDeps) {
   const { clock, logger, environment, isAlive, sendState = systemdNotify } = deps;
   const hasSystemd = (environment.NOTIFY_SOCKET ?? '') !== '';
-  let [isStopping, isWatching] = [false, false];
+  let isStopping = false;
+  let isWatching = false;
   const notify = async (...words: readonly string[]): Promise<void> => {
     if (!hasSystemd) return;
     await sendState(words).catch((error: unknown) => {

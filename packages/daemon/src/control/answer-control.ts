@@ -185,13 +185,14 @@ export function createRouteTable(routes: readonly ControlRoute[]) {
           (prefix.startsWith(INTERFACE) || !pathname.startsWith(INTERFACE)),
       );
       if (!found) return undefined;
-      const rest = decoded(pathname.slice(found.prefix.length));
+      const rest = tryDecode(pathname.slice(found.prefix.length));
       return rest === undefined ? undefined : { route: found.route, rest };
     },
   };
 }
 
-function decoded(text: string): string | undefined {
+/** Undefined if the text has an invalid escape. */
+function tryDecode(text: string): string | undefined {
   try {
     return decodeURIComponent(text);
   } catch {

@@ -131,7 +131,7 @@ export function createAuditLog(
       refusedAtMs.set(attempt, nowMs);
       deps.logger.warn('refused a control request without permission', { action, who, code: error.code });
       const { code, message } = error;
-      // failed writes are counted
+      // The metric of `failures` counts a failed write, and the warning above has the attempt.
       append({ change: nextChange(), action, who, what: {}, phase: 'failed', error: { code, message } }).catch(
         () => {},
       );
@@ -192,6 +192,7 @@ function createAppendedFile({ path, maxBytes, keptFiles }: AuditLogOptions) {
           throw error;
         }
       });
+      // The caller gets the error. The next line only waits for this one.
       writing = written.catch(() => {});
       return written;
     },

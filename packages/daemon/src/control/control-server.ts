@@ -7,6 +7,7 @@ import {
   createSingleFlight,
   isDiskFault,
   isTimeout,
+  messageOf,
   systemClock,
   unlessAborted,
   within,
@@ -50,6 +51,7 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   const routes = createRouteTable([audited(consoleRoute, audit), ...recorded]);
   try {
     // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
+    // The file does not exist, and any answer will do.
     const tryDisk = (options: AbortOptions) =>
       unlessAborted(
         unlink(`${socket}.probe`).catch(() => {}),
@@ -126,7 +128,7 @@ export async function serveMetrics(
         .run('', () => metrics.text())
         .then(
           (text) => response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4' }).end(text),
-          () => response.writeHead(500).end(),
+          (error: unknown) => response.writeHead(500, { 'content-type': 'text/plain' }).end(`${messageOf(error)}\n`),
         );
     if (request.url === HEALTH_PATH && (request.method === 'GET' || request.method === 'HEAD')) {
       const { status, headers, body } = checkHealth();

@@ -254,14 +254,14 @@ async function packsOf({ catalog }: Disk, image: string): Promise<readonly PackI
  * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
  */
 export function createHealthCheck({ operator, expectsPeers, swarm }: Core): HealthCheck {
+  const findProblem = (): string | undefined => {
+    if (operator.summary().isDraining) return 'this host is being drained';
+    if (expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
+    if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
+    return undefined;
+  };
   return () => {
-    const problem = operator.summary().isDraining
-      ? 'this host is being drained'
-      : expectsPeers && swarm.members().length === 0
-        ? 'no other host of the cluster is connected'
-        : swarm.dataFinding()?.problem === 'receives-nothing'
-          ? 'this host gets no data from other hosts'
-          : undefined;
+    const problem = findProblem();
     return {
       kind: 'bytes',
       status: problem === undefined ? 200 : 503,

@@ -30,7 +30,7 @@ type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 export async function explainNewerData(directory: string, newerStore: NewerFormat): Promise<string | undefined> {
   const newer = newerStore ?? (await findNewerState(directory));
   if (!newer) return undefined;
-  const last = printable((await textOf(join(directory, VERSION_FILE))).trim().slice(0, 64));
+  const last = printable((await readOrEmpty(join(directory, VERSION_FILE))).trim().slice(0, 64));
   const writer = last === '' || last === version ? 'a newer version of Quarry' : `Quarry ${last}`;
   return (
     `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} only reads format ${newer.known}. ` +
@@ -46,22 +46,25 @@ export async function removeStateOfStore(directory: string): Promise<void> {
 
 /** Call it with the lock of the store. The file only improves an error message, so a failure is ignored. */
 export async function saveVersion(directory: string): Promise<void> {
-  const [path, text] = [join(directory, VERSION_FILE), `${version}\n`];
-  if ((await textOf(path)) !== text) await replaceFile(path, text).catch(() => {});
+  const path = join(directory, VERSION_FILE);
+  const text = `${version}\n`;
+  if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {});
 }
 
 async function findNewerState(directory: string): Promise<NewerFormat> {
   for (const folder of STATE_FOLDERS) {
+    // A folder may be missing. The part that owns it reports other errors.
     const names = await readdir(join(directory, folder)).catch(() => []);
     for (const path of names.filter((name) => name.endsWith('.json')).map((name) => join(directory, folder, name))) {
       // The owner of a damaged file reports it.
-      const found = tryJson(v.object({ version: v.number() }), await textOf(path))?.version ?? 0;
+      const found = tryJson(v.object({ version: v.number() }), await readOrEmpty(path))?.version ?? 0;
       if (found > STATE_VERSION) return { path, found, known: STATE_VERSION };
     }
   }
   return undefined;
 }
 
-function textOf(path: string): Promise<string> {
+/** The part that owns a file reports why it cannot be read. */
+function readOrEmpty(path: string): Promise<string> {
   return readFile(path, 'utf8').catch(() => '');
 }

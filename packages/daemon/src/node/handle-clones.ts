@@ -21,11 +21,15 @@ export function handleClones(
 ): Pick<NetworkDeps, 'identityRank' | 'onClone'> {
   const path = join(config.node.dataDirectory, 'identity.key');
   const isNamed = [...config.trust.publishers, ...config.network.bootstrap].some((text) => text.endsWith(self.peer));
-  const identityRank = role === 'seeder' || !restart ? RANKS.seeder : isNamed ? RANKS.named : RANKS.node;
+  const nodeRank = isNamed ? RANKS.named : RANKS.node;
+  const identityRank = role === 'seeder' || !restart ? RANKS.seeder : nodeRank;
   const problem = `another running host has the same identity as this one (${self.peer}), so one of them is a clone`;
   let cancelEnd = (): void => {};
   let renewing: Promise<void> | undefined;
-  lifecycle.onClose('the search for clones', () => (cancelEnd(), renewing));
+  lifecycle.onClose('the search for clones', () => {
+    cancelEnd();
+    return renewing;
+  });
 
   const warn = (detail: string): void => {
     warnings.set(TOPIC, `${problem}${detail}. On the clone, delete ${path} and restart Quarry`);

@@ -138,6 +138,7 @@ async function createUnsavedIdentity(base: Base, lifecycle: Lifecycle): Promise<
   const seed = base.random.bytes(32);
   const random = { ...base.random, bytes: () => seed.slice() };
   const save = (): void => {
+    // The warning below is logged once, and not for each attempt.
     if (!lifecycle.signal.aborted) loadIdentity(path, random).catch(() => base.clock.after(SAVE_AGAIN_MS, save));
   };
   base.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });

@@ -106,7 +106,8 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     }),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
-      const [peer, reason] = [peerOf(args), reasonOf(args)];
+      const peer = peerOf(args);
+      const reason = reasonOf(args);
       live.checkPeer(peer);
       // A host can connect under any number of peer ids.
       const members = located();

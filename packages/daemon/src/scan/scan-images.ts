@@ -100,8 +100,9 @@ export async function scanImages(
     }
   };
   const places = createSemaphore(concurrent);
+  // `scanOne` records its errors. Only the wait for a place rejects, when the scan is stopped.
   const all = chosen.map((source, number) => places.run(() => scanOne(source, number), { signal }).catch(() => {}));
-  // Keeps the process alive while all reads wait for the rate limit.
+  // Keeps the process alive while all reads wait for the rate limit. The sleep rejects when it is ended below.
   const over = new AbortController();
   clock.sleep(Infinity, { signal: over.signal }).catch(() => {});
   await Promise.all(all);
@@ -130,7 +131,8 @@ function collect(
   let bytes = 0;
   for (const [i, chunk] of chunks.entries()) {
     bytes += chunk.length;
-    const [high, low] = [view.getUint32(32 * i), view.getUint32(32 * i + 4)];
+    const high = view.getUint32(32 * i);
+    const low = view.getUint32(32 * i + 4);
     if (high === 0 && low === 0 && view.getUint32(32 * i + 8) === 0 && view.getUint32(32 * i + 12) === 0) {
       found.zeroBytes += chunk.length;
     } else {

@@ -87,7 +87,9 @@ export function createScanTally(
       const stands = 2 ** table.level;
       const ownBytes = new Map<number, number>();
       const uniqueOf = new Map<string, number>();
-      let [unique, borders, squares] = [0, 0, 0];
+      let unique = 0;
+      let borders = 0;
+      let squares = 0;
       for (const { bytes, image, images, isBehindBorder } of table.entries()) {
         unique += bytes;
         squares += bytes ** 2;

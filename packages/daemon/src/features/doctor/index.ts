@@ -51,7 +51,8 @@ export const doctor: Feature = {
 function factsOf({ config, store, swarm, network, operator, trackerSummary, hostNames }: Core) {
   const { scheduler, quota } = swarm.figures();
   const { storedBytes, pinnedPacks } = store.usage();
-  const [ownAheadMs, names] = [swarm.clockAheadMs(), hostNames()];
+  const ownAheadMs = swarm.clockAheadMs();
+  const names = hostNames();
   return {
     version,
     addresses: network.addresses(),
@@ -159,7 +160,8 @@ function toText({ findings }: HealthSummary, isVerbose: boolean): string {
     `${MARKS[level]} ${check}: ${message}`,
     ...(advice === '' ? [] : [`        ${advice}`]),
   ]);
-  const [errors, warnings] = [count('error'), count('warning')];
+  const errors = count('error');
+  const warnings = count('warning');
   const sum =
     errors + warnings === 0 ? 'No problems found' : `${counted(errors, 'error')}, ${counted(warnings, 'warning')}`;
   return [

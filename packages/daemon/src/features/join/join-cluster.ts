@@ -89,6 +89,7 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
     throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve needs the address of Glance: add --glance URL');
   if (novaSectionOf(config).url !== '') return {};
   if (glance.startsWith('https:')) trustHostAuthorities();
+  // Each failure has the same remedy, which the error below names.
   const url = await within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(glance, options)).catch(
     () => undefined,
   );
@@ -209,6 +210,7 @@ const NODE_SERVICE = 'quarry-node';
 /** Whether systemd runs on this host and has the service of the node, and this user may start it. */
 async function hasService(): Promise<boolean> {
   if (!existsSync('/run/systemd/system') || process.getuid?.() !== 0) return false;
+  // The command fails if there is no such unit.
   return await run('systemctl', ['cat', NODE_SERVICE]).then(
     () => true,
     () => false,
@@ -292,6 +294,7 @@ async function writeNodeConfig(
 
 /** What the last `quarry join` wrote. Empty if there was none. */
 export async function readJoinedSettings(file: string): Promise<Settings> {
+  // The file is missing before the first join. Loading the configuration has reported other errors.
   const text = await readFile(joinFileOf(file), 'utf8').catch(() => '');
   return parse(text) as Settings;
 }
@@ -312,6 +315,7 @@ async function findClusterKey({ network }: Config): Promise<string | undefined> 
 
 /** Resolves to false if the file has this content already. */
 async function changeFile(path: string, content: string, options: Parameters<typeof replaceFile>[2]): Promise<boolean> {
+  // A file that cannot be read is replaced. If that fails too, its error is reported.
   if ((await readFile(path, 'utf8').catch(() => undefined)) === content) return false;
   await makeDirectory(dirname(path)).catch(refused(path));
   await replaceFile(path, content, options).catch(refused(path));

@@ -39,6 +39,7 @@ export function createMountedFiles(node: MountDeps): MountedFiles {
   /** Has the name of the lazy file of a path. A killed command cannot release its file, but the next one there does. */
   const notePath = (path: string): string => join(directory, `${digestHex(digestOf(Buffer.from(path)))}.mount`);
   const release = async (path: string, except?: string): Promise<void> => {
+    // Without a readable note there is no name to release. The first mount of a path has none.
     const name = await readFile(notePath(path), 'utf8').catch(() => undefined);
     if (name === undefined || name === except) return;
     await lazyFiles.release(name, { directory, label: path });

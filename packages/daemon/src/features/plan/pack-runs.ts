@@ -51,8 +51,8 @@ export function bytesOfChunks(sets: PackChunks, packs: readonly PlanPack[]): num
 }
 
 function bytesIn({ chunkCount, lengths, lastBytes }: PlanPack, set: ChunkSet): number {
+  const fixedLength = (chunk: number): number => (chunk === chunkCount - 1 ? lastBytes : limits.fixedChunkBytes);
   let bytes = 0;
-  for (const chunk of chunksOf(set))
-    bytes += lengths ? (lengths[chunk] ?? 0) : chunk === chunkCount - 1 ? lastBytes : limits.fixedChunkBytes;
+  for (const chunk of chunksOf(set)) bytes += lengths ? (lengths[chunk] ?? 0) : fixedLength(chunk);
   return bytes;
 }

@@ -61,7 +61,8 @@ export async function rehearse(session: Session, options: PlanFlags, args: reado
 /** Gathers facts from the daemon, and makes the forecast. */
 async function forecast({ send }: Session, options: PlanFlags, args: readonly string[]): Promise<Plan> {
   const { file, hosts, zone, allZones, images: named, shelved } = options;
-  const [hasImages, hasHosts] = [named?.length || args.length || shelved, hosts?.length || zone?.length || allZones];
+  const hasImages = named?.length || args.length || shelved;
+  const hasHosts = hosts?.length || zone?.length || allZones;
   if (file === undefined ? !hasImages || !hasHosts : hasImages || hasHosts)
     throw new CliError(
       'CLI_BAD_ARGUMENT',

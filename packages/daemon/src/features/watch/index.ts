@@ -127,7 +127,7 @@ function addCommands(cli: Cli): void {
     .addHelpText('after', examples('quarry watch', 'quarry watch --stage skipped --limit 500', 'quarry watch now'));
   cli.run(command, async ({ send, terminal }, { stage, limit }: { stage?: string; limit: string }, [action]) => {
     if (!/^\d{1,5}$/.test(limit)) throw new CliError('CLI_BAD_ARGUMENT', '--limit must be a whole number from 0');
-    const relist = action === 'now' ? listNow : action === 'confirm' ? confirmDeletions : undefined;
+    const relist = { now: listNow, confirm: confirmDeletions }[action ?? ''];
     const summary = await (relist ? send(relist) : send(showWatch, { stage, limit: Number(limit) }));
     terminal.result(summary, watchText);
     if (summary.lastPass?.error !== undefined)
@@ -137,7 +137,8 @@ function addCommands(cli: Cli): void {
 
 function watchText(summary: WatchSummary): string {
   const { counts, lastPass, nextPassMs, suspended, reads, skipped, images } = summary;
-  const state = summary.isPaused ? 'paused' : summary.mayRead ? 'reading' : 'waits for watch.hours';
+  const activity = summary.mayRead ? 'reading' : 'waits for watch.hours';
+  const state = summary.isPaused ? 'paused' : activity;
   return [
     `watching  ${summary.store}, ${state}`,
     `images    ${counts.seeded} seeded (${formatBytes(summary.seededBytes)}), ${counts.queued} to read (${formatBytes(summary.queuedBytes)}), ${counts.skipped} skipped`,

@@ -20,7 +20,8 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
   const { bavail, blocks, bsize, files, ffree } = await statfs(directory);
-  const [freeBytes, allBytes] = [bavail * bsize, blocks * bsize];
+  const freeBytes = bavail * bsize;
+  const allBytes = blocks * bsize;
   const findings: Finding[] = [];
   const wanted = config.store.maxBytes;
   const stored = daemon?.storedBytes ?? 0;
@@ -160,6 +161,7 @@ export async function checkFileSystem({ config, role }: ExaminedHost): Promise<r
     const remedy = advice[code] ?? 'Set node.dataDirectory to another directory.';
     findings.push(fault(`cannot write to ${parent}: ${code}`, remedy));
   } finally {
+    // The file does not exist if the write has failed, which is a finding already.
     await rm(probe).catch(() => {});
   }
   return findings.length > 0 ? findings : [ok(`${parent} is writable`)];

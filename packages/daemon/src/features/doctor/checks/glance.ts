@@ -168,7 +168,8 @@ const YOUNG_MS = 60_000;
 export async function checkBudget({ config, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('budget');
   const limits = daemon?.limits ?? config.limits;
-  const [rate, reads] = [limits.originBytesPerSecond ?? Infinity, limits.originReads ?? Infinity];
+  const rate = limits.originBytesPerSecond ?? Infinity;
+  const reads = limits.originReads ?? Infinity;
   const hasOrigin = config.origin.kind !== 'none' || config.gateway.glance !== '';
   const view = daemon?.originBudget;
   if (rate === Infinity && reads === Infinity && !view) {

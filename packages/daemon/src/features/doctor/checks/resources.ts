@@ -57,13 +57,9 @@ export async function checkResources({ root, daemon }: ExaminedHost): Promise<re
     const whose = daemon ? 'the daemon' : 'this shell';
     const advice = 'Set LimitNOFILE=65536 in the unit. In a shell, run "ulimit -n 65536".';
     const message = `${whose} may open ${limit} files and connections`;
-    findings.push(
-      limit < MIN_FDS && daemon
-        ? fds.error(message, advice)
-        : limit < FEW_FDS && daemon
-          ? fds.warning(message, advice)
-          : fds.ok(message),
-    );
+    if (daemon && limit < MIN_FDS) findings.push(fds.error(message, advice));
+    else if (daemon && limit < FEW_FDS) findings.push(fds.warning(message, advice));
+    else findings.push(fds.ok(message));
   }
   return findings;
 }
@@ -78,6 +74,7 @@ const DEFAULT_WINDOW_BYTES = 4 * 2 ** 20;
 /** Checks whether the TCP windows were made too small for the link. */
 export async function checkKernel({ root }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('kernel');
+  // A container may hide these files. The finding below mentions that.
   const read = async (name: string): Promise<string | undefined> =>
     (await readFile(join(root, 'proc/sys/net/ipv4', name), 'utf8').catch(() => undefined))?.trim();
   const [rmem, wmem] = await Promise.all(['tcp_rmem', 'tcp_wmem'].map(read));
