@@ -30,7 +30,7 @@ const ENTRIES: Readonly<Record<string, string>> = {
 
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 
-/** Replaces the call of `loadPage` in packages/daemon/src/features/console/summaries.ts that builds the page from its sources. */
+/** Replaces the call of `loadPage` in features/console/summaries.ts that builds the page from its sources. */
 const FROM_SOURCE_ONLY = ['@quarry/console/build-page'];
 
 /** An `import` of node:http reads all its exports, and `WebSocket` then loads Node's own undici: 70 ms for each start. */

@@ -36,7 +36,9 @@ export function encodeImageKey(key: ImageKey): Uint8Array {
 /** @throws ContentError CONTENT_MALFORMED */
 export function decodeImageKey(bytes: Uint8Array): ImageKey {
   const reader = new ByteReader(bytes, 'image key');
-  const [name, imageBytes, hash] = [reader.text(), reader.varint(), readImageHash(reader)];
+  const name = reader.text();
+  const imageBytes = reader.varint();
+  const hash = readImageHash(reader);
   reader.end();
   if (!hash) throw reader.malformed('has no hash');
   return { ref: reader.checked(() => imageRef(name)), imageBytes, hash };

@@ -118,11 +118,10 @@ function createColumns(): Columns {
   let chunkCounts = new Uint16Array(FIRST_EXTENTS);
   const grow = (): void => {
     const capacity = packs.length * 2;
-    const [oldOffsets, oldPacks, oldFirst, oldCounts] = [offsets, packs, firstChunks, chunkCounts];
-    (offsets = new Float64Array(capacity)).set(oldOffsets);
-    (packs = new Int32Array(capacity)).set(oldPacks);
-    (firstChunks = new Uint16Array(capacity)).set(oldFirst);
-    (chunkCounts = new Uint16Array(capacity)).set(oldCounts);
+    offsets = copyInto(new Float64Array(capacity), offsets);
+    packs = copyInto(new Int32Array(capacity), packs);
+    firstChunks = copyInto(new Uint16Array(capacity), firstChunks);
+    chunkCounts = copyInto(new Uint16Array(capacity), chunkCounts);
   };
   return {
     append(offset, pack, chunk) {
@@ -161,4 +160,9 @@ function tooLarge(name: string, declared: number, limit: number): ContentError {
   return new ContentError('CONTENT_TOO_LARGE', `the image has ${declared} ${name}, but at most ${limit} are allowed`, {
     details: { what: 'manifest', declared, limit },
   });
+}
+
+function copyInto<T extends Float64Array | Int32Array | Uint16Array>(larger: T, values: T): T {
+  larger.set(values);
+  return larger;
 }

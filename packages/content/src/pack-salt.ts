@@ -42,7 +42,8 @@ export function isSameOwnSalt(a: Uint8Array, b: Uint8Array): boolean {
 /** Returns a test of whether the author of a pack knew the secret of another pack. */
 export function provenSources({ salt, digests }: PackDescriptor): (secret: Uint8Array) => boolean {
   if (!salt) return () => false;
-  const [content, proofs] = [digestOf(digests), Buffer.from(salt.subarray(limits.digestBytes))];
+  const content = digestOf(digests);
+  const proofs = Buffer.from(salt.subarray(limits.digestBytes));
   return (secret) => proofs.includes(Buffer.from(proofOf(secret, content)));
 }
 

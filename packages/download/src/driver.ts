@@ -132,7 +132,8 @@ export class Driver {
   #observe(waitedMs: number): Observations['source'] {
     const { clock, numbers, originLimit } = this.#deps;
     if (this.#state.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
-    const [source, isQueued] = [this.#resolver.offer(), this.#direct?.isQueued === true];
+    const source = this.#resolver.offer();
+    const isQueued = this.#direct?.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
     // Without an origin there is nothing else to try, so it is no stall to wait behind other downloads of this host.
     const waits = this.source?.waits ?? 0;
@@ -153,7 +154,8 @@ export class Driver {
   }
 
   #fromStore(): VerifiedStep | undefined {
-    const [source, at] = [this.source, this.#at];
+    const source = this.source;
+    const at = this.#at;
     if (!source) return undefined;
     if (this.#stored?.source === source && this.#stored.at === at) return this.#stored.step;
     const stored: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
@@ -168,7 +170,8 @@ export class Driver {
 
   #fromOrigin(offer: Observations['source']): VerifiedStep | undefined {
     const { origin, image, clock, numbers } = this.#deps;
-    const [source, at] = [this.source, this.#at];
+    const source = this.source;
+    const at = this.#at;
     if (!origin || this.#state.name !== 'direct') return;
     if (source?.has(at) && this.#meter.silentMs < numbers.stallMs) return;
     if (this.#direct && !this.#isUsable(this.#direct, offer)) {

@@ -32,7 +32,10 @@ export class Meter {
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
     if (!isQueued && source !== 'seeder') this.silentMs += waitedMs;
     this[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
-    if (originBytes > 0) [this.originMs, this.queuedMs] = [0, 0];
+    if (originBytes > 0) {
+      this.originMs = 0;
+      this.queuedMs = 0;
+    }
     if (originBytes > 0 || hasMoved) this.silentMs = 0;
     return { source, waitedMs, swarmBytes, originBytes, hasSpread: spreads > before.spreads };
   }

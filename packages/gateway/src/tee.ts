@@ -162,7 +162,8 @@ export class Tee {
 
   /** On a busy host, a write can wait for a core or for the disk while the source delivers many megabytes. */
   async #awaitDisk(): Promise<void> {
-    const [{ clock }, { diskWaitMs }] = [this.#deps, this.#options];
+    const { clock } = this.#deps;
+    const { diskWaitMs } = this.#options;
     if (!clock || diskWaitMs === undefined) return;
     const cancel = clock.after(diskWaitMs, () => this.#fail(tooSlow()));
     this.#wakeFile(); // the share may have become smaller
@@ -218,7 +219,8 @@ export class Tee {
     this.#dropped = { reason };
     keeping.delete(this);
     for (const bytes of [...this.#queue, ...this.#unsaved]) this.done(bytes);
-    [this.#queue, this.#unsaved] = [[], []];
+    this.#queue = [];
+    this.#unsaved = [];
     this.#wakeFirst();
     this.#wakeSecond();
     this.#wakeFile();

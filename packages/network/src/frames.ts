@@ -57,7 +57,9 @@ export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: 
       if (filledBytes < length) return;
       const whole = frame;
       frame = undefined;
-      length = lengthBytes = filledBytes = 0;
+      length = 0;
+      lengthBytes = 0;
+      filledBytes = 0;
       onFrame(whole);
     }
   };

@@ -27,8 +27,13 @@ export function createRequestMemory(options: { readonly maxBytes: number }): Req
     if (usage.requests.size === 0) byPeer.delete(peer);
   };
   const cancelOldestOfMost = (): void => {
-    let [mostBytes, heaviest]: [number, PeerId | undefined] = [0, undefined];
-    for (const [peer, { bytes }] of byPeer) if (bytes > mostBytes) [mostBytes, heaviest] = [bytes, peer];
+    let mostBytes = 0;
+    let heaviest: PeerId | undefined;
+    for (const [peer, { bytes }] of byPeer)
+      if (bytes > mostBytes) {
+        mostBytes = bytes;
+        heaviest = peer;
+      }
     if (heaviest === undefined) return;
     const [oldest] = byPeer.get(heaviest)?.requests ?? [];
     if (!oldest) return;

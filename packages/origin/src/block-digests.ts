@@ -44,7 +44,9 @@ async function* blocksOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
   for await (let rest of body) {
     while (bytes + rest.length >= BLOCK_BYTES) {
       yield Buffer.concat([...parts, rest], BLOCK_BYTES);
-      [rest, parts, bytes] = [rest.subarray(BLOCK_BYTES - bytes), [], 0];
+      rest = rest.subarray(BLOCK_BYTES - bytes);
+      parts = [];
+      bytes = 0;
     }
     parts.push(rest);
     bytes += rest.length;

@@ -162,7 +162,8 @@ function fileAt(client: HttpClient, ref: ImageRef, way: Way, call: Call) {
       const response = await send(tries > 0);
       if (!isSuccess(response)) return response;
       if (versionOf(response, sizeOf(response) ?? imageBytes) === version) {
-        way.movedTo = movedTo = response.movedTo;
+        movedTo = response.movedTo;
+        way.movedTo = movedTo;
         return response;
       }
       await response.discard();

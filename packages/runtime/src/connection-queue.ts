@@ -23,7 +23,11 @@ export function createConnectionQueue<T>(maxWaiting: number): ConnectionQueue<T>
       longest.push([socket, value]);
       if (size < maxWaiting) return void (size += 1);
       let loser = address;
-      for (const [other, queue] of queues) if (queue.length > longest.length) [loser, longest] = [other, queue];
+      for (const [other, queue] of queues)
+        if (queue.length > longest.length) {
+          loser = other;
+          longest = queue;
+        }
       longest.pop()?.[0].destroy();
       if (longest.length === 0) queues.delete(loser);
     },

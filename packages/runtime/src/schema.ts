@@ -49,7 +49,8 @@ export function parseWith<T>(schema: Schema<T>, value: unknown, fail: (problem: 
   if (!issues) return output;
   const [{ path = [], expected, message: description }] = issues;
   const key = path.map(({ key }) => (typeof key === 'number' ? `[${key}]` : `.${String(key)}`)).join('');
-  const kind = path.at(-1)?.origin !== 'key' ? 'bad' : expected === 'never' ? 'unknown' : 'missing';
+  const keyProblem = expected === 'never' ? 'unknown' : 'missing';
+  const kind = path.at(-1)?.origin === 'key' ? keyProblem : 'bad';
   throw fail({ kind, key: key.replace(/^\./, ''), description, value: path.length > 0 ? path.at(-1)?.value : value });
 }
 

@@ -52,7 +52,9 @@ export function createSharedThreads<Setup, Task, Reply>(
   };
   return {
     open(setup, bytes) {
-      const [thread, job] = [choose(), (lastJob += 1)];
+      const thread = choose();
+      lastJob += 1;
+      const job = lastJob;
       const { pool, jobs } = thread;
       threads.add(thread);
       jobs.set(job, bytes);

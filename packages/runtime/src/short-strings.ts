@@ -1,6 +1,8 @@
 /** Maximum size of a string in `withShortStrings`. A name in Glance has at most 255 characters of 6 bytes. */
 const MAX_STRING_BYTES = 2048;
-const [QUOTE, BACKSLASH, LETTER_U] = [0x22, 0x5c, 0x75];
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+const LETTER_U = 0x75;
 
 /**
  * Passes on JSON, but cuts each string after 2 KiB. Users of the cloud can write texts of any length into the record of
@@ -14,8 +16,10 @@ export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncG
   let isCut = false;
   const isKept = (byte: number): boolean => {
     if (stringBytes < 0) stringBytes = byte === QUOTE ? 0 : -1;
-    else if (escapeBytes === 0 && byte === QUOTE) [stringBytes, isCut] = [-1, false];
-    else {
+    else if (escapeBytes === 0 && byte === QUOTE) {
+      stringBytes = -1;
+      isCut = false;
+    } else {
       stringBytes += 1;
       if (escapeBytes === 0) isCut = stringBytes > MAX_STRING_BYTES;
       if (escapeBytes < 0) escapeBytes = byte === LETTER_U ? 4 : 0;

@@ -27,7 +27,8 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
   const timers: Timer[] = [];
   /** Index of the timer, or the index at which to insert it. */
   const placeOf = (timer: Timer): number => {
-    let [low, high] = [0, timers.length];
+    let low = 0;
+    let high = timers.length;
     while (low < high) {
       const middle = (low + high) >> 1;
       const other = timers[middle] as Timer;

@@ -116,7 +116,8 @@ async function fill(
 ): Promise<void> {
   const { files, marks, writer } = parts;
   const { pack, descriptor, first, count } = target;
-  const [firstPiece, pieceCount] = [first / descriptor.chunksPerPiece, pieceCountOf(target)];
+  const firstPiece = first / descriptor.chunksPerPiece;
+  const pieceCount = pieceCountOf(target);
   const isMissing = (i: number): boolean => hasChunk(chunks, first + i) && !hasChunk(pack.presence.present, first + i);
   let bytes = 0;
   for (let i = 0; i < count; i += 1)

@@ -126,7 +126,8 @@ export async function openDatabase(
       } catch (error) {
         if (attempt > MAX_MENDS || !openFailure(error).isDamaged)
           throw ioError(error, `${doing} the index ${location}`, { location });
-        isDamaged = isSick = true; // repaired before the next attempt
+        isDamaged = true;
+        isSick = true; // repaired before the next attempt
       } finally {
         active -= 1;
         if (active === 0) onIdle?.();

@@ -41,7 +41,9 @@ export function createDiskWatch(
   const calls = new Set<{ ageMs: number; readonly giveUp: () => void }>();
   const hangText = `the disk has not answered for ${Math.round(hangMs / 1000)} s`;
   let failure: { readonly text: string; isRecent: boolean } | undefined;
-  let [ticks, isTesting, isHanging] = [0, false, false];
+  let ticks = 0;
+  let isTesting = false;
+  let isHanging = false;
 
   const note = (error: unknown): void => {
     failure = { text: messageOf(error), isRecent: true };

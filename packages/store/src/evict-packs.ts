@@ -90,7 +90,7 @@ export async function evictPacks(
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), protectedBytes };
 }
 
-/** Evicts the chunks of a pack that its linked image file does not have. Returns false if the pack is used or protected. */
+/** Evicts the chunks of a pack that its linked image file does not have. False: the pack is used or protected. */
 async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boolean> {
   const { presence } = pack;
   const descriptor = await parts.lifecycle.descriptorOf(pack);
@@ -154,8 +154,8 @@ export interface EvictionPlan<Id> {
 }
 
 /**
- * Selects the least recently used packs until the others have at most `maxBytes`. Skips protected packs. Also selects empty
- * packs, because nothing else removes their descriptors.
+ * Selects the least recently used packs until the others have at most `maxBytes`. Skips protected packs. Also selects
+ * empty packs, because nothing else removes their descriptors.
  */
 export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], maxBytes: number): EvictionPlan<Id> {
   let keptBytes = candidates.reduce((sum, { bytes }) => sum + bytes, 0);

@@ -44,7 +44,8 @@ export async function openOptionalStore(
   const users = { onPresent: new Set(), onAbsent: new Set(), onChange: new Set(), references: new Set() };
   const slot = { store: undefined, ...users } as Slot;
   let opening: Promise<void> | undefined;
-  let [loss, isClosed] = [new AbortController(), false];
+  let loss = new AbortController();
+  let isClosed = false;
   const onChange = (): void => {
     if (isClosed) return;
     if (!slot.store || watch.isHanging) loss.abort(new StoreError('STORE_IO', `cannot use the store in ${directory}`));

@@ -108,7 +108,8 @@ function readSource(fields: ByteReader, kind: number, chunkCount: number): PackS
   const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
   const state = fields.text();
   const runs = Array.from({ length: fields.u16() }, () => {
-    const [chunk, position] = [fields.u16(), fields.varint()];
+    const chunk = fields.u16();
+    const position = fields.varint();
     return { chunk, position: position === NO_PLACE ? NOWHERE : position };
   });
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));

@@ -14,7 +14,7 @@ export function createReports(chunkCount: number): Reports {
   };
 }
 
-/** The mask of the written chunks of a piece. `piece` counts from the start of the pack, `at` from that of the target. */
+/** The mask of the written chunks of a piece. `piece` counts within the pack, and `at` within the target. */
 export function writtenOf(descriptor: PackDescriptor, reports: Reports, piece: number, at: number): number {
   const { count } = pieceChunks(descriptor, piece);
   let mask = 0;

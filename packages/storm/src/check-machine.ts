@@ -39,15 +39,18 @@ function diskBytesFor(storm: Storm, { until }: StormMode): number {
 export async function checkMachine(storm: Storm, mode: StormMode, directory: string): Promise<void> {
   const missing = Object.entries(packagesFor(storm, mode)).filter(([program]) => !findCommand(program));
   if (missing.length > 0) {
-    const [programs, packages] = [missing.map(([program]) => program), new Set(missing.map(([, name]) => name))];
+    const programs = missing.map(([program]) => program);
+    const packages = new Set(missing.map(([, name]) => name));
     refuse(`${programs.join(', ')}. Install the packages ${[...packages].join(', ')}`);
   }
-  const [hostBytes, memoryBytes] = [HOST_BYTES[mode.until ?? 'image'], process.availableMemory()];
+  const hostBytes = HOST_BYTES[mode.until ?? 'image'];
+  const memoryBytes = process.availableMemory();
   if (storm.hosts.length * hostBytes > memoryBytes)
     refuse(
       `${formatBytes(storm.hosts.length * hostBytes)} of memory, but ${formatBytes(memoryBytes)} are available. Use --hosts ${Math.floor(memoryBytes / hostBytes)}`,
     );
-  const [diskBytes, { bavail, bsize }] = [diskBytesFor(storm, mode), await statfs(directory)];
+  const diskBytes = diskBytesFor(storm, mode);
+  const { bavail, bsize } = await statfs(directory);
   if (diskBytes > bavail * bsize)
     refuse(
       `${formatBytes(diskBytes)} in ${directory}, but ${formatBytes(bavail * bsize)} are free. Use a smaller --scale, or set TMPDIR`,

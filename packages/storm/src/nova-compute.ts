@@ -54,7 +54,8 @@ export async function acceptDownload(
   { isQcow2 }: { readonly isQcow2: boolean },
   running: Running,
 ): Promise<void> {
-  const [part, converted] = [`${base}.part`, `${base}.converted`];
+  const part = `${base}.part`;
+  const converted = `${base}.converted`;
   await runToEnd(['qemu-img', 'info', '--force-share', '--output=json', part], running);
   if (!isQcow2) return await rename(part, base);
   // Like Nova, this bypasses the page cache if the file system can.

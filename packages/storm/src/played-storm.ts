@@ -50,7 +50,8 @@ function selectRuns(whole: readonly StormRun[], numbers: readonly number[]): Sto
   const runs: StormRun[] = [];
   for (const number of numbers) {
     const pack = whole[Math.floor(number / limits.maxChunksPerPack)]?.pack ?? 0;
-    const [chunk, last] = [number % limits.maxChunksPerPack, runs.at(-1)];
+    const chunk = number % limits.maxChunksPerPack;
+    const last = runs.at(-1);
     if (last?.pack === pack && last.firstChunk + last.chunkCount === chunk)
       runs[runs.length - 1] = { ...last, chunkCount: last.chunkCount + 1 };
     else runs.push({ pack, firstChunk: chunk, chunkCount: 1 });
@@ -85,7 +86,8 @@ export function downloadsOf({ storm, images, until }: Played): readonly StormUns
 
 /** The size of the downloads if compressed images were not compressed, divided by their size in Glance. */
 export function plainShareOf(played: Played): number {
-  let [plainBytes, storedBytes] = [0, 0];
+  let plainBytes = 0;
+  let storedBytes = 0;
   for (const { image } of downloadsOf(played)) {
     const { rawPath, count, sizeBytes = 0 } = played.images.files[image] ?? {};
     plainBytes += rawPath !== undefined && count ? count.own * CHUNK : sizeBytes;

@@ -178,7 +178,8 @@ async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }
       () => (signal.throwIfAborted(), false),
     );
   if (await succeeds('compare', '-f', format, '-F', 'qcow2', source.path, disk)) return 0;
-  const [wanted, found] = [`${disk}.wanted`, `${disk}.found`];
+  const wanted = `${disk}.wanted`;
+  const found = `${disk}.found`;
   try {
     if (!(await succeeds('convert', '-f', 'qcow2', '-O', 'raw', disk, found))) return source.sizeBytes;
     await runToEnd(['qemu-img', 'convert', '-f', format, '-O', 'raw', source.path, wanted], { signal });

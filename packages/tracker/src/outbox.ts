@@ -16,7 +16,9 @@ export function createOutbox(stream: MessageStream): Outbox {
   let idleTicks = 0;
   const send = (): void => {
     const batch = batchMessage.encode({ parts });
-    [parts, bytes, idleTicks] = [[], 0, 0];
+    parts = [];
+    bytes = 0;
+    idleTicks = 0;
     stream.send(batch);
   };
   return {

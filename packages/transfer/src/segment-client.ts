@@ -29,7 +29,7 @@ import type { ProbeResult, TransferDeps, TransferFigures, TransferService } from
 import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
-/** The main thread's part of receiving: it gets the write target, chooses the route, and repeats a request if needed. */
+/** The main thread's part of receiving: it gets the write target, chooses the route, and repeats failed requests. */
 export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'> {
   handleResult(id: number, result: JobResult): void;
   handleThreadExit(): void;
@@ -227,7 +227,8 @@ async function probe(
     else if (port) outcome = await run(port, port);
   }
   if (outcome === 'complete') return endpoints.length > 0 ? 'fallback' : 'ok';
-  return outcome === 'absent' ? 'stalled' : outcome === 'unreachable' ? outcome : 'unknown';
+  if (outcome === 'absent') return 'stalled';
+  return outcome === 'unreachable' ? outcome : 'unknown';
 }
 
 async function openLibp2p(

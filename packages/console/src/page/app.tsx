@@ -101,9 +101,15 @@ function useSection(): Section {
   return SECTIONS.find(({ name }) => hash === `#/${name}`) ?? (SECTIONS[0] as Section);
 }
 
+function statusText({ value, error, atMs }: Query<SessionSummary>): string {
+  if (error) return `${sentenceOf(error)}${atMs === undefined ? '' : ` Data from ${formatTime(atMs)}.`}`;
+  if (!value) return 'connecting …';
+  return `live · ${value.caller} · ${value.mayControl ? 'can make changes' : 'read only'}`;
+}
+
 /** Shows the daemon, and whether it still answers. */
 function Session({ query }: { query: Query<SessionSummary> }): VNode {
-  const { value, error, atMs, again } = query;
+  const { value, error, again } = query;
   return (
     <>
       {value && (
@@ -113,11 +119,7 @@ function Session({ query }: { query: Query<SessionSummary> }): VNode {
         </p>
       )}
       <p role="status" class={error ? 'failed' : 'quiet'}>
-        {error
-          ? `${sentenceOf(error)}${atMs === undefined ? '' : ` Data from ${formatTime(atMs)}.`}`
-          : value
-            ? `live · ${value.caller} · ${value.mayControl ? 'can make changes' : 'read only'}`
-            : 'connecting …'}
+        {statusText(query)}
       </p>
       {error && (
         <button type="button" onClick={again}>

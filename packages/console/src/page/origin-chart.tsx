@@ -72,7 +72,8 @@ function configure(
 ): ChartConfiguration<'line'> {
   // Ticks are round numbers only if the values are in the unit of their labels.
   const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, peakOf(lines))) / 10);
-  const [color, grid] = [colour('muted'), { color: colour('line') }];
+  const color = colour('muted');
+  const grid = { color: colour('line') };
   const stepSize = 1000 * ([1, 2, 5, 10, 20, 30, 60, 120, 300].find((step) => endMs / step <= 8000) ?? 600);
   return {
     type: 'line',

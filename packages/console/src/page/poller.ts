@@ -33,7 +33,9 @@ const TIMEOUT_MS = 10_000;
 
 /** Polls a query. After errors it polls less and less often. Without a valid token it stops. */
 export function createPoller<T>(clock: PageClock, options: PollOptions<T>): Poller {
-  let [isVisible, isStopped, failures] = [true, false, 0];
+  let isVisible = true;
+  let isStopped = false;
+  let failures = 0;
   let polled: Polled<T> = { value: undefined, atMs: undefined, error: undefined, nextAtMs: undefined };
   let cancel = (): void => {};
   let requesting: AbortController | undefined;

@@ -69,10 +69,13 @@ export class DirectRead {
     this.#isReading = true;
     try {
       const { value: block } = await this.#blocks.next();
-      if (block) [this.#block, this.position] = [block, block.offset + block.length];
-      else this.isEnded = true;
+      if (block) {
+        this.#block = block;
+        this.position = block.offset + block.length;
+      } else this.isEnded = true;
     } catch (error) {
-      [this.failure, this.isEnded] = [{ error }, true];
+      this.failure = { error };
+      this.isEnded = true;
     }
     this.#isReading = false;
     this.#deps.onChange();

@@ -12,14 +12,18 @@ export async function missingSteps(
   mayEndEarly: boolean,
 ): Promise<ImageStep[]> {
   const all: ImageStep[] = [];
-  let [count, presentBytes] = [0, 0];
+  let count = 0;
+  let presentBytes = 0;
   for await (const step of steps) {
     const isPresent = step.parts.every((part) =>
       hasRun(store.present(part.descriptor.id), part.firstChunk, part.count),
     );
     all.push(step);
     if (mayEndEarly && isPresent && count > 0) presentBytes += step.length;
-    else [count, presentBytes] = [all.length, 0];
+    else {
+      count = all.length;
+      presentBytes = 0;
+    }
     if (presentBytes >= MIN_SKIPPED_BYTES) break;
   }
   return all.slice(0, count);
@@ -48,7 +52,8 @@ export async function* gatheredSteps(
   open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
   allocate = ({ length }: ImageStep): Uint8Array => new Uint8Array(length),
 ): AsyncGenerator<ImageStep & { readonly bytes: Uint8Array | undefined }, void, undefined> {
-  const [first, last] = [steps[0], steps.at(-1)];
+  const first = steps[0];
+  const last = steps.at(-1);
   if (!first || !last) return;
   // Chunks can only be checked whole, but a run of zeros may reach far beyond the range.
   const from = first.parts.length === 0 ? range.from : first.offset;

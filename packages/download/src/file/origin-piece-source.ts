@@ -102,7 +102,8 @@ export function originPieceSource(
             filled += count;
             if (done + count === length) part += 1;
             if (filled < wanted.length) continue;
-            [next, filled] = [next + 1, 0];
+            next += 1;
+            filled = 0;
             yield verified(wanted, bytes);
           }
           position += buffer.length;

@@ -100,7 +100,8 @@ async function findElsewhere(
   { signal, sameImage }: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined },
 ): Promise<readonly LocalCopy[]> {
   const domains = descriptor.domain === publicDomain ? [publicDomain] : [descriptor.domain, publicDomain];
-  const [isProven, verdicts] = [provenSources(descriptor), new Map<PackId, boolean>()];
+  const isProven = provenSources(descriptor);
+  const verdicts = new Map<PackId, boolean>();
   const where = (pack: PackId): boolean => {
     if (sameImage?.has(pack)) return true;
     const access = store.access(pack);

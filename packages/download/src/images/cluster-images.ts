@@ -34,7 +34,8 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const channel = openTrackerChannel(deps, {
     onConnect: () => channel.send({ tombstones: tombstones.all(), announcements: local.announcements() }),
     onTombstone({ locator, signed }) {
-      const [[record] = [], search] = [local.byTopic.get(locator), recent.searches.get(locator)];
+      const record = local.byTopic.get(locator)?.[0];
+      const search = recent.searches.get(locator);
       const key = record ? imageKeyOf(record) : search?.key;
       if (key && !closing.signal.aborted) tombstones.receive(key, signed);
     },

@@ -21,7 +21,8 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
   const find = (topic: string, key: ImageKey | undefined, options: AbortOptions): Promise<ImageRecord[]> => {
     const run = async (outer: AbortSignal): Promise<ImageRecord[]> => {
       const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
-      const [search, found] = [recent.searches.set(topic, known), new Map<ImageRecord, PeerId>()];
+      const search = recent.searches.set(topic, known);
+      const found = new Map<ImageRecord, PeerId>();
       const work = (signal: AbortSignal): Promise<void> => collect(context, search, { found, signal });
       search.running = limited(TIMEOUTS.search, { signal: outer }, work).then(
         () => found.size && (search.found = found),

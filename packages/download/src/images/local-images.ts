@@ -23,7 +23,8 @@ export function createLocalImages(deps: {
     hasRecord: byTopic.get(topic)?.some(deps.isTrusted) === true,
   });
   const set = (ref: ImageRef, records: readonly ImageRecord[]): string[] => {
-    const [before, now] = [topicsByRef.get(ref) ?? [], records.map(topicsOf)];
+    const before = topicsByRef.get(ref) ?? [];
+    const now = records.map(topicsOf);
     for (const topic of before) byTopic.delete(topic);
     for (const [at, record] of records.entries()) {
       for (const topic of now[at] ?? []) byTopic.set(topic, [...(byTopic.get(topic) ?? []), record]);

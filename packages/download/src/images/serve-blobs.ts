@@ -34,7 +34,8 @@ export function serveBlobs(context: ImagesContext, local: LocalImages, handlers:
     const stored = store.access(pack);
     const packs = recent.searches.values().find((search) => search.packs.has(pack))?.packs;
     const expected = packs ? { secret: packs.get(pack) } : recent.packs.get(pack);
-    const secret = stored ? (stored.kind === 'secret' ? stored.secret : undefined) : expected?.secret;
+    const storedSecret = stored?.kind === 'secret' ? stored.secret : undefined;
+    const secret = stored ? storedSecret : expected?.secret;
     // The proof is also checked for an unknown pack, so that a refusal takes the same time.
     const isProven = checkPackProof(proof, secret ?? new Uint8Array(32), { requester: peer, server: network.peerId });
     if (!(stored ?? expected) || (secret && !isProven)) return undefined;
@@ -90,7 +91,8 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
     { topic = '', proof = NOTHING, peer, signal }: Request,
     withOffers = false,
   ): Promise<ImageRecord[]> => {
-    const [own, search] = [byTopic.get(topic), recent.searches.get(topic)];
+    const own = byTopic.get(topic);
+    const search = recent.searches.get(topic);
     const key = (own?.[0] && imageKeyOf(own[0])) ?? search?.key;
     const isProven = isImageProof(proof, key ? imageSecret(key) : NOTHING, peer, network.peerId);
     if (!own && search?.running && (isProven || !key))

@@ -40,7 +40,8 @@ function encode(bytes: number, long: Record<number, number>, short: Record<numbe
 
 /** Files belong to root, and all their blocks count as allocated: a program must not take them for sparse. */
 function encodeAttributes(node: number, { bytes, modifiedMs }: FuseAttributes): Buffer {
-  const [size, seconds] = [bytes ?? 0, Math.max(0, modifiedMs / 1000)];
+  const size = bytes ?? 0;
+  const seconds = Math.max(0, modifiedMs / 1000);
   const mode = bytes === undefined ? constants.S_IFDIR | 0o711 : constants.S_IFREG | 0o644;
   const long = { 0: node, 8: size, 16: Math.ceil(size / 512), 24: seconds, 32: seconds, 40: seconds };
   return encode(88, long, { 60: mode, 64: 1, 80: 4096 });
@@ -67,7 +68,10 @@ export function encodeOpen(handle: bigint): Buffer {
  * background, because the limit is for all files together: reads that wait for one file must not hold up the others.
  */
 export function encodeInit(request: Buffer): Buffer {
-  const [ASYNC_READ, ASYNC_DIO, PARALLEL_DIROPS, MAX_PAGES] = [1, 1 << 15, 1 << 18, 1 << 22];
+  const ASYNC_READ = 1;
+  const ASYNC_DIO = 1 << 15;
+  const PARALLEL_DIROPS = 1 << 18;
+  const MAX_PAGES = 1 << 22;
   const flags = request.readUInt32LE(BODY_AT + 12) & (ASYNC_READ | ASYNC_DIO | PARALLEL_DIROPS | MAX_PAGES);
   const readAheadBytes = request.readUInt32LE(BODY_AT + 8);
   const message = encode(64, {}, { 0: 7, 4: 31, 8: readAheadBytes, 12: flags, 20: 4096, 24: 1 });

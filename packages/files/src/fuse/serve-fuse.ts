@@ -104,7 +104,9 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
   };
   /** Answers the request in the inbox, or moves it to the journal's reads. */
   const take = (): void => {
-    const [opcode, unique, node] = [inbox.readUInt32LE(4), inbox.readBigUInt64LE(8), readNumber(inbox, 16)];
+    const opcode = inbox.readUInt32LE(4);
+    const unique = inbox.readBigUInt64LE(8);
+    const node = readNumber(inbox, 16);
     if (opcode === opcodes.read) {
       const row = [node, readNumber(inbox, BODY_AT + 8), inbox.readUInt32LE(BODY_AT + 16), uptimeMs()] as const;
       if (reads.add(unique, row)) queue.push([unique, row]);

@@ -154,7 +154,8 @@ async function describe(
   linkService: LinkService | undefined,
   options: AbortOptions,
 ): Promise<LazyFileSummary> {
-  const [file, image] = [view.manifest.id, imageOfGuestView(view.record.ref) ?? view.record.ref];
+  const file = view.manifest.id;
+  const image = imageOfGuestView(view.record.ref) ?? view.record.ref;
   const find = async (label: string, requesting: Abortable): Promise<readonly string[]> =>
     (await linkService?.findInstances?.({ name: file, directory, label }, requesting)) ?? [];
   const findInTime = (label: string) =>

@@ -72,7 +72,8 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     touch(node) {
       // Nova removes a base file that it has not touched for a day.
       const file = find(node);
-      const [path, seconds] = [file && lazyInfoPath(directory, file.name), clock.wallMs() / 1000];
+      const path = file && lazyInfoPath(directory, file.name);
+      const seconds = clock.wallMs() / 1000;
       if (path !== undefined && fs.existsSync(path)) fs.lutimesSync(path, seconds, seconds);
     },
     read(node, request) {

@@ -128,14 +128,16 @@ async function requestRange(
   const path = request.url ?? '/';
   const query = (range: readonly string[]): Promise<UpstreamAnswer> =>
     deps.upstream.request({ method: 'GET', path, rawHeaders: [...headers, ...range], signal, isData: true });
-  const [isWhole, span] = [length === image.imageBytes, `${offset}-${offset + length - 1}`];
+  const isWhole = length === image.imageBytes;
+  const span = `${offset}-${offset + length - 1}`;
   let answer = await query(isWhole ? [] : ['Range', `bytes=${span}`]);
   if (answer.status === 400 && !isWhole) {
     deps.upstream.discardAnswer(answer); // that is how Glance reports that its store has no ranges
     answer = await query([]);
   }
   const isPart = answer.status === 206;
-  const [range, sentBytes] = [answer.header('content-range'), answer.header('content-length')];
+  const range = answer.header('content-range');
+  const sentBytes = answer.header('content-length');
   try {
     if (!isPart && answer.status !== 200) throw refused(answer.status, allowed);
     if (isEncoded(answer)) throw changed('a proxy compresses it');

@@ -130,7 +130,8 @@ export async function digestImage(
   const sink: ChunkSink = {
     add: (chunks) => void batch.push(...chunks),
     async endBatch(release) {
-      const [chunks, before] = [batch, last];
+      const chunks = batch;
+      const before = last;
       batch = [];
       if (chunks.length === 0) return;
       last = Promise.all([compute.digests(chunks), before])

@@ -22,7 +22,8 @@ export async function describePack(
     counts.set(pack, (counts.get(pack) ?? 0) + 1);
     return false; // the search continues with the other packs that have the chunk
   };
-  const [digests, domains] = [Buffer.concat(sample), [parts.domain]];
+  const digests = Buffer.concat(sample);
+  const domains = [parts.domain];
   await store.findChunks(digests, { domains, where: count, signal });
   if (counts.size === 0) return alone;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);

@@ -48,7 +48,8 @@ export function planSparse(
 ): { readonly ranges: readonly ZeroRun[]; readonly skipped: readonly SkippedZeros[] } {
   const ranges: ZeroRun[] = [];
   const skipped: SkippedZeros[] = [];
-  let [at, streamed] = [0, 0];
+  let at = 0;
+  let streamed = 0;
   for (const { offset, length } of holes) {
     const left = Math.floor((length - READ_BYTES) / limits.maxChunkBytes) * limits.maxChunkBytes;
     if (left <= 0) continue;

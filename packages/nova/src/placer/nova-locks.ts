@@ -43,7 +43,8 @@ function lockPathOf({ instancesPath }: Host, base: string): string {
 
 function holderIn(locks: string, file: { readonly dev: bigint; readonly ino: bigint }): string | undefined {
   for (const [, holder, major = '', minor = '', inode] of locks.matchAll(WRITE_LOCK)) {
-    const [high, low] = [BigInt(`0x${major}`), BigInt(`0x${minor}`)];
+    const high = BigInt(`0x${major}`);
+    const low = BigInt(`0x${minor}`);
     const device = ((low & ~0xffn) << 12n) | (high << 8n) | (low & 0xffn);
     // On btrfs and overlayfs, `stat` reports another device than this list, with the major number 0.
     const isVirtual = (file.dev & 0xfff00n) === 0n;

@@ -58,7 +58,8 @@ const DATA_FILE = 0b100n;
 
 /** QEMU, docs/interop/qcow2.rst. Zed reads the feature bits also in version 2, which has none. */
 function checkQcow2(head: Buffer): string | undefined {
-  const [version, features] = [head.readUInt32BE(4), head.readBigUInt64BE(72)];
+  const version = head.readUInt32BE(4);
+  const features = head.readBigUInt64BE(72);
   if (version !== 2 && version !== 3) return `it has version ${version} of qcow2`;
   if (head.readBigUInt64BE(8) !== 0n) return 'it has a backing file';
   if (head.readUInt32BE(32) !== 0) return 'it is encrypted';

@@ -41,7 +41,8 @@ const MAX_STANDSTILLS = 20;
 export async function runSeed(simulate: Simulate, seed: number, signal?: AbortSignal): Promise<ChaosOutcome> {
   const storm = randomStorm(seed);
   const outcome = { seed, unshelves: storm.unshelves.length };
-  let [lastMs, standstills] = [-1, 0];
+  let lastMs = -1;
+  let standstills = 0;
   const onProgress = (virtualMs: number): void => {
     standstills = virtualMs === lastMs ? standstills + 1 : 0;
     lastMs = virtualMs;

@@ -126,13 +126,16 @@ export class FlowNetwork {
 
   /** Moves the bytes of the time since the last step. Returns the most bytes that one flow moved. */
   #move(): number {
-    const [fromMs, untilMs] = [this.#movedUntilMs, this.#queue.nowMs];
+    const fromMs = this.#movedUntilMs;
+    const untilMs = this.#queue.nowMs;
     if (untilMs <= fromMs) return 0;
     const middleMs = (fromMs + untilMs) / 2;
-    const [entries, open] = [this.#entries, this.#open];
+    const entries = this.#entries;
+    const open = this.#open;
     const offering: FlowEntry[] = [];
     const step = this.#steps++;
-    let [kept, opened] = [0, 0];
+    let kept = 0;
+    let opened = 0;
     for (const entry of entries) {
       if (entry.isRemoved) continue;
       entries[kept++] = entry;

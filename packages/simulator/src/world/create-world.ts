@@ -52,7 +52,8 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
     },
     traceStream(reader, source, { of, segment }, bytes) {
       if (!trace) return [];
-      const [name, from] = [`pack ${of.index} segment ${segment}`, source?.endpoint ?? topology.glance];
+      const name = `pack ${of.index} segment ${segment}`;
+      const from = source?.endpoint ?? topology.glance;
       const spans = [trace.begin(queue.nowMs, reader.endpoint, 'receive', name, { from: names[from] ?? '', bytes })];
       const facts = { to: names[reader.endpoint] ?? '', bytes };
       return [...spans, trace.begin(queue.nowMs, from, source ? 'send' : 'originRead', name, facts)];

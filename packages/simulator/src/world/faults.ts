@@ -91,7 +91,9 @@ function beginOnHost(host: Host, fault: Extract<StormFault, { readonly host: num
 }
 
 function slowLinks({ world, endpoint }: Host, factor: number): void {
-  const [spec, up, down] = [world.storm.hosts[endpoint], world.topology.up[endpoint], world.topology.down[endpoint]];
+  const spec = world.storm.hosts[endpoint];
+  const up = world.topology.up[endpoint];
+  const down = world.topology.down[endpoint];
   if (!spec || !up || !down) return;
   up.bytesPerSecond = spec.upBytesPerSecond * factor;
   down.bytesPerSecond = spec.downBytesPerSecond * factor;
@@ -101,7 +103,8 @@ function slowLinks({ world, endpoint }: Host, factor: number): void {
 function kill(host: Host): void {
   if (!host.isAlive) return;
   const { wire, hosts } = host.world;
-  const [own, tracker] = [host.client.session, host.runningTracker];
+  const own = host.client.session;
+  const tracker = host.runningTracker;
   host.die();
   if (own && own.tracker !== tracker)
     wire.send(host.endpoint, own.tracker.host.endpoint, 0, () => own.tracker.leave(own));

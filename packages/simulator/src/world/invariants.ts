@@ -56,7 +56,8 @@ export function createInvariants(storm: Storm, topology: Topology, now: () => nu
   const broken: BrokenInvariant[] = [];
   const { budgetReads } = storm.origin;
   const leftSegments = new Set<Segment>();
-  let [reads, withinSinceMs] = [0, 0];
+  let reads = 0;
+  let withinSinceMs = 0;
 
   const fail: Fail = (name, message) => {
     const count = (counts.get(name) ?? 0) + 1;
@@ -138,7 +139,8 @@ function createMeter(storm: Storm, { names, origin }: Topology, now: () => numbe
   const limitPerMs = storm.origin.budgetBytesPerSecond / 1000;
   const meters = Array.from(names, ([link, name]) => ({ link, name, bytes: 0, rate: link.bytesPerSecond }));
   // The excess is the level of a leaky bucket, so it covers periods of every length.
-  let [measuredAtMs, excessBytes] = [0, 0];
+  let measuredAtMs = 0;
+  let excessBytes = 0;
   return () => {
     const spanMs = now() - measuredAtMs;
     measuredAtMs = now();

@@ -69,7 +69,8 @@ export class SimClient implements Client {
     this.#outbox = outbox;
     this.#host.after(Math.max(0, this.#flushedAtMs + MIN_GAP_MS - world.queue.nowMs), () => {
       if (this.#outbox !== outbox) return;
-      [this.#outbox, this.#flushedAtMs] = [undefined, world.queue.nowMs];
+      this.#outbox = undefined;
+      this.#flushedAtMs = world.queue.nowMs;
       const { tracker } = session;
       world.wire.send(endpoint, tracker.host.endpoint, outbox.bytes, () => {
         if (tracker.sessions.get(this.#host) === session) for (const handle of outbox.parts) handle(session);
@@ -81,7 +82,8 @@ export class SimClient implements Client {
   #close(): void {
     const { session } = this;
     const { world, endpoint } = this.#host;
-    [this.session, this.#outbox] = [undefined, undefined];
+    this.session = undefined;
+    this.#outbox = undefined;
     if (session) world.wire.send(endpoint, session.tracker.host.endpoint, 0, () => session.tracker.leave(session));
   }
 

@@ -66,9 +66,14 @@ export class SimDownload implements Download {
     const host = this.#host;
     this.#state = initialState;
     this.#hasFetchFailed = false;
-    this.#position = this.#seenBytes = this.#retryAtMs = 0;
+    this.#position = 0;
+    this.#seenBytes = 0;
+    this.#retryAtMs = 0;
     this.#failsSinceMs = Infinity;
-    this.#tickedAtMs = this.#progressAtMs = this.#swarmedAtMs = host.world.queue.nowMs;
+    const { nowMs } = host.world.queue;
+    this.#tickedAtMs = nowMs;
+    this.#progressAtMs = nowMs;
+    this.#swarmedAtMs = nowMs;
     this.#resolve();
     host.after(stateDefaults.tickMs, () => this.#tick());
   }
@@ -118,7 +123,8 @@ export class SimDownload implements Download {
       this.#progressAtMs = nowMs;
     if (this.#fetch && nowMs - this.#progressAtMs >= GIVE_UP_MS) {
       host.fetcher.abort(this.#fetch);
-      [this.#fetch, this.#hasFetchFailed] = [undefined, true];
+      this.#fetch = undefined;
+      this.#hasFetchFailed = true;
       if (!storm.origin.isReadable) return this.#end(`no host sent the missing chunks within ${GIVE_UP_MS} ms`);
     }
     host.after(stateDefaults.tickMs, () => this.#tick());

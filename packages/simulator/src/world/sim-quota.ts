@@ -49,7 +49,8 @@ export class SimQuota implements Quota {
   onConnect(): void {
     if (!this.link && this.#reads.size === 0) return;
     this.#credit.restart();
-    [this.#totalBytes, this.#reported] = [0, ''];
+    this.#totalBytes = 0;
+    this.#reported = '';
     this.#request();
   }
 

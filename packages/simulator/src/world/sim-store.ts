@@ -61,7 +61,8 @@ export class SimStore {
   }
 
   holding(pack: SimPack): PackHolding {
-    const [whole, partial]: [number[], number[]] = [[], []];
+    const whole: number[] = [];
+    const partial: number[] = [];
     for (const segment of pack.segments) {
       const missing = this.#copies.get(segment)?.missing ?? segment.count;
       if (missing < segment.count) (missing === 0 ? whole : partial).push(segment.segment);

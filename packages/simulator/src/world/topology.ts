@@ -47,7 +47,8 @@ export function createTopology(storm: Storm): Topology {
     path(from, to) {
       if (from === to || (from >= hosts.length && to >= hosts.length)) return [];
       const links = [up[from] ?? origin, down[to] ?? toOrigin];
-      const [fromZone, toZone] = [hosts[from]?.zone ?? -1, hosts[to]?.zone ?? -1];
+      const fromZone = hosts[from]?.zone ?? -1;
+      const toZone = hosts[to]?.zone ?? -1;
       if (zones.length === 1 || fromZone === toZone) return links;
       return [...links, ...[zoneUp[fromZone], zoneDown[toZone]].filter((one) => one !== undefined)];
     },

@@ -22,7 +22,8 @@ export function createTracker(intervalSeconds: number, onComplete: () => void): 
     const query = (request.url ?? '').split('?')[1] ?? '';
     // info_hash and peer_id are bytes and no text, so they stay encoded.
     const fields = new Map(query.split('&').map((pair) => pair.split('=', 2) as [string, string]));
-    const [torrent, id] = [fields.get('info_hash') ?? '', fields.get('peer_id') ?? ''];
+    const torrent = fields.get('info_hash') ?? '';
+    const id = fields.get('peer_id') ?? '';
     const peers = swarms.get(torrent) ?? new Map<string, Buffer>();
     swarms.set(torrent, peers);
     if (fields.get('event') === 'stopped') peers.delete(id);

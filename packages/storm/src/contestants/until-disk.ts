@@ -84,7 +84,8 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
 
   const download = async (host: number, image: number, options: Abortable): ReturnType<ImageCache['fetch']> => {
     const { name = '', original, md5 } = images.files[image] ?? {};
-    const [base, file] = [pathOf(host, image), join(stage.directory, `download-${(count += 1)}`)];
+    const base = pathOf(host, image);
+    const file = join(stage.directory, `download-${(count += 1)}`);
     const disk = original === undefined ? undefined : join(instancesPath(stage, host), instanceOf(name), 'disk');
     if (disk !== undefined) {
       await mkdir(dirname(disk), { recursive: true });
@@ -137,7 +138,8 @@ function createPlacers(stage: Stage): {
   return {
     processes,
     nodeFlags(host, script) {
-      const [socket, instances] = [join(directory, `p${host}`), instancesPath(stage, host)];
+      const socket = join(directory, `p${host}`);
+      const instances = instancesPath(stage, host);
       if (!processes.some((placer) => placer.host === host)) {
         const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
         const placer = startProcess(

@@ -110,7 +110,9 @@ export function createEmbeddedGlance(
   const receive = async (request: IncomingMessage, response: ServerResponse, record: ImageJson): Promise<void> => {
     if (record['status'] !== 'queued') return answer(response, 409, `Image ${record.id} has data already.`);
     record['status'] = 'saving';
-    const [hash, md5, part] = [createHash('sha512'), createHash('md5'), `${fileOf(record)}.part`];
+    const hash = createHash('sha512');
+    const md5 = createHash('md5');
+    const part = `${fileOf(record)}.part`;
     let size = 0;
     request.on('data', (bytes: Buffer) => {
       hash.update(bytes);

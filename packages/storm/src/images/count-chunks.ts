@@ -27,7 +27,9 @@ export async function countChunks(
   original: ChunkIndex | undefined,
   options: Abortable,
 ): Promise<{ readonly count: ChunkCount; readonly index: ChunkIndex }> {
-  const [index, shared, batch] = [new Map<string, number>(), new Set<number>(), [] as Buffer[]];
+  const index = new Map<string, number>();
+  const shared = new Set<number>();
+  const batch: Buffer[] = [];
   let compressedBytes = 0;
   const flush = async (): Promise<void> => {
     compressedBytes += (await promisify(zstdCompress)(Buffer.concat(batch.splice(0)))).length;

@@ -50,7 +50,8 @@ export function planNetwork({ hosts, zones, origin }: NetworkNeeds, prefix: stri
     number: number,
     rest: Pick<Machine, 'name' | 'zone' | 'upBytesPerSecond' | 'downBytesPerSecond'>,
   ): Machine => {
-    const [high, low] = [Math.floor(number / 250), 1 + (number % 250)];
+    const high = Math.floor(number / 250);
+    const low = 1 + (number % 250);
     return {
       ...rest,
       namespace: `${prefix}${port}`,

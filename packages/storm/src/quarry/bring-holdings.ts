@@ -54,7 +54,8 @@ export async function shelveImage(
   abortOptions: Abortable,
 ): Promise<string> {
   const { storm, network, glance, images } = stage;
-  const [place, source] = [placeOf(network, host), images.files[image]];
+  const place = placeOf(network, host);
+  const source = images.files[image];
   if (!source) throw new TypeError(`the storm has no image ${image}`);
   const base = baseOf(storm, image);
   const id = await shelveSnapshot((words) => curl(place, words, abortOptions), {

@@ -94,7 +94,8 @@ function ratioText(ratio: number): string {
 /** Explains the figures of a contestant in the table. */
 function summary(contestant: ContestantResult, { boundSeconds, shelved }: StormResult): string[] {
   const { right, finished, expectedToFinish, originBytes, originPlainBytes } = contestant;
-  const [wire, plain] = [formatBytes(originBytes), formatBytes(originPlainBytes)];
+  const wire = formatBytes(originBytes);
+  const plain = formatBytes(originPlainBytes);
   return [
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
     ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),

@@ -107,7 +107,8 @@ const zeros = Buffer.alloc(RANDOM_BYTES);
  * Random bytes, then copies of parts of them: zstd compresses them about 2.5 times, like the files of a Linux guest.
  */
 function fillCluster(target: Buffer, seed: number, content: number): void {
-  const [key, counter] = [Buffer.alloc(16), Buffer.alloc(16)];
+  const key = Buffer.alloc(16);
+  const counter = Buffer.alloc(16);
   key.writeUInt32BE(seed, 0);
   counter.writeUInt32BE(content, 0);
   createCipheriv('aes-128-ctr', key, counter).update(zeros).copy(target);
@@ -172,7 +173,8 @@ export async function countWrongBytes(
 ): Promise<number> {
   await using a = await open(pathA, 'r');
   await using b = await open(pathB, 'r');
-  const [bufferA, bufferB] = [Buffer.alloc(BLOCK_BYTES), Buffer.alloc(BLOCK_BYTES)];
+  const bufferA = Buffer.alloc(BLOCK_BYTES);
+  const bufferB = Buffer.alloc(BLOCK_BYTES);
   let wrong = 0;
   for (let at = 0; ; at += BLOCK_BYTES) {
     options.signal?.throwIfAborted();

@@ -155,7 +155,8 @@ export function runToEnd(
     const [file = '', ...args] = [...prefix, ...command];
     const stdin = input === undefined ? 'ignore' : 'pipe';
     const child = spawn(file, args, { stdio: [stdin, 'pipe', 'pipe'], signal, killSignal: 'SIGKILL' });
-    let [stdout, stderr] = ['', ''];
+    let stdout = '';
+    let stderr = '';
     child.stdout?.setEncoding('utf8').on('data', (text: string) => (stdout += text));
     child.stderr?.setEncoding('utf8').on('data', (text: string) => (stderr += text));
     child.stdin?.on('error', () => {}); // the command has ended: its exit code counts

@@ -37,7 +37,8 @@ export async function createShapedLink(
   const burst = Math.max(64 * 1024, rateBytesPerSecond / 100);
   const createBucket = (): TokenBucket =>
     createTokenBucket({ tokensPerSecond: rateBytesPerSecond, burst, nowMs: clock.now() });
-  const [upstream, downstream] = [createBucket(), createBucket()];
+  const upstream = createBucket();
+  const downstream = createBucket();
   const open = new Set<Socket>();
   let connections = 0;
   let downstreamBytes = 0;

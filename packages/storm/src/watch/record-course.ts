@@ -48,7 +48,10 @@ async function sample<T>(
     const atMs = clock.now(); // a busy harness may see the answer much later
     const value = await read({ signal }).catch(() => undefined);
     if (value !== undefined) samples.push({ atMs, value });
-    if (samples.length > max) [samples, everyMs] = [samples.filter((_, index) => index % 2 === 0), 2 * everyMs];
+    if (samples.length > max) {
+      samples = samples.filter((_, index) => index % 2 === 0);
+      everyMs *= 2;
+    }
     await clock.sleep(everyMs, { signal }).catch(() => {});
   }
   return samples;

@@ -58,7 +58,8 @@ const arrivedBytes = ({ bytesBySource }: Pick<HostProgress, 'bytesBySource'>): n
 function resample(points: Course['points'], everyMs: number): readonly number[] {
   const countAt = (ms: number): number => {
     const index = points.findIndex(({ atMs }) => atMs >= ms);
-    const [from = { atMs: 0, bytes: 0 }, to = from] = [points[index - 1], points[index]];
+    const from = points[index - 1] ?? { atMs: 0, bytes: 0 };
+    const to = points[index] ?? from;
     return from.bytes + ((to.bytes - from.bytes) * (ms - from.atMs)) / Math.max(1, to.atMs - from.atMs);
   };
   return Array.from({ length: Math.floor((points.at(-1)?.atMs ?? 0) / everyMs) }, (_, index) =>

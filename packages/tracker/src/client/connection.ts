@@ -55,12 +55,18 @@ export function openConnection(
   const outbox = createOutbox(stream);
   const members = new Map<PeerId, Member>();
   const urgentUpdates = createTokenBucket({ ...URGENT_UPDATES, nowMs: clock.now() });
-  let [isReady, isClosed, isFlushDue] = [false, false, false];
-  let [ticks, silentTicks, flushedAtMs] = [0, 0, -Infinity];
-  let [described, clockAheadMs] = ['', 0];
+  let isReady = false;
+  let isClosed = false;
+  let isFlushDue = false;
+  let ticks = 0;
+  let silentTicks = 0;
+  let flushedAtMs = -Infinity;
+  let described = '';
+  let clockAheadMs = 0;
 
   const flush = (): void => {
-    [isFlushDue, flushedAtMs] = [false, clock.now()];
+    isFlushDue = false;
+    flushedAtMs = clock.now();
     outbox.flush();
   };
   const send: Connection['send'] = (part, options) => {

@@ -29,7 +29,8 @@ export function createTombstoneTable(): TombstoneTable {
   };
   return {
     add({ peer, machine, isTrustedSeeder: isTrusted }, { locator, signed }, nowMs) {
-      const [sender, hex] = [isTrusted ? peer : machine, Buffer.from(signed).toString('hex')];
+      const sender = isTrusted ? peer : machine;
+      const hex = Buffer.from(signed).toString('hex');
       const known = [...(byLocator.get(locator) ?? [])];
       const own = known.filter((entry) => entry.sender === sender);
       if (own.some((entry) => entry.hex === hex)) return false;

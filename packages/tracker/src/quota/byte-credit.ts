@@ -19,7 +19,11 @@ const AHEAD_MS = 200;
 
 export function createByteCredit(): ByteCredit {
   let grants: { bytes: number; readonly untilMs: number }[] = [];
-  let [atMs, receivedBytes, requestedBytes, recentBytes, acceptableBytes] = [0, 0, 0, 0, 0];
+  let atMs = 0;
+  let receivedBytes = 0;
+  let requestedBytes = 0;
+  let recentBytes = 0;
+  let acceptableBytes = 0;
   return {
     advance(nowMs, bytesPerSecond) {
       const maxBytes = Math.max(2, (AHEAD_MS * bytesPerSecond) / 1000);
@@ -58,7 +62,8 @@ export function createByteCredit(): ByteCredit {
       return requestedBytes;
     },
     restart() {
-      receivedBytes = requestedBytes = 0;
+      receivedBytes = 0;
+      requestedBytes = 0;
     },
     recentBytesPerSecond: () => Math.round((recentBytes * 1000) / AHEAD_MS),
   };

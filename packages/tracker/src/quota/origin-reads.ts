@@ -22,7 +22,8 @@ interface Requests {
 export function createReadOpener(clock: Clock, demand: Demand, requests: Requests): ImageReads['openOriginRead'] {
   const callers = new WeakMap<Read, string | undefined>();
   // Each caller has one new read and one that continues in the queue of the tracker, so callers take turns.
-  const [newReads, continuing] = [createKeyedSemaphore(1), createKeyedSemaphore(1)];
+  const newReads = createKeyedSemaphore(1);
+  const continuing = createKeyedSemaphore(1);
   let lastId = 0;
   const leave = (read: Read): void => void (demand.reads.delete(read) && requests.refresh());
   const requestSlot = async (caller: string | undefined, options: AbortOptions): Promise<Read> => {
@@ -40,12 +41,15 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
     const request = (): Promise<Read> => requestSlot(caller, { signal });
     let read = await (caller === undefined ? request() : newReads(caller, request, { signal }));
     const released = new AbortController();
-    let [lagMs, isRequesting] = [0, false];
-    let [cancel, wake] = [(): void => {}, (): void => {}];
+    let lagMs = 0;
+    let isRequesting = false;
+    let cancel = (): void => {};
+    let wake = (): void => {};
     const requestAgain = async (): Promise<void> => {
       isRequesting = true;
       read = await continuing(caller, () => requestSlot(caller, released), released);
-      [lagMs, isRequesting] = [0, false];
+      lagMs = 0;
+      isRequesting = false;
       if (released.signal.aborted) leave(read);
       wake();
     };

@@ -39,7 +39,9 @@ export function createQuotaClient(
   const demand: Demand = { isPaused: false, reads: new Set(), takers: new TurnQueue() };
   const limits = createLimitChoice(client, options.role, options.limit);
   const listeners = new Set<() => void>();
-  let [originBytes, isSendLimited, isClosed] = [0, false, false];
+  let originBytes = 0;
+  let isSendLimited = false;
+  let isClosed = false;
   const limitsSending = (): boolean =>
     options.role === 'seeder' && (demand.isPaused || limits.current().bytesPerSecond < Infinity);
   const onRefresh = (): void => {
@@ -67,11 +69,14 @@ export function createQuotaClient(
     return taken;
   };
 
-  let [waitingReads, waitedMs, countedAtMs] = [0, 0, 0];
+  let waitingReads = 0;
+  let waitedMs = 0;
+  let countedAtMs = 0;
   const countWaiting = (added: number): number => {
     const nowMs = deps.clock.now();
     if (waitingReads > 0) waitedMs += nowMs - countedAtMs;
-    [waitingReads, countedAtMs] = [waitingReads + added, nowMs];
+    waitingReads += added;
+    countedAtMs = nowMs;
     return waitedMs;
   };
 

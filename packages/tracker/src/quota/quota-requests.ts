@@ -46,10 +46,16 @@ export function createQuotaRequests(
   const { clock } = deps;
   const credit = createByteCredit();
   const alarm = createAlarm(clock, () => refresh());
-  let [atMs, sentAtMs, fallbackUntilMs] = [clock.now(), -Infinity, -Infinity];
-  let [takenBytes, totalBytes, reported] = [0, 0, ''];
+  let atMs = clock.now();
+  let sentAtMs = -Infinity;
+  let fallbackUntilMs = -Infinity;
+  let takenBytes = 0;
+  let totalBytes = 0;
+  let reported = '';
   /** `starvedMs` changes by `starving` in each millisecond, and falls with each grant. */
-  let [starvedMs, starving, lacksSlot] = [0, 0, false];
+  let starvedMs = 0;
+  let starving = 0;
+  let lacksSlot = false;
   const isFallback = (): boolean => atMs < fallbackUntilMs;
   const ownSlots = (): number => Math.floor(limits.current().reads / limits.members());
 
@@ -57,7 +63,8 @@ export function createQuotaRequests(
     starvedMs = client.current()?.isTrusted ? 0 : Math.max(0, starvedMs + starving * (clock.now() - atMs));
     atMs = clock.now();
     if (starvedMs >= STARVED_MS) {
-      [starvedMs, fallbackUntilMs] = [0, atMs + FALLBACK_MS];
+      starvedMs = 0;
+      fallbackUntilMs = atMs + FALLBACK_MS;
       deps.logger.warn('no tracker lets this host read from Glance. It uses its own share of the limit for 5 minutes');
     }
     const { bytesPerSecond } = limits.current();
@@ -109,7 +116,8 @@ export function createQuotaRequests(
     onConnect(tracker) {
       if (tracker.isTrusted) fallbackUntilMs = -Infinity;
       credit.restart();
-      [totalBytes, reported] = [0, ''];
+      totalBytes = 0;
+      reported = '';
       refresh();
     },
     onNotice({ limit, bytes, slots }) {

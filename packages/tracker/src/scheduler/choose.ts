@@ -28,8 +28,11 @@ const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAsi
 /** Each segment leaves a root once and enters each zone once. Otherwise the rarest one in the zone comes first. */
 export function choose(host: Host, origin: Host | undefined): Choice | undefined {
   const rare: Need[] = [];
-  let [shared, own] = [undefined as Choice | undefined, undefined as Choice | undefined];
-  let [fromRoots, flowing, seen] = [0, 0, 0];
+  let shared: Choice | undefined;
+  let own: Choice | undefined;
+  let fromRoots = 0;
+  let flowing = 0;
+  let seen = 0;
   for (const { source, need, isUrgent } of host.receiving) {
     if (source?.isRoot === true && !isUrgent) fromRoots += 1;
     if (need.segment.fromRoot !== undefined && need.segment.isShared) flowing += 1;
@@ -85,7 +88,8 @@ const hasSeeder = (need: Need): boolean => hasAny(need.segment.seeders, need);
 /** The free source with the least load that is nearest to the root of the segment's tree. */
 function cheapest(pool: Pool, need: Need): Host | undefined {
   let best: Host | undefined;
-  let [bestCost, left] = [Infinity, CANDIDATES];
+  let bestCost = Infinity;
+  let left = CANDIDATES;
   for (const source of pool.open) {
     if (!isFree(source)) {
       pool.open.delete(source);
@@ -132,7 +136,8 @@ function costOf(source: Host, need: Need): number {
 export function otherSource(need: Need, extraSlots = 2): Host | undefined {
   for (const pool of [need.zonePool, need.segment.all]) {
     const candidates = [pool.open, pool.sources].flatMap((sources) => [...sources.values().take(8 * CANDIDATES)]);
-    let [best, bestCost] = [undefined as Host | undefined, Infinity];
+    let best: Host | undefined;
+    let bestCost = Infinity;
     for (const source of candidates) {
       const cost = costOf(source, need) + (isFree(source) ? 0 : 4 * STREAMS);
       if (
@@ -140,8 +145,10 @@ export function otherSource(need: Need, extraSlots = 2): Host | undefined {
         source !== need.stream?.source &&
         source.usedSlots < source.slots + extraSlots &&
         canFeed(source, need)
-      )
-        [best, bestCost] = [source, cost];
+      ) {
+        best = source;
+        bestCost = cost;
+      }
     }
     if (best !== undefined) return best;
   }

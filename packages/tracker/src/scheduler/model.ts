@@ -61,7 +61,10 @@ export class Host {
   starvedMs = 0;
 
   constructor({ peer, zone, machine, isSeeder }: ScheduledHost) {
-    [this.peer, this.zone, this.machine, this.isRoot] = [peer, zone, machine, isSeeder];
+    this.peer = peer;
+    this.zone = zone;
+    this.machine = machine;
+    this.isRoot = isSeeder;
     this.account = isSeeder ? `root ${peer}` : machine;
   }
 
@@ -105,7 +108,8 @@ export class Segment {
   rootStreams = 0;
 
   constructor(pack: Pack, index: number) {
-    [this.pack, this.index] = [pack, index];
+    this.pack = pack;
+    this.index = index;
   }
 
   get isShared(): boolean {
@@ -146,7 +150,10 @@ export class Need {
   failures = 0;
 
   constructor(host: Host, segment: Segment, rank: number) {
-    [this.host, this.segment, this.zonePool, this.rank] = [host, segment, segment.poolOf(host), rank];
+    this.host = host;
+    this.segment = segment;
+    this.zonePool = segment.poolOf(host);
+    this.rank = rank;
   }
 
   /** The chunk of the segment that the host is to receive next. */
@@ -179,7 +186,10 @@ export class Stream {
   readonly urgentStall = { ms: 0, bytes: 0 };
 
   constructor(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number) {
-    [this.need, this.from, this.isWhole, this.reportedAtMs] = [need, from, isWhole, nowMs];
+    this.need = need;
+    this.from = from;
+    this.isWhole = isWhole;
+    this.reportedAtMs = nowMs;
     this.isUrgent = need.urgentPosition !== undefined;
     this.depth = 1 + (this.parent?.depth ?? 0);
   }

@@ -41,7 +41,8 @@ function isOrphan({ isWhole, source, parent, need: { segment } }: Stream, nowMs:
 }
 
 function isOverloaded(hosts: readonly Host[]): boolean {
-  const [readers, late] = [new Set<string>(), new Set<string>()];
+  const readers = new Set<string>();
+  const late = new Set<string>();
   for (const { machine, receiving } of hosts) {
     if (receiving.size > 0) readers.add(machine);
     if (receiving.values().some(({ silentMs }) => silentMs >= OVERLOAD.lateMs)) late.add(machine);
@@ -86,10 +87,18 @@ export class Monitor {
     }
     const isBehind = parent === undefined || parent.need.permille - permille > 100;
     const usualRate = (host.leafUntilMs === 0 ? this.#speeds.usual : host.receiveRate) / STREAMS;
-    if (!isBehind || rateOf(lag) >= LAG_FACTOR * usualRate) lag.ms = lag.bytes = 0;
-    if (!isBehind || stall.bytes >= STALL.part * size) stall.ms = stall.bytes = 0;
-    if (urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * size))
-      urgentStall.ms = urgentStall.bytes = 0;
+    if (!isBehind || rateOf(lag) >= LAG_FACTOR * usualRate) {
+      lag.ms = 0;
+      lag.bytes = 0;
+    }
+    if (!isBehind || stall.bytes >= STALL.part * size) {
+      stall.ms = 0;
+      stall.bytes = 0;
+    }
+    if (urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * size)) {
+      urgentStall.ms = 0;
+      urgentStall.bytes = 0;
+    }
     if (permille === 1000 && source?.isRoot === false && rateOf(total) >= 0.75 * usualRate) {
       source.complaints.clear();
       if (source.leafUntilMs === 0) source.slots = Math.min(STREAMS, source.slots + 1);

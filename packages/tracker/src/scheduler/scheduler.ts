@@ -31,7 +31,9 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
   const reputation = new Reputation(table);
   const monitor = new Monitor(table, reputation);
   const counts = { originStreams: 0, repeatedOriginStreams: 0 };
-  let [checkedAtMs, spreadAtMs, wasSettling] = [-Infinity, -Infinity, false];
+  let checkedAtMs = -Infinity;
+  let spreadAtMs = -Infinity;
+  let wasSettling = false;
 
   let forgotAtMs = -Infinity;
 
@@ -65,7 +67,8 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     if (isDue) reputation.expire(nowMs);
     if (isDue) monitor.check(Math.min(nowMs - checkedAtMs, 60_000), nowMs);
     if (isDue || isSettling !== wasSettling) for (const host of table.blocked) table.changed.add(host);
-    [checkedAtMs, wasSettling] = [isDue ? nowMs : checkedAtMs, isSettling];
+    if (isDue) checkedAtMs = nowMs;
+    wasSettling = isSettling;
     dispatch(table, isSettling, nowMs);
     const notices = announce();
     for (const host of isDue && !isSettling ? hosts.values() : [])
@@ -109,7 +112,8 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
     },
     atRisk: (seeder, minHolders) => atRisk([...hosts.values()], hosts.get(seeder), minHolders),
     figures() {
-      let [streams, waitingSegments] = [0, 0];
+      let streams = 0;
+      let waitingSegments = 0;
       for (const { receiving, queue, backlog } of hosts.values()) {
         streams += receiving.size;
         waitingSegments += backlog.values().reduce((sum, { segments }) => sum + segments.length, queue.length);

@@ -209,7 +209,9 @@ export class StreamTable {
     if (need.stream === undefined) this.#setWaiting(need, false);
     else this.#detach(need.stream);
     const stream = new Stream(need, from, isWhole, nowMs);
-    [need.stream, need.wasAssigned, need.isUnavailable] = [stream, true, false];
+    need.stream = stream;
+    need.wasAssigned = true;
+    need.isUnavailable = false;
     host.receiving.add(stream);
     segment.streams.set(host.peer, stream);
     this.unannounced.add(need);

@@ -94,7 +94,8 @@ function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamPr
   const { source, permille, isWhole } = progress;
   if (need === undefined) return;
   if (mayAdopt && !need.wasAssigned) {
-    [need.permille, need.wasAssigned] = [permille, true];
+    need.permille = permille;
+    need.wasAssigned = true;
     for (let above = source; above !== undefined; above = need.segment.streams.get(above)?.from)
       if (above === host.peer) return table.cancel(need);
     table.start(need, source, isWhole && source !== undefined, nowMs);

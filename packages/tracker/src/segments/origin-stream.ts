@@ -17,7 +17,9 @@ export function receiveFromOrigin(
 ): SegmentStream {
   const { store, clock } = deps;
   const beganAtMs = clock.now();
-  let [wireBytes, plainBytes, writeMs] = [0, 0, 0];
+  let wireBytes = 0;
+  let plainBytes = 0;
+  let writeMs = 0;
   let firstByteMs: number | undefined;
   const onBytes = (bytes: number): void => {
     firstByteMs ??= clock.now() - beganAtMs;
@@ -54,7 +56,8 @@ export function receiveFromOrigin(
   const run = async (): SegmentStream['done'] => {
     let isGood = true;
     for (const part of parts) isGood = !signal.aborted && (await read(part)) && isGood;
-    const outcome = signal.aborted ? 'aborted' : isGood ? 'complete' : 'failed';
+    const ownOutcome = isGood ? 'complete' : 'failed';
+    const outcome = signal.aborted ? 'aborted' : ownOutcome;
     return { ...soFar(), outcome };
   };
   return { receivedBytes: () => Math.max(wireBytes, plainBytes), soFar, done: run() };

@@ -32,7 +32,8 @@ export function chunkSetOf(chunkCount: number, chunks: readonly number[]): Chunk
 }
 
 export function holdingOf(pack: PackId, present: ChunkSet | undefined): PackHolding {
-  const [whole, partial]: [number[], number[]] = [[], []];
+  const whole: number[] = [];
+  const partial: number[] = [];
   for (let segment = 0; present && segment < segmentCount(present.chunkCount); segment += 1) {
     const count = countInSegment(present, segment);
     if (count > 0) (count === segmentChunks(present.chunkCount, segment).count ? whole : partial).push(segment);

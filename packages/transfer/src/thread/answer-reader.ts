@@ -29,22 +29,40 @@ export function createAnswerReader(
 ): AnswerReader {
   const chunks = [...target.isWanted.keys()].filter((chunk) => target.isWanted[chunk]);
   /** Indices into `chunks`: the first one that is not written, not verified, and not in the current record. */
-  let [written, verified, recordEnd] = [0, 0, 0];
+  let written = 0;
+  let verified = 0;
+  let recordEnd = 0;
   /** The body of the current record, and how many of its bytes are written, verified, received and expected. */
   let body: Buffer | undefined;
-  let [writtenBytes, verifiedBytes, filled, bodyBytes] = [0, 0, 0, 0];
-  let [head, headBytes, isFrame, hasAbsent, writtenAtMs] = [0, 0, false, false, clock.now()];
+  let writtenBytes = 0;
+  let verifiedBytes = 0;
+  let filled = 0;
+  let bodyBytes = 0;
+  let head = 0;
+  let headBytes = 0;
+  let isFrame = false;
+  let hasAbsent = false;
+  let writtenAtMs = clock.now();
 
   const flush = (): void => {
-    const [from, offset] = [written, writtenBytes];
-    [written, writtenBytes, writtenAtMs] = [verified, verifiedBytes, clock.now()];
+    const from = written;
+    const offset = writtenBytes;
+    written = verified;
+    writtenBytes = verifiedBytes;
+    writtenAtMs = clock.now();
     if (body && from < verified) writer.write(chunks.slice(from, verified), body, offset);
   };
   const endRecord = (): AnswerEnd | undefined => {
     if (body) returnBuffer(body);
     body = undefined;
-    written = verified = recordEnd;
-    head = headBytes = writtenBytes = verifiedBytes = filled = bodyBytes = 0;
+    written = recordEnd;
+    verified = recordEnd;
+    head = 0;
+    headBytes = 0;
+    writtenBytes = 0;
+    verifiedBytes = 0;
+    filled = 0;
+    bodyBytes = 0;
     if (recordEnd < chunks.length) return undefined;
     return hasAbsent ? 'absent' : 'complete';
   };

@@ -69,7 +69,8 @@ export function createDialer(deps: DialerDeps): Dialer {
     const others = idleOf(peer);
     if (others.length >= MAX_IDLE_PER_PEER) close(others[0]);
     if (idle.size >= MAX_IDLE) close(idle.keys().next().value);
-    connection.onBytes = connection.onClose = () => close(connection);
+    connection.onClose = () => close(connection);
+    connection.onBytes = connection.onClose;
     idle.set(connection, { peer, cancelTimer: clock.after(IDLE_MS, connection.onClose) });
   };
 
