@@ -9,7 +9,7 @@ const DIRECTORIES = ['etc/nova/nova.conf.d', 'etc/nova/nova-compute.conf.d'];
 
 export interface NovaFiles {
   readonly texts: readonly string[];
-  /** Files that could not be read, each with the reason. The settings in them are unknown. */
+  /** Files and directories that could not be read, each with the reason. The settings in them are unknown. */
   readonly unreadable: readonly string[];
 }
 
@@ -23,23 +23,32 @@ export async function readNovaFiles({
 }): Promise<NovaFiles> {
   const unreadable: string[] = [];
   const texts: string[] = [];
-  for (const file of files ?? (await usualFiles(root)))
+  const onUnreadable = (path: string, error: unknown): void => {
+    const code = errorCode(error) ?? String(error);
+    if (code !== 'ENOENT' || files) unreadable.push(`${path} (${code})`);
+  };
+  for (const file of files ?? (await usualFiles(root, onUnreadable)))
     try {
       texts.push(await readFile(file, 'utf8'));
     } catch (error) {
-      const code = errorCode(error) ?? String(error);
-      if (code !== 'ENOENT' || files) unreadable.push(`${file} (${code})`);
+      onUnreadable(file, error);
     }
   return { texts, unreadable };
 }
 
-async function usualFiles(root: string): Promise<readonly string[]> {
-  const more = await Promise.all(DIRECTORIES.map((directory) => filesIn(join(root, directory))));
-  return [...FILES.map((file) => join(root, file)), ...more.flat()];
+async function usualFiles(root: string, onUnreadable: (path: string, error: unknown) => void): Promise<string[]> {
+  const files = FILES.map((file) => join(root, file));
+  for (const directory of DIRECTORIES.map((name) => join(root, name)))
+    try {
+      files.push(...(await filesIn(directory)));
+    } catch (error) {
+      onUnreadable(directory, error);
+    }
+  return files;
 }
 
 async function filesIn(directory: string): Promise<readonly string[]> {
-  const names = await readdir(directory).catch(() => []);
+  const names = await readdir(directory);
   return names
     .filter((name) => name.endsWith('.conf'))
     .toSorted()

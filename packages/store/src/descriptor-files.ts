@@ -1,6 +1,7 @@
 import { mkdir, open, readFile, rm, writeFile } from 'node:fs/promises';
-import { decodePackDescriptor, encodePackDescriptor } from '@quarry/content';
+import { ContentError, decodePackDescriptor, encodePackDescriptor } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
 import { PRIVATE_FILE, descriptorFile, packDirectory } from './store-directory.ts';
 
 /**
@@ -89,4 +90,9 @@ export function createDescriptorFiles(options: {
 /** Includes about 100 bytes for the object itself. */
 function memoryBytes(descriptor: PackDescriptor): number {
   return descriptor.digests.byteLength + descriptor.offsets.byteLength + 200;
+}
+
+/** Whether this error of `load` shows that the descriptor is missing or damaged. After other errors it may be intact. */
+export function isDescriptorLost(error: unknown): boolean {
+  return error instanceof ContentError || errorCode(error) === 'ENOENT';
 }

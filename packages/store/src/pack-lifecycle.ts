@@ -1,4 +1,4 @@
-import { ContentError, encodePackDescriptor, pieceMask } from '@quarry/content';
+import { encodePackDescriptor, pieceMask } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { rm } from 'node:fs/promises';
@@ -8,6 +8,7 @@ import type { ChunkIndex } from './chunk-index.ts';
 import { discardedKey, unindexedKey, lastUseKey, packKey } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
+import { isDescriptorLost } from './descriptor-files.ts';
 import { ioError } from './errors.ts';
 import type { FreeSpace } from './free-space.ts';
 import type { HandlePool } from './handle-pool.ts';
@@ -94,7 +95,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       return await descriptors.load(pack.id);
     } catch (error) {
       if (pack.isRemoved) return undefined;
-      if (!(error instanceof ContentError) && errorCode(error) !== 'ENOENT') {
+      if (!isDescriptorLost(error)) {
         throw ioError(error, `reading the descriptor of pack ${pack.id}`, { pack: pack.id });
       }
       logger.error('deleted a pack with a damaged descriptor', { pack: pack.id, error: errorCode(error) });

@@ -7,6 +7,7 @@ import type { Logger, Clock } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { discardedPrefix, lastUsePrefix, packKey, packOfKey, packPrefix } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
+import { isDescriptorLost } from './descriptor-files.ts';
 import { decodePackRecord } from './pack-record.ts';
 import type { PackRecord } from './pack-record.ts';
 import type { PackStoreParts } from './store-parts.ts';
@@ -194,7 +195,9 @@ async function recoverFiles(
 /** Returns the number of valid bytes, or undefined if the pack was added meanwhile. */
 async function recoverPack(parts: PackStoreParts, id: PackId, check: () => void): Promise<number | undefined> {
   const { known, lifecycle, writer, directory, onPresent } = parts;
-  const descriptor = await parts.descriptors.load(id).catch(() => undefined);
+  const descriptor = await parts.descriptors.load(id).catch((error: unknown) => {
+    if (!isDescriptorLost(error)) throw error;
+  });
   if (!descriptor) {
     await lifecycle.whileUnknown(id, async () => {
       await rm(packFile(directory.packs, id), { force: true });

@@ -17,6 +17,7 @@ import {
   packBytes,
 } from '@quarry/content';
 import type { ChunkLocation, ChunkSet, PackDescriptor, VerifyProgress, VerifyReport, PackId } from '@quarry/content';
+import { codesOf } from '@quarry/runtime';
 import type { PackLifecycle } from './pack-lifecycle.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { PackReader } from './pack-reader.ts';
@@ -24,6 +25,8 @@ import type { KnownPack } from './pack-table.ts';
 import { maskRuns } from './present-chunks.ts';
 import type { ChunkRun } from './pack-source.ts';
 import { descriptorFile, listPackFiles, packFile, fileBytes, namesIn } from './store-directory.ts';
+
+const LACK_OF_RESOURCES = new Set(['EMFILE', 'ENFILE', 'ENOMEM']);
 
 export interface VerifyPacksDeps {
   readonly reader: PackReader;
@@ -58,15 +61,14 @@ export async function verifyPacks(
   const readOne = async (pack: KnownPack, descriptor: PackDescriptor, chunk: number): Promise<boolean> => {
     const bytes = buffer.subarray(0, chunkLength(descriptor, chunk));
     const run = { first: chunk, count: 1 };
-    // A bad sector counts as a bad chunk.
-    const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(() => 0);
+    const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(countAsUnread);
     return bytesRead === bytes.length && isGood(descriptor, chunk, bytes);
   };
   /** Returns the bad chunks of a run. */
   const verifyRun = async (pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun): Promise<number[]> => {
     const start = chunkOffset(descriptor, run.first);
     const bytes = buffer.subarray(0, chunkOffset(descriptor, run.first + run.count) - start);
-    const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(() => 0);
+    const bytesRead = await deps.reader.readRaw(pack, descriptor, run, bytes).catch(countAsUnread);
     const isWhole = bytesRead === bytes.length;
     const bad: number[] = [];
     for (let chunk = run.first; chunk < run.first + run.count; chunk += 1) {
@@ -126,6 +128,12 @@ export async function verifyPacks(
     await deps.lifecycle.using(pack, () => verifyPack(pack));
   }
   return { packs: checkedPacks, checkedChunks, checkedBytes, badChunks };
+}
+
+/** A bad sector counts as a bad chunk. But a process that lacks descriptors or memory has learnt nothing about it. */
+function countAsUnread(error: unknown): number {
+  if (codesOf(error).some((code) => LACK_OF_RESOURCES.has(code))) throw error;
+  return 0;
 }
 
 export interface StrayFile {

@@ -1,4 +1,16 @@
-import { appendFile, copyFile, mkdir, readFile, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
+import {
+  appendFile,
+  copyFile,
+  mkdir,
+  readFile,
+  readdir,
+  rename,
+  rm,
+  stat,
+  symlink,
+  truncate,
+  writeFile,
+} from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunkOffset, chunksOf, createChunkSet, publicDomain } from '@quarry/content';
 import type { PackId, PackStore } from '@quarry/content';
@@ -242,6 +254,18 @@ describe('a damaged index', () => {
     expect(await readdir(`${index()}.damaged`)).toContain('CURRENT');
     expect((await store.verify()).badChunks).toEqual([]);
     await expectWhole(store, pack);
+  });
+
+  test('deletes no pack whose descriptor cannot be read, but is not known to be damaged', async () => {
+    await writeBoth();
+    const descriptor = descriptorPath(id);
+    const store = await whileClosed(async () => {
+      await rm(index(), { recursive: true });
+      await rm(descriptor);
+      await mkdir(descriptor);
+    });
+    await store.verify(); // waits for the recovery
+    expect(await readFile(packPath(temporary.directory, id))).toEqual(Buffer.from(pack.bytes));
   });
 
   test('brings back no chunk that the disk does not have', async () => {

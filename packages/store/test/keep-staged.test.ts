@@ -4,12 +4,14 @@ import { join } from 'node:path';
 import { samplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { openDatabase } from '../src/database.ts';
+import { ioError } from '../src/errors.ts';
 import { storeSettings } from '../src/store-settings.ts';
 import { keepStaged } from '../src/files-to-packs.ts';
 import type { StagedPack } from '../src/files-to-packs.ts';
 import { openPackStoreParts } from '../src/open-store-parts.ts';
 import type { PackStoreParts } from '../src/store-parts.ts';
 import { openStoreDirectory } from '../src/store-directory.ts';
+import { verifyPacks } from '../src/verify-packs.ts';
 import { deps } from './temporary-store.ts';
 
 /** More than either call needs to reach the pack's file. */
@@ -68,3 +70,17 @@ test.each(['before', 'after'])(
     }
   },
 );
+
+test('a check that runs out of file descriptors drops no chunk, unlike one that meets a bad sector', async () => {
+  const { pack, staged } = await stagePack(0);
+  await keepStaged(parts, staged);
+  const known = parts.known.get(pack.descriptor.id);
+  const verifyWith = (code: string) => {
+    const readRaw = () => Promise.reject(ioError(Object.assign(new Error(code), { code }), 'reading'));
+    return verifyPacks({ ...parts, reader: { ...parts.reader, readRaw } }, [known], { totalBytes: 0, check() {} });
+  };
+  await expect(verifyWith('EMFILE')).rejects.toMatchObject({ code: 'STORE_IO' });
+  expect(known.presence.presentBytes).toBe(pack.bytes.length);
+  await verifyWith('EIO');
+  expect(known.presence.presentBytes).toBe(0);
+});

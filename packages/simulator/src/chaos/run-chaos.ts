@@ -70,7 +70,9 @@ export async function runChaos(simulate: Simulate, options: ChaosOptions): Promi
   const sums = { runs: 0, unshelves: 0, expectedToFinish: 0, finished: 0, events: 0 };
   const summary: ChaosSummary = { fromSeed, ...sums, failures: [] };
   for (let seed = fromSeed; seed < fromSeed + runs && summary.failures.length < maxFailures; seed += 1) {
-    const outcome = await runSeed(simulate, seed, signal).catch(() => undefined); // the signal has aborted
+    const outcome = await runSeed(simulate, seed, signal).catch((error: unknown) => {
+      if (!signal?.aborted) throw error;
+    });
     if (!outcome) break;
     summary.runs += 1;
     for (const name of ['unshelves', 'expectedToFinish', 'finished', 'events'] as const) summary[name] += outcome[name];

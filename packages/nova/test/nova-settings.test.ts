@@ -1,0 +1,16 @@
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { readNovaFiles } from '../src/nova-settings.ts';
+
+test('a directory of settings that cannot be listed is reported, and a missing one is not', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-nova-settings-'));
+  onTestFinished(() => rm(root, { recursive: true }));
+  await mkdir(join(root, 'etc/nova'), { recursive: true });
+  await writeFile(join(root, 'etc/nova/nova.conf'), '[DEFAULT]');
+  // Unlike a lack of permission, a link to itself also stops root.
+  const directory = join(root, 'etc/nova/nova.conf.d');
+  await symlink(directory, directory);
+  expect(await readNovaFiles({ root })).toEqual({ texts: ['[DEFAULT]'], unreadable: [`${directory} (ELOOP)`] });
+});
