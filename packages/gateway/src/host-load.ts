@@ -28,7 +28,7 @@ export function createHostLoad({ clock }: { readonly clock: Clock }): HostLoad {
   let measuring: Promise<void> | undefined;
   const measure = async (): Promise<void> => {
     if (last.isBusy) await clock.sleep(EVERY_MS);
-    const stat = await readFile('/proc/stat', 'utf8').catch(() => '');
+    const stat = await readFile('/proc/stat', 'utf8').catch(() => ''); // a host whose load is unknown counts as idle
     const isRecent = clock.now() - last.atMs < 4 * EVERY_MS;
     const isBusy = isRecent && idleShare(last.stat, stat) * availableParallelism() < MIN_IDLE_CORES;
     last = { stat, atMs: clock.now(), isBusy };

@@ -62,7 +62,7 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
 
   return {
     async take({ offset, length }) {
-      const answer = await requesting?.catch(() => undefined);
+      const answer = await requesting?.catch(() => undefined); // the caller then sends a new request
       if (!answer || taking.signal.aborted || answer.body.destroyed) return undefined;
       const skipBytes = offset - download.offset - readBytes;
       if (skipBytes < 0 || offset + length > download.offset + download.length) return undefined;
@@ -164,6 +164,6 @@ async function findTokenLife(deps: GlanceDeps, tokens: readonly string[]): Promi
       keystone.close();
     }
   } catch {
-    return undefined;
+    return undefined; // Keystone cannot be reached, so the life of the token is unknown
   }
 }

@@ -60,7 +60,7 @@ export async function dialFirst<T>(
 }
 
 async function probe(host: string, port: number, signal: AbortSignal): Promise<void> {
-  const socket = connect({ host, port }).on('error', () => {});
+  const socket = connect({ host, port }).on('error', () => {}); // `once` gets the error too
   try {
     await once(socket, 'connect', { signal });
   } finally {

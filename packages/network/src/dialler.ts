@@ -79,6 +79,7 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
     }
   };
   /** libp2p stores each peer for hours, and a host can create any number of peers. */
+  // If this fails, the entry expires later.
   const forget = (peer: PeerId): void => void node.peerStore.delete(toLibp2pPeerId(peer)).catch(() => {});
   peers.listen({ peerDisconnected: forget });
 

@@ -121,7 +121,7 @@ export function trySend(stream: Stream, traffic: Traffic, bytes: Uint8Array): bo
   try {
     stream.send(bytes);
   } catch {
-    return false;
+    return false; // the stream has ended
   }
   traffic.sentBytes += bytes.length;
   return true;

@@ -228,7 +228,7 @@ function connectionsTo(node: Libp2p, peer: PeerId): Connection[] {
   try {
     return node.getConnections(toLibp2pPeerId(peer));
   } catch {
-    return [];
+    return []; // not a peer id
   }
 }
 

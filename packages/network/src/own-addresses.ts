@@ -90,6 +90,7 @@ export async function addressesForNewHosts(
   { neighbours, clock }: { readonly neighbours: readonly string[]; readonly clock: Clock },
 ): Promise<string[]> {
   const resolve = async (name: string): Promise<string[]> => {
+    // A name without an address gives no hint.
     const found = await within(clock, LOOKUP_MS, lookup(name, { all: true })).catch(() => undefined);
     return (found ?? []).map(({ address }) => address);
   };
@@ -109,7 +110,7 @@ async function sourceFor(destination: string): Promise<string> {
     await once(socket, 'connect');
     return socket.address().address;
   } catch {
-    return '';
+    return ''; // there is no route to the destination
   } finally {
     socket.close();
   }

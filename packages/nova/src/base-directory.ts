@@ -17,7 +17,7 @@ export async function provideBaseDirectory(
   if (!isOn && !(await exists(directory))) return;
   const { stdout: uid } = await promisify(execFile)('id', ['-u', '--', user]);
   await createBaseDirectory(baseDirectory, Number(uid));
-  if ((await readlink(link).catch(() => undefined)) === directory) return;
+  if ((await readlink(link).catch(() => undefined)) === directory) return; // no link yet
   await rm(link, { force: true });
   await symlink(directory, link);
 }

@@ -67,6 +67,7 @@ export function createNovaApi({ url }: { readonly url: string }) {
     async check(options: AbortOptions): Promise<void> {
       const response = await get('/', {}, options);
       const parsing = Promise.resolve(response.body).then(JSON.parse);
+      // An answer that is not JSON gets the error below.
       const answer = (await parsing.catch(() => undefined)) as { version?: { id?: string } } | undefined;
       if (answer?.version?.id === 'v2.1') return;
       throw new Error(`${base} is not version 2.1 of the Nova API (HTTP ${response.status})`);
@@ -86,5 +87,5 @@ export async function findNovaUrl(glanceUrl: string, options: AbortOptions): Pro
     await createNovaApi({ url }).check(options);
     return url;
   });
-  return await Promise.any(finding).catch(() => undefined);
+  return await Promise.any(finding).catch(() => undefined); // no guess was right
 }

@@ -106,7 +106,7 @@ function domainOf(visibility: string | undefined, owner: string | undefined): Do
   try {
     return domain(`project:${owner || 'unowned'}`);
   } catch {
-    return 'odd';
+    return 'odd'; // the owner is not a valid name of a project
   }
 }
 

@@ -131,6 +131,7 @@ function fileAt(client: HttpClient, ref: ImageRef, way: Way, call: Call) {
   /** Asks the known mirror. If that fails, for example because a signed URL has expired, it asks the server again. */
   const sendRequest = async (request: Omit<HttpRequest, 'path' | 'what'>): Promise<HttpResponse> => {
     if (movedTo) {
+      // The request to the server below reports a lasting error.
       const response = await client.request({ ...request, path, what, movedTo }, call).catch(() => undefined);
       if (response && isSuccess(response)) return response;
       await response?.discard();

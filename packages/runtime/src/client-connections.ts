@@ -122,7 +122,7 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
       // Node's own listener would read at once. A socket that is not read costs almost no memory.
       Object.assign(server, { pauseOnConnect: true }).removeAllListeners('connection');
       server.on('connection', (socket) => {
-        socket.on('error', () => {});
+        socket.on('error', () => {}); // a client may leave while it waits
         waiting.add(socket, serve);
         admit();
       });

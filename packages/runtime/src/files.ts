@@ -138,6 +138,6 @@ export function openFileLimit(root = '/'): number | undefined {
     const [, soft] = /^Max open files\s+(\w+)/m.exec(readFileSync(join(root, 'proc/self/limits'), 'utf8')) ?? [];
     return soft === undefined ? undefined : Number(soft) || Infinity;
   } catch {
-    return undefined;
+    return undefined; // there is no /proc
   }
 }

@@ -50,6 +50,6 @@ export async function readSaved<T>(
 export function exists(path: string): Promise<boolean> {
   return access(path).then(
     () => true,
-    () => false,
+    () => false, // a path that cannot be reached counts as missing
   );
 }

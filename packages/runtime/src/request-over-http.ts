@@ -60,7 +60,7 @@ export async function requestOverHttp(url: URL | string, options: HttpRequestOpt
     connect: { ...tls, timeout: 0, ...(lookup && { lookup }), ...(signal && { signal }) },
   });
   if (onConnect) client.once('connect', onConnect);
-  const close = (): void => void client.destroy().catch(() => {});
+  const close = (): void => void client.destroy().catch(() => {}); // the request has ended
   try {
     const answer = await client.request({ method, path: pathname + search, headers, signal: signal ?? null });
     answer.body.on('error', () => {}).once('close', close); // the reader of the body gets the error too

@@ -45,7 +45,7 @@ export function createHandlePool(options: { readonly maxOpenFiles: number }): Ha
       () => {}, // the file was never opened
     );
     closing.add(closed);
-    void closed.catch(() => {}).finally(() => closing.delete(closed));
+    void closed.catch(() => {}).finally(() => closing.delete(closed)); // `sync` reports failed writes
   };
   const trim = (): void => {
     let excess = entries.size - options.maxOpenFiles;

@@ -17,6 +17,7 @@ export interface ImageDirectories {
 
 export async function openImageDirectories({ path, images }: StoreDirectory): Promise<ImageDirectories> {
   const file = join(path, 'directories');
+  // A new store has no list. If it is lost, `add` names the directories again.
   const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n');
   const all = new Set([images, ...lines.filter((line) => line.startsWith('/'))]);
   return {
@@ -28,9 +29,11 @@ export async function openImageDirectories({ path, images }: StoreDirectory): Pr
     hasFile: (other) => other.endsWith(IMAGE) && all.has(dirname(other)),
     async list() {
       const paths: string[] = [];
-      for (const directory of all)
-        for (const name of await namesIn(directory).catch(() => []))
+      for (const directory of all) {
+        const names = await namesIn(directory).catch(() => []); // its owner may have removed or locked it
+        for (const name of names)
           if (directory === images || name.endsWith(IMAGE) || name.endsWith(TAKEN)) paths.push(join(directory, name));
+      }
       return paths;
     },
   };

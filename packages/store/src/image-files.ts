@@ -108,6 +108,7 @@ async function findFiles(parts: PackStoreParts, { image, prefix }: ImageJob): Pr
   const found: FoundFile[] = [];
   for (const path of parts.known.sourcePaths()) {
     if (!path.startsWith(prefix)) continue;
+    // A file that cannot be examined cannot be linked either.
     const stats = await stat(path, { bigint: true }).catch(() => undefined);
     const packs = parts.known.inFile(path);
     const source = packs[0]?.presence.source;

@@ -91,6 +91,7 @@ async function checkFile(parts: Parts, path: string, mayEvict: boolean): Promise
 
 /** The budget counts only the bytes of packs, and watches only the file system of the store. */
 async function escapesBudget({ directory, clock }: Parts, stats: Stats, packs: readonly KnownPack[]): Promise<boolean> {
+  // In case of doubt the file is kept.
   const isElsewhere = stats.dev !== (await stat(directory.images).catch(() => stats)).dev;
   if (!isFinished(packs[0]?.presence.source)) return isElsewhere && clock.wallMs() - stats.mtimeMs > RESUME_WITHIN_MS;
   const countedBytes = packs.reduce((sum, { presence }) => sum + (presence.source?.placedBytes ?? 0), 0);

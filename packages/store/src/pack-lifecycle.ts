@@ -64,7 +64,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       removal.undeleted.delete(pack.id);
     } catch (error) {
       known.remove(pack); // from now on, index entries of the pack are ignored
-      await descriptors.remove(pack.id).catch(() => {});
+      await descriptors.remove(pack.id).catch(() => {}); // the first error is more important
       throw ioError(error, `adding pack ${pack.id}`, { pack: pack.id });
     }
     known.publish(pack);
@@ -197,6 +197,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
     try {
       files.forget(packFile(packs, pack.id));
       await rm(packFile(packs, pack.id), { force: true });
+      // Without the descriptor its index entries stay, and lookups ignore them.
       const descriptor = await descriptors.load(pack.id).catch(() => undefined);
       await descriptors.remove(pack.id);
       if (descriptor) await deps.index.remove(pack, descriptor);
@@ -209,6 +210,7 @@ export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
   /** Deletes the entry that would repeat the removal at the next start. */
   const removeDiscarded = async (pack: KnownPack): Promise<void> => {
     if (!(await removeFiles(pack))) return;
+    // A repeated removal does no harm.
     await database.write([{ key: discardedKey(pack.id), value: undefined }], { isDurable: false }).catch(() => {});
   };
   const isUsed = (pack: KnownPack): boolean => pack.users > 0 || protections.isReferenced(pack.id);

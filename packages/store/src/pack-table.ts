@@ -66,7 +66,7 @@ export async function recallHandles(packs: readonly KnownPack[]): Promise<void> 
 export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?: () => void): Promise<T> {
   const stop = (): Promise<unknown> => {
     recall?.();
-    return writing.catch(() => {});
+    return writing.catch(() => {}); // the writer gets the error
   };
   (pack.writers ??= new Set()).add(stop);
   try {
@@ -79,7 +79,7 @@ export async function asWriter<T>(pack: KnownPack, writing: Promise<T>, recall?:
 
 /** Waits for the writes under way. New ones wait until the caller calls the returned function. */
 export async function stopWriters(pack: KnownPack): Promise<() => void> {
-  while (pack.fileReady) await pack.fileReady.catch(() => {});
+  while (pack.fileReady) await pack.fileReady.catch(() => {}); // the call that replaces the file gets the error
   const { promise, resolve } = Promise.withResolvers<void>();
   pack.fileReady = promise;
   await Promise.all(Array.from(pack.writers ?? [], (stop) => stop()));

@@ -38,6 +38,7 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
 
   const closeUnused = (file: OpenFile): void => {
     if (!file.isOld || file.users > 0) return;
+    // The file was only read, and its users got the error of opening it.
     const closed = file.opening.then((handle) => handle?.close()).catch(() => {});
     closing.add(closed);
     void closed.then(() => closing.delete(closed));

@@ -9,6 +9,6 @@ export interface StagedFile {
 
 /** Never rejects. Files that cannot be deleted are deleted when the store opens again. */
 export async function removeStagedFile({ handle, path }: StagedFile): Promise<void> {
-  await handle.close().catch(() => {});
-  await rm(path, { force: true }).catch(() => {});
+  await handle.close().catch(() => {}); // the content is not needed
+  await rm(path, { force: true }).catch(() => {}); // the next start deletes it
 }

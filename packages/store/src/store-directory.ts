@@ -101,6 +101,7 @@ interface OtherFormat {
 
 /** Undefined unless a later version wrote the store in this directory. Only reads, and never rejects. */
 export async function findNewerFormat(directory: string): Promise<OtherFormat | undefined> {
+  // Opening the store reports an unreadable file.
   const found = Number(FORMAT.exec(await readFile(join(directory, 'FORMAT'), 'utf8').catch(() => ''))?.[1]);
   return found > VERSION ? { path: directory, found, known: VERSION } : undefined;
 }
@@ -163,6 +164,7 @@ export async function removeLockHolder(directory: StoreDirectory): Promise<void>
 }
 
 export async function lockedError(directory: StoreDirectory, cause: unknown): Promise<StoreError> {
+  // The message then names no process.
   const text = await readFile(join(directory.path, 'holder'), 'utf8').catch(() => '');
   const pid = /^(\d{1,10})\n$/.exec(text)?.[1];
   const who = pid === undefined ? 'another process' : `process ${pid}`;

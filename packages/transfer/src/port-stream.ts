@@ -44,7 +44,7 @@ export function portStream(port: MessagePort): Duplex {
   });
   // Every byte that the other side wrote has arrived. The reader still gets them, unless a write waits.
   port.once('close', () => (onAck || stream.readableLength === 0 ? stream.destroy() : stream.push(null)));
-  return stream.on('error', () => {});
+  return stream.on('error', () => {}); // the owner sees 'close'
 }
 
 /** Pumps a stream to and from the returned port. When one of them closes, the other one closes too. */
@@ -52,7 +52,7 @@ export function portOf(stream: Duplex): MessagePort {
   const { port1, port2 } = new MessageChannel();
   const local = portStream(port1);
   stream
-    .on('error', () => {})
+    .on('error', () => {}) // 'close' follows, and closes the port
     .pipe(local)
     .pipe(stream);
   local.once('close', () => stream.destroy());

@@ -135,7 +135,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         });
       running.set(
         stream,
-        done.catch(() => {}),
+        done.catch(() => {}), // the caller gets the error
       );
       const prioritise = (): void => {
         stream.isUrgent = true;

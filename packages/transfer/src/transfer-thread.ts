@@ -32,7 +32,7 @@ const SCRIPT = new URL(`./transfer-worker.${import.meta.url.endsWith('.ts') ? 't
 
 export function createTransferThread({ clock, logger, start, onMessage, onExit }: ThreadDeps): TransferThread {
   const listening = Promise.withResolvers<readonly number[]>();
-  listening.promise.catch(() => {});
+  listening.promise.catch(() => {}); // the thread may fail before a caller waits
   let worker: Worker | undefined;
   let hasListened = false;
   let isClosed = false;

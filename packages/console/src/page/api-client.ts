@@ -60,7 +60,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
     },
     async post<T>(path: string, body: Readonly<Record<string, unknown>>) {
       const response = await send(path, { method: 'POST', body: JSON.stringify(body) });
-      const text = await response.text().catch(() => '');
+      const text = await response.text().catch(() => ''); // a broken answer has no last event, which is reported below
       const last = parsed(text.trim().split('\n').at(-1) ?? '');
       if (last.event === 'error') throw new ApiError('refused', wordsOf(last.error));
       if (last.event !== 'done') throw new ApiError('gone', 'the connection to the daemon broke before it answered');
@@ -70,6 +70,7 @@ export function createApiClient(deps: { readonly fetch: typeof fetch; readonly t
 }
 
 async function messageOf(response: Response): Promise<string> {
+  // Without a body, the status is the message.
   return wordsOf(parsed(await response.text().catch(() => '')).error) || `the daemon answered ${response.status}`;
 }
 
@@ -78,7 +79,7 @@ function parsed(text: string): Readonly<Record<string, unknown>> {
     const value: unknown = JSON.parse(text);
     return typeof value === 'object' && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
   } catch {
-    return {};
+    return {}; // not JSON, such as the error page of a proxy
   }
 }
 

@@ -106,6 +106,7 @@ async function dropIfDamaged(
   digest: Uint8Array,
   signal: AbortSignal | undefined,
 ): Promise<void> {
+  // If the chunk was evicted, there is nothing to check.
   const bytes = await store.readChunks(pack, chunk, 1, { signal }).catch(() => undefined);
   if (!bytes || digestEquals(digestOf(bytes), digest)) return;
   logger.warn('a chunk in the store is damaged', { pack, chunk });

@@ -150,6 +150,7 @@ export function createBlobFinder(
     for (const pauseMs of HOLDINGS_PAUSES_MS) {
       await clock.sleep(pauseMs, { signal });
       const requested = context.fetcher.holdings([{ pack, chunkCount: limits.maxChunksPerPack }], { signal });
+      // If the tracker does not answer, the next round asks again.
       const peers = [...((await requested.catch(() => undefined))?.keys() ?? [])].filter(
         (peer) => peer !== network.peerId,
       );

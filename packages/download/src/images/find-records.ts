@@ -69,6 +69,7 @@ async function collect(
     };
     for (const record of records.slice(0, MAX_RECORDS)) {
       const own = imageKeyOf(record);
+      // Without a tracker there are no tombstones, but a signed record is still usable.
       if (own) for (const signed of await signedOf(own).catch(() => [])) tombstones.receive(own, signed);
       if (!signal.aborted && !tombstones.covers(record)) found.set(record, peer);
     }

@@ -97,7 +97,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages, han
     const isProven = isImageProof(proof, key ? imageSecret(key) : NOTHING, peer, network.peerId);
     if (!own && search?.running && (isProven || !key))
       await unlessAborted(
-        search.running.catch(() => {}),
+        search.running.catch(() => {}), // the search reports its error to the download that began it
         { signal },
       );
     const all = [...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record));

@@ -96,7 +96,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
       if (answer instanceof Promise) {
         runningReads += 1;
         void answer
-          .catch(() => EIO)
+          .catch(() => EIO) // `files` logs why a read has failed
           .then((late) => reply(unique, late))
           .finally(() => (runningReads -= 1));
       } else reply(unique, answer);

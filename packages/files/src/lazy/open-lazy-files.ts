@@ -161,7 +161,7 @@ async function describe(
   const findInTime = (label: string) =>
     within(clock, INSTANCES_MS, options.signal, (requesting) =>
       unlessAborted(find(label, requesting), requesting),
-    ).catch(() => []);
+    ).catch(() => []); // the list of lazy files is useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
   const progress = progressOf(store, view.manifest);
   return { file, image, name: images.nameOf(image), directory, ...progress, instances, problem: problem ?? null };

@@ -18,7 +18,7 @@ export function createLookup(clock: Clock, host: string): LookupFunction {
     const answer = new Promise<LookupAddress[]>((resolve, reject) =>
       lookup(host, { all: true }, (error, found) => (error ? reject(error) : resolve((last = found)))),
     );
-    void answer.catch(() => {}).then(() => (running = undefined));
+    void answer.catch(() => {}).then(() => (running = undefined)); // the callers get the error
     return { answer, sinceMs: clock.now() };
   };
   running = request();

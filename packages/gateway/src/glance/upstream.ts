@@ -90,6 +90,7 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
     readAnswer: (answer, filter) => readSmall(answer, clock, limits, filter),
     discardAnswer(answer) {
       const isSmall = Number(answer.header('content-length')) <= limits.maxDiscardedBytes;
+      // The body is read only to keep the connection.
       if (isSmall) readSmall(answer, clock, limits).catch(() => {});
       else answer.body.destroy();
     },

@@ -143,7 +143,7 @@ export function createClientBody(
         while ((await pull(mine)) !== undefined);
         return true;
       } catch {
-        return false;
+        return false; // the client has left, or another reader has begun
       }
     },
     close() {

@@ -93,6 +93,7 @@ function notTaken(status: number): GatewayError {
 /** Waits briefly for the ingest, because another host may need the image as soon as Nova has its answer. */
 async function published({ clock, numbers }: HandlerDeps, seeding: Seeding): Promise<void> {
   const waited = new AbortController();
+  // The sleep rejects only when the ingest has ended first.
   await Promise.race([seeding.ended, clock.sleep(numbers.publishMs, { signal: waited.signal }).catch(() => {})]);
   waited.abort();
 }

@@ -48,6 +48,7 @@ export async function refuseForeignLinks(given: string): Promise<void> {
   const path = given.replace(/(?<=.)\/+$/, ''); // with a slash at the end, `lstat` would follow the link
   if (dirname(path) === path) return;
   await refuseForeignLinks(dirname(path));
+  // A path that cannot be followed fails when it is opened.
   const [link, target] = await Promise.all([lstat(path), stat(path)]).catch(() => []);
   if (!link?.isSymbolicLink() || !target) return;
   refuseForeignLink(path, link, target);

@@ -57,9 +57,9 @@ export async function createPartFile(
   active.add(path);
   let file: FileHandle | undefined;
   const discard = async (): Promise<void> => {
-    await file?.close().catch(() => {});
+    await file?.close().catch(() => {}); // the content is not needed
     file = undefined;
-    if (active.delete(path)) await unlink(path).catch(() => {});
+    if (active.delete(path)) await unlink(path).catch(() => {}); // a later download deletes the leftover
   };
   try {
     file = await open(path, 'wx+');
@@ -127,7 +127,7 @@ async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<b
     await file.chmod(mode & 0o7777);
     return true;
   } catch {
-    return false;
+    return false; // the caller then writes into the old file
   }
 }
 
@@ -152,7 +152,7 @@ async function copyInto(from: FileHandle, destination: string, fileBytes: number
     await to.truncate(fileBytes);
     await to.sync();
   } catch (error) {
-    await to.truncate(0).catch(() => {});
+    await to.truncate(0).catch(() => {}); // the first error is more important
     throw error;
   } finally {
     await to.close();

@@ -111,6 +111,7 @@ export class ChunkPacker implements ChunkSink {
 
   /** Drops the pack that is not full; never rejects. */
   async discard(): Promise<void> {
+    // The ingest has failed already.
     for (const { lookup } of this.#pending) await lookup.then(({ found }) => found).catch(() => {});
     await this.#writer.discard();
   }

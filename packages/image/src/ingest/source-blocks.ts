@@ -144,6 +144,7 @@ export async function* readAhead(
     signal?.removeEventListener('abort', onAbort);
     const isUnfinished = !isOver && !failure;
     isOver = true;
+    // No more bytes of the source are needed.
     if (isUnfinished) void Promise.resolve(iterator.return?.()).catch(() => {});
   }
 }
@@ -163,7 +164,7 @@ export function beginLater(source: AsyncIterable<Uint8Array>): EndableSource {
   return {
     [Symbol.asyncIterator]: begin,
     end() {
-      if (!hasBegun) void Promise.resolve(begin().return?.()).catch(() => {});
+      if (!hasBegun) void Promise.resolve(begin().return?.()).catch(() => {}); // no byte of the source is needed
     },
   };
 }

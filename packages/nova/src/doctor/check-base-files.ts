@@ -67,6 +67,7 @@ export async function checkBaseFiles(
 async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<readonly HostProblem[]> {
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
+  // These files exist only on some hosts.
   const read = (path: string): Promise<string> => readFile(join(root, path), 'utf8').catch(() => '');
   const directory = await realpath(ownDirectoryIn(baseDirectory)).catch(() => ownDirectoryIn(baseDirectory));
   const mount = lazyMountPath(directory);
@@ -77,6 +78,7 @@ async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<r
       'Run "systemctl enable --now quarry-files". The log is in "journalctl -u quarry-files".',
     );
   }
+  // Another check reports a missing directory.
   if ((((await stat(directory).catch(() => undefined))?.mode ?? 1) & 1) === 0)
     add(`QEMU cannot pass through ${directory}`, `Run "chmod o+x ${directory}".`);
   // libvirt's helper writes the profile of each guest. It must read the backing file to list it there.

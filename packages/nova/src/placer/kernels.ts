@@ -27,6 +27,7 @@ async function hasEmptyInstance(nova: NovaConfig, clock: Clock): Promise<boolean
     const isFresh = (await lstat(files.directory)).mtimeMs > clock.wallMs() - SPAWN_MS;
     return isFresh && (await diskFormatOf(files)) === undefined;
   });
+  // Nova may delete an instance meanwhile.
   return (await Promise.all(looking.map((found) => found.catch(() => false)))).includes(true);
 }
 

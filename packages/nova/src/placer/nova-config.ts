@@ -135,9 +135,10 @@ export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig)
   // Each nova-compute that uses the directory writes its name and the time in seconds to this file.
   const times = await readFile(join(instancesPath, 'compute_nodes'), 'utf8')
     .then((text) => Object.values(fromJson(v.record(v.string(), v.number()))(text)))
-    .catch(() => []);
+    .catch(() => []); // Nova has not written the list yet, or is writing it
   if (times.filter((time) => time > Math.max(...times) - 24 * 3600).length > 1)
     add(`other hosts use ${instancesPath}`, 'Only hosts that do not share their instances can do this.');
+  // A host without SELinux has no such files.
   const selinux = (name: string): Promise<string> => readFile(`/sys/fs/selinux/${name}`, 'utf8').catch(() => '');
   if ((await selinux('enforce')).startsWith('1') && (await selinux('booleans/virt_use_fusefs')).startsWith('0'))
     add('SELinux does not let QEMU read FUSE files', 'Run "setsebool -P virt_use_fusefs on".');
@@ -147,7 +148,8 @@ export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig)
 /** Whether `quarry files` has mounted its file system. A look at the directory could wait for ever. */
 export async function isLazyMounted(baseDirectory: string, root = '/'): Promise<boolean> {
   const own = ownDirectoryIn(baseDirectory);
-  const mount = lazyMountPath(await realpath(own).catch(() => own));
+  const mount = lazyMountPath(await realpath(own).catch(() => own)); // the directory may not exist yet
+  // Without the list of mounts, no file is made lazy.
   const mounts = await readFile(join(root, 'proc/self/mounts'), 'utf8').catch(() => '');
   return mounts.includes(` ${mount.replaceAll(' ', '\\040')} fuse`);
 }

@@ -78,6 +78,7 @@ async function send(request: ClientRequest, bytes: AsyncIterable<Uint8Array> = n
   for (const event of ['response', 'close']) request.once(event, () => ending.abort());
   for await (const part of bytes) {
     if (ending.signal.aborted) return;
+    // The wait rejects only when the request has ended.
     await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending).catch(() => {});
     if (ending.signal.aborted) return; // the socket may still have the buffer, so it must not be reused
   }

@@ -131,7 +131,7 @@ async function findUntouched(nova: NovaConfig, instance: string): Promise<Mark |
 function readMark(path: string): Promise<Mark | undefined> {
   return readFile(path, 'utf8')
     .then(fromJson(markSchema))
-    .catch(() => undefined);
+    .catch(() => undefined); // a disk without a valid mark is left alone
 }
 
 /**

@@ -29,7 +29,7 @@ export async function refuseStaleDisk(
       const files = instanceFilesOf({ instancesPath }, instance);
       const verdict = await findInstance?.(instance).then(
         (details) => isStale(instance, details, { snapshot, instance: named }),
-        () => undefined,
+        () => undefined, // without an answer of Nova, the name of the image decides
       );
       if (verdict ?? (isShelved && instance === named && (await isLeftBefore(files, image)))) return files.directory;
     }

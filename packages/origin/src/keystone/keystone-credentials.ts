@@ -47,7 +47,7 @@ export function authorityFileOf(
     if (file) accessSync(file, constants.R_OK);
     return file || undefined;
   } catch {
-    return undefined;
+    return undefined; // the login reports an unreadable openrc file, and an untrusted certificate
   }
 }
 

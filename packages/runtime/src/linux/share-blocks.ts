@@ -19,7 +19,7 @@ async function ioctl(fd: number, request: number, argument: Buffer): Promise<num
     loaded ??= promisify(native().libc.func('int ioctl(int, unsigned long, void *)').async) as Ioctl;
     return await loaded(fd, request, argument);
   } catch {
-    return -1;
+    return -1; // libc cannot be loaded, so no blocks are shared
   }
 }
 

@@ -93,6 +93,6 @@ function refOf(name: string): ImageRef | undefined {
   try {
     return imageRef(name);
   } catch {
-    return undefined;
+    return undefined; // not a valid name
   }
 }

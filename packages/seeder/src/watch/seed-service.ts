@@ -135,6 +135,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
    * the loss, and these images are read again.
    */
   const lookAt = async (packs: readonly PackId[]): Promise<void> => {
+    // The read may fail: that is how the store notices the loss.
     for (const pack of packs) if (store.present(pack)) await store.readChunks(pack, 0, 1).catch(() => {});
   };
 

@@ -65,7 +65,7 @@ export function createHostClients(places: readonly Place[]): HostClients {
       const host = hostAt(index);
       host.peers.add(peer);
       if (host.isStalled) peer.signal('SIGSTOP');
-      void peer.ended.catch(() => {}).then(() => host.peers.delete(peer));
+      void peer.ended.catch(() => {}).then(() => host.peers.delete(peer)); // only the end matters here
     },
     async bring({ host, image, file }, fetch, abortOptions) {
       const { images } = hostAt(host);

@@ -63,6 +63,7 @@ export async function removeNetwork(prefix: string, { clock }: { readonly clock:
 }
 
 async function namespacesOf(prefix: string): Promise<readonly string[]> {
+  // The directory comes with the first namespace.
   return (await readdir(NAMESPACES).catch(() => [])).filter((name) => name.startsWith(prefix));
 }
 
@@ -87,6 +88,7 @@ async function killAllIn(names: readonly string[], clock: Clock): Promise<void> 
 
 /** Reads /proc once for all namespaces. `ip netns pids` reads it for each. */
 async function processesIn(names: readonly string[]): Promise<readonly number[]> {
+  // A process may end, and a namespace may be removed meanwhile.
   const inodeOf = async (path: string): Promise<number | undefined> => (await stat(path).catch(() => undefined))?.ino;
   const inodes = new Set(await Promise.all(names.map((name) => inodeOf(join(NAMESPACES, name)))));
   const pids: number[] = [];

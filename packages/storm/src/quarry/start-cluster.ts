@@ -95,7 +95,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
       logFile: join(own, 'daemon.log'),
       onStart(started) {
         running.set(started, { pid: started.pid, host });
-        void started.ended.catch(() => {}).then(() => running.delete(started));
+        void started.ended.catch(() => {}).then(() => running.delete(started)); // only the end matters here
       },
     });
     return { ...daemon, directory: own, host };

@@ -25,7 +25,7 @@ async function usageOf(pid: number): Promise<Usage> {
 
 /** The most memory that a process has used so far. 0 if it has ended. */
 export async function peakRssMiBOf(pid: number): Promise<number> {
-  return fieldOf(await readFile(`/proc/${pid}/status`, 'utf8').catch(() => ''), 'VmHWM') / 1024;
+  return fieldOf(await readUnlessEnded(`/proc/${pid}/status`), 'VmHWM') / 1024;
 }
 
 export interface ProcessPeak {
@@ -36,7 +36,7 @@ export interface ProcessPeak {
 
 /** The peaks of a process and all its descendants that run now. */
 export async function peaksOfTree(pid: number): Promise<readonly ProcessPeak[]> {
-  const reading = (await treeOf(pid)).map((each) => readFile(`/proc/${each}/status`, 'utf8').catch(() => ''));
+  const reading = (await treeOf(pid)).map((each) => readUnlessEnded(`/proc/${each}/status`));
   return (await Promise.all(reading)).map((status) => ({
     peakRssMiB: fieldOf(status, 'VmHWM') / 1024,
     programMiB: fieldOf(status, 'RssFile') / 1024,
@@ -45,7 +45,7 @@ export async function peaksOfTree(pid: number): Promise<readonly ProcessPeak[]> 
 
 /** Fields of /proc/PID/stat (proc_pid_stat(5)) from field 3 on. Empty if there is no such process. */
 async function statOf(pid: number): Promise<readonly string[]> {
-  const text = await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => '');
+  const text = await readUnlessEnded(`/proc/${pid}/stat`);
   return text.slice(text.lastIndexOf(')') + 2).split(' '); // the name in parentheses may contain spaces
 }
 
@@ -72,10 +72,8 @@ export async function cpuSecondsOfChildren(pid: number): Promise<number> {
 }
 
 async function treeOf(pid: number): Promise<readonly number[]> {
-  const threads = await readdir(`/proc/${pid}/task`).catch(() => []);
-  const lists = await Promise.all(
-    threads.map((thread) => readFile(`/proc/${pid}/task/${thread}/children`, 'utf8').catch(() => '')),
-  );
+  const threads = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has ended
+  const lists = await Promise.all(threads.map((thread) => readUnlessEnded(`/proc/${pid}/task/${thread}/children`)));
   const children = lists.join(' ').split(/\s+/).filter(Boolean).map(Number);
   return [pid, ...(await Promise.all(children.map((child) => treeOf(child)))).flat()];
 }
@@ -119,4 +117,8 @@ export async function readMachineTime(): Promise<MachineTime> {
   const [user = 0, nice = 0, system = 0, idle = 0, waiting = 0, irq = 0, softirq = 0, stolen = 0] = fields;
   const busy = user + nice + system + waiting + irq + softirq + stolen;
   return { busySeconds: busy / TICKS_PER_SECOND, idleSeconds: idle / TICKS_PER_SECOND };
+}
+
+function readUnlessEnded(path: string): Promise<string> {
+  return readFile(path, 'utf8').catch(() => ''); // the files of a process disappear when it ends
 }

@@ -91,7 +91,7 @@ export function startProcess(
   const fails = ended.then(() => {
     throw new StormError('STORM_PART_FAILED', `${name} has ended`);
   });
-  fails.catch(() => {});
+  fails.catch(() => {}); // for callers that do not wait
   const end = async (by: 'SIGTERM' | 'SIGKILL'): Promise<void> => {
     isStopping = true;
     if (!hasEnded) child.kill(by);

@@ -46,13 +46,13 @@ async function sample<T>(
   let everyMs = FIRST_EVERY_MS;
   while (!signal.aborted) {
     const atMs = clock.now(); // a busy harness may see the answer much later
-    const value = await read({ signal }).catch(() => undefined);
+    const value = await read({ signal }).catch(() => undefined); // a daemon that does not answer leaves a gap
     if (value !== undefined) samples.push({ atMs, value });
     if (samples.length > max) {
       samples = samples.filter((_, index) => index % 2 === 0);
       everyMs *= 2;
     }
-    await clock.sleep(everyMs, { signal }).catch(() => {});
+    await clock.sleep(everyMs, { signal }).catch(() => {}); // the loop condition sees the signal
   }
   return samples;
 }

@@ -33,7 +33,7 @@ export function settingsOf({ settings }: SettingsMessage): ClusterSetting[] {
     try {
       return [decodeSetting(bytes)];
     } catch {
-      return [];
+      return []; // a later version has written it
     }
   });
   return decoded.toSorted((a, b) => a.issuedAtMs - b.issuedAtMs);

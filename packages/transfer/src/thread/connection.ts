@@ -60,6 +60,6 @@ export function connectPort(port: MessagePort): Connection {
 
 function connectionOf(stream: Duplex): Connection {
   const connection: Connection = { stream, onBytes: () => void stream.destroy(), onClose: () => {}, receivedBytes: 0 };
-  stream.on('error', () => {}).once('close', () => connection.onClose());
+  stream.on('error', () => {}).once('close', () => connection.onClose()); // 'close' follows an error
   return connection;
 }

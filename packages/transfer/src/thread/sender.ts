@@ -95,7 +95,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
       takePrioritise();
       if (!connection.isBusy) void answerRequests();
     });
-    stream.on('error', () => {}).once('end', connection.close);
+    stream.on('error', () => {}).once('end', connection.close); // 'close' follows an error
     stream.once('close', () => {
       cancelIdle();
       connections.delete(connection);

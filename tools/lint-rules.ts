@@ -1,0 +1,102 @@
+// Two rules of the house style that the linter lacks. `.oxlintrc.json` loads them as the plug-in `quarry`.
+import type { RuleTester } from 'oxlint/plugins-dev';
+
+type Rule = Extract<Parameters<RuleTester['run']>[1], { create: unknown }>;
+type Context = Parameters<NonNullable<Rule['create']>>[0];
+type Visitor = ReturnType<NonNullable<Rule['create']>>;
+type NodeOf<Type extends keyof Visitor> = Parameters<NonNullable<Visitor[Type]>>[0];
+type Expression = NodeOf<'ExpressionStatement'>['expression'];
+type Pattern = NodeOf<'VariableDeclarator'>['id'] | NodeOf<'AssignmentExpression'>['left'];
+type Body = NodeOf<'ArrowFunctionExpression'>['body'];
+
+function withoutCast(value: Expression): Expression {
+  return value.type === 'TSAsExpression' ? withoutCast(value.expression) : value;
+}
+
+/** Refuses `[a, b] = [x, y]` and `a = b = x`. A swap and the first elements of a spread list are allowed. */
+const oneAssignment: Rule = {
+  create(context) {
+    const textOf = (node: Pattern | Expression): string => context.sourceCode.getText(node);
+    const check = (left: Pattern, right: Expression): void => {
+      const value = withoutCast(right);
+      if (left.type !== 'ArrayPattern' || value.type !== 'ArrayExpression') return;
+      const values: string[] = [];
+      for (const element of value.elements) {
+        if (element?.type === 'SpreadElement') return;
+        if (element) values.push(textOf(withoutCast(element)));
+      }
+      const isSwap = textOf(left) === `[${values.toReversed().join(', ')}]`;
+      if (!isSwap) context.report({ node: left, message: 'Write one statement for each variable.' });
+    };
+    return {
+      VariableDeclarator({ id, init }) {
+        if (init) check(id, init);
+      },
+      AssignmentExpression({ left, right }) {
+        check(left, right);
+        if (right.type === 'AssignmentExpression' && right.operator === '=')
+          context.report({ node: left, message: 'Write one statement for each variable.' });
+      },
+    };
+  },
+};
+
+function isConstant(expression: Expression): boolean {
+  const value = withoutCast(expression);
+  if (value.type === 'UnaryExpression') return isConstant(value.argument);
+  if (value.type === 'ArrayExpression') return value.elements.length === 0;
+  if (value.type === 'ObjectExpression') return value.properties.length === 0;
+  return value.type === 'Literal' || value.type === 'Identifier';
+}
+
+/** Whether a handler at most returns a value that it already had. */
+function doesNothing(body: Body): boolean {
+  if (body.type !== 'BlockStatement') return isConstant(body);
+  return body.body.every((statement) => {
+    if (statement.type === 'ReturnStatement') return statement.argument === null || isConstant(statement.argument);
+    return statement.type === 'ContinueStatement' || statement.type === 'BreakStatement';
+  });
+}
+
+/** Whether a `//` comment is on one of these lines, or alone on the line before them. */
+function hasComment({ sourceCode }: Context, firstLine: number, lastLine: number): boolean {
+  if (sourceCode.lines[firstLine - 2]?.trimStart().startsWith('//')) return true;
+  return sourceCode
+    .getAllComments()
+    .some(({ type, loc }) => type === 'Line' && loc.start.line >= firstLine && loc.start.line <= lastLine);
+}
+
+/** The argument that handles the error in `.catch(…)`, `.then(…, …)` or `.on('error', …)`. */
+function errorHandlerOf({ callee, arguments: [first, second] }: NodeOf<'CallExpression'>): typeof first {
+  if (callee.type !== 'MemberExpression' || callee.property.type !== 'Identifier') return undefined;
+  const { name } = callee.property;
+  if (name === 'catch') return first;
+  const isListener = (name === 'on' || name === 'once') && first?.type === 'Literal' && first.value === 'error';
+  return name === 'then' || isListener ? second : undefined;
+}
+
+/** Refuses a handler that drops an error, unless a comment or the handler's name gives the reason. */
+const noSilentError: Rule = {
+  create(context) {
+    const message = 'Handle, log or pass on this error. If it does not matter, write the reason in a comment.';
+    return {
+      CatchClause(node) {
+        const { start, end } = node.loc;
+        if (doesNothing(node.body) && !hasComment(context, start.line, end.line)) context.report({ node, message });
+      },
+      CallExpression(call) {
+        const node = errorHandlerOf(call);
+        if (node === undefined) return;
+        const isNoop = node.type === 'Identifier' && /^(noop|ignore|nothing)$/i.test(node.name);
+        const isEmpty = node.type === 'ArrowFunctionExpression' && node.params.length === 0 && doesNothing(node.body);
+        if ((isNoop || isEmpty) && !hasComment(context, call.loc.start.line, call.loc.end.line))
+          context.report({ node, message });
+      },
+    };
+  },
+};
+
+export default {
+  meta: { name: 'quarry' },
+  rules: { 'one-assignment': oneAssignment, 'no-silent-error': noSilentError },
+};
