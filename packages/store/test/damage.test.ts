@@ -1,16 +1,4 @@
-import {
-  appendFile,
-  copyFile,
-  mkdir,
-  readFile,
-  readdir,
-  rename,
-  rm,
-  stat,
-  symlink,
-  truncate,
-  writeFile,
-} from 'node:fs/promises';
+import { appendFile, copyFile, mkdir, readFile, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunkOffset, chunksOf, createChunkSet, publicDomain } from '@quarry/content';
 import type { PackId, PackStore } from '@quarry/content';
