@@ -241,7 +241,7 @@ groups:
           description: "It has {{ $value | humanize1024 }}B. The rest cannot be deleted: it is pinned, kept for other hosts or in use."
           runbook: |
             1. `quarry pin` lists pinned images, and `quarry pin IMAGE --remove` unpins one.
-            2. Lower images.heldMaxBytes, or raise store.maxBytes.
+            2. Lower pins.maxBytes, or raise store.maxBytes.
 
       - alert: QuarryDiskFull
         expr: |

@@ -1,13 +1,14 @@
 // A hostile host tries to read, replace and delete the images of others, and to change the settings of the cluster.
-import { decodeManifest, domain, encodeImageRecord, encodeManifest, imageLocator, imageSecret } from '@quarry/content';
+import { decodeManifest, domain, encodeManifest, imageLocator, imageSecret } from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
 import type { Manifest, PackId, PeerId } from '@quarry/content';
 import { imageChannel } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { replicaDecision, replicaMessage } from '../../packages/daemon/src/cluster/peer-call-messages.ts';
 import { recordsAnswer } from '../../packages/download/src/images/blob-messages.ts';
 import { manifestName, topicOfRef, topicsOf } from '../../packages/download/src/images/records.ts';
-import { noSourceReport } from '../../packages/download/src/images/sign-messages.ts';
+import { seederRequest } from '../../packages/download/src/images/sign-messages.ts';
+import { pinOwners } from '../../packages/pins/src/pin.ts';
+import { pinAnswer, pinRequest } from '../../packages/pins/src/pin-messages.ts';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { absentRecord, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
@@ -82,10 +83,14 @@ test.for([
   });
   const announcements = topicsOf(record).map((topic) => ({ topic, hasRecord: true }));
   host.update(imageChannel, { ...noImages, announcements });
-  const hold = replicaMessage.encode({ record: encodeImageRecord(record), manifest: encodeManifest(manifest) });
+  const add = pinOwners.map((owner) => ({ owner, record, lifeMs: Infinity }));
+  const request = pinRequest.encode({ add, remove: [], isListing: true, waitMs: 3000 });
   for (const daemon of [world.seeder, node]) {
-    expect(replicaDecision.decode(await host.call(daemon, 'hold', hold)).isAccepted).toBe(false);
-    await host.call(daemon, 'images/no-source', noSourceReport.encode({ record }));
+    const callPin = (): Promise<Uint8Array | undefined> => host.call(daemon, 'pin', request).catch(() => undefined);
+    await until(async () => (await callPin()) !== undefined); // the daemon must have heard of this member
+    const { pins } = pinAnswer.decode(await host.call(daemon, 'pin', request));
+    expect(pins.map(({ state }) => state)).toEqual(add.map(() => 'refused'));
+    await host.call(daemon, 'images/seeder', seederRequest.encode({ noSource: record }));
   }
   await expectSigned(image);
   expect(manifestRequests).toBe(0);

@@ -9,6 +9,8 @@ import { until } from './support/until.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
+import type { PinsReport } from '../../packages/daemon/src/features/pins/api.ts';
+
 const IMAGE_BYTES = 6 * 2 ** 20;
 
 let cluster: Cluster;
@@ -43,7 +45,7 @@ test('an image goes to the nodes of a zone, each piece once over the store’s l
   expect(reached.map((node: { peer: string; state: string }) => [node.peer, node.state]).toSorted()).toEqual(
     [n1.id, n2.id].toSorted().map((id) => [id, 'complete']),
   );
-  expect(coverage).toEqual([{ image: 'base', all: 1, zones: { a: 1 } }]);
+  expect(coverage).toEqual([{ image: 'base', all: 1, zones: { a: 1 }, copies: 2 }]);
   expect(await Promise.all([n1, n2, n3].map(presentBytes))).toEqual([IMAGE_BYTES, IMAGE_BYTES, 0]);
   const sent = await sentBytes();
   expect(sent).toBeLessThanOrEqual(1.02 * IMAGE_BYTES);
@@ -72,13 +74,13 @@ test('a seeder counts what its nodes requested, but not what was prefetched, and
       ['other', false],
     ]);
   }
-  const plans = JSON.parse((await quarry(seeder, 'prefetch')).out);
-  expect(plans.map(({ state }: { state: string }) => state)).toEqual(['complete', 'complete']);
-  const displayed = JSON.parse((await quarry(seeder, 'prefetch', 'show', plans[0].id)).out);
-  expect(displayed.coverage[0]).toMatchObject({ all: 1, copies: 2 });
-  expect((await quarry(seeder, 'prefetch', 'cancel', 'none')).code).toBe(3);
-  const pins = JSON.parse((await quarry(seeder, 'pin', '--apply')).out);
-  expect(pins.pinned).toMatchObject([{ image: 'base', hereBytes: IMAGE_BYTES, wantedBytes: IMAGE_BYTES }]);
+  const { pins } = JSON.parse((await quarry(seeder, 'pin', '--apply')).out) as PinsReport;
+  const whole = { image: 'base', state: 'complete', presentBytes: IMAGE_BYTES, wantedBytes: IMAGE_BYTES };
+  const prefetched = { ...whole, owner: 'prefetch', untilMs: expect.any(Number) };
+  expect(pins).toMatchObject([{ ...whole, owner: 'rule', host: seeder.id, untilMs: null }, prefetched, prefetched]);
+  const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
+  expect(out).toMatch(/^base +prefetch +\S+, \S+ +100 % of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
+  expect((await quarry(seeder, 'prefetch')).code).toBe(2);
   expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(1);
 });
 

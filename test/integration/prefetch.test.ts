@@ -7,20 +7,14 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { startDaemon } from '../../packages/daemon/src/compose.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import type { RunningDaemon } from '../../packages/daemon/src/compose.ts';
-import type { PrefetchReport } from '../../packages/daemon/src/features/prefetch/api.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { until } from './support/until.ts';
 import { changeLimits, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
-import {
-  cancelPrefetch,
-  resumePrefetch,
-  showPrefetch,
-  startPrefetch,
-  watchPrefetch,
-} from '../../packages/daemon/src/features/prefetch/api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { removePrefetch, startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
 
 const NODES = 12;
 const IMAGE_BYTES = 4 * 2 ** 20;
@@ -63,35 +57,27 @@ async function startNode(index: number): Promise<RunningDaemon> {
   return startDaemon(loadConfig({ flags }), { role: 'node', logger: silentLogger });
 }
 
-const partOf = ({ nodes: reached }: PrefetchReport): number =>
-  reached.reduce((sum, { presentBytes }) => sum + presentBytes, 0) / (NODES * IMAGE_BYTES);
+const listPins = async () => (await seeder.client.call(showPins)).pins;
+const copiedPart = async (): Promise<number> =>
+  (await listPins()).reduce((sum, { presentBytes }) => sum + presentBytes, 0) / (NODES * IMAGE_BYTES);
 
-test('to twelve nodes, cancelled, resumed, and its coordinator killed: every chunk is on all of them, and it does not start anew', async () => {
-  // At this rate the plan is still under way when it is cancelled.
+test('to twelve nodes, removed, repeated, and its seeder killed: every chunk is on all of them, and it does not start anew', async () => {
+  const request = { images: ['base'], nodes: [], zones: [], percent: 100 };
+  // At this rate the copies are still under way when they are removed.
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 200 });
-  const { id } = await seeder.client.call(startPrefetch, {
-    images: ['base'],
-    nodes: [],
-    zones: [],
-    percent: 100,
-    watch: false,
-  });
-  await until(async () =>
-    (await seeder.client.call(showPrefetch, { rest: id })).nodes.every(({ state }) => state === 'fetching'),
-  );
-  await seeder.client.call(cancelPrefetch, { id });
-  const cancelled = await seeder.client.call(watchPrefetch, { rest: id });
-  expect(cancelled.state).toBe('cancelled');
-  const states = new Set(cancelled.nodes.map(({ state }) => state));
-  expect(states).toEqual(new Set(['cancelled']));
+  expect(await seeder.client.call(startPrefetch, { ...request, watch: false })).toMatchObject({ state: 'running' });
+  await until(async () => (await listPins()).filter(({ wantedBytes }) => wantedBytes > 0).length === NODES);
+  expect(await copiedPart()).toBeLessThan(0.6);
+  expect(await seeder.client.call(removePrefetch, request)).toEqual({ unconfirmed: [] });
+  expect(await listPins()).toEqual([]);
   await until(async () => !(await anyFetches()));
-  expect(partOf(await seeder.client.call(showPrefetch, { rest: id }))).toBeLessThan(0.6);
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: IMAGE_BYTES / 4 });
-  await seeder.client.call(resumePrefetch, { id });
-  await until(async () => partOf(await seeder.client.call(showPrefetch, { rest: id })) >= 0.5);
+  await seeder.client.call(startPrefetch, { ...request, watch: false });
+  await until(async () => (await copiedPart()) >= 0.5);
   await seeder.kill();
   seeder = await cluster.startSeeder([], seederFlags);
-  const report = await seeder.client.call(watchPrefetch, { rest: id });
+  await until(async () => (await copiedPart()) === 1);
+  const report = await seeder.client.call(startPrefetch, request);
   expect(report.state).toBe('complete');
   expect(report.coverage).toMatchObject([{ all: 1, zones: { a: 1, b: 1 } }]);
 

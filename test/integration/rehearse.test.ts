@@ -52,7 +52,7 @@ async function contentOf(member: Member): Promise<unknown> {
     downloads: (await member.client.call(listFetches, {})).length,
     files: files
       .flatMap((file) =>
-        file.isFile() && /packs|rehears/.test(file.parentPath.slice(cluster.root.length) + file.name) ? file.name : [],
+        file.isFile() && /packs/.test(file.parentPath.slice(cluster.root.length) + file.name) ? file.name : [],
       )
       .sort(),
   };
@@ -127,7 +127,6 @@ test.for(['SIGINT', 'SIGKILL', '--cancel', 'a killed node'] as const)('nothing s
   if (way === 'a killed node') {
     await first.kill();
     first = await startNode('first');
-    expect(await contentOf(first)).toEqual(before[0]);
   }
   if (way === 'SIGINT' || way === 'SIGKILL') command.kill(way);
   else expect(await rehearse(['--cancel'])).toMatchObject({ code: 0, wasRunning: true });
@@ -136,13 +135,21 @@ test.for(['SIGINT', 'SIGKILL', '--cancel', 'a killed node'] as const)('nothing s
   await rehearse(['--cancel']); // waits for the seeder
 });
 
+test('a rehearsal ends at its deadline, and nothing stays', async () => {
+  const before = await contentOf(second);
+  await second.client.call(changeLimits, { downloadBytesPerSecond: CRAWL });
+  const report = await rehearse(['one-shelved', '--hosts', second.id, '--deadline', '2s']);
+  expect(report).toMatchObject({ code: 4, state: 'incomplete', downloads: [{ state: 'late' }], unconfirmed: [] });
+  expect(await contentOf(second)).toEqual(before);
+});
+
 test('an image that was really downloaded meanwhile stays whole, and only that', async () => {
   await until(async () => (await first.client.call(showStatus)).members === 4);
   const { command, ended } = await startEndless('one-shelved');
   await fetchImage(first.client, { image: 'base', destination: at('meanwhile') });
   command.kill('SIGINT');
   await ended;
-  await until(async () => !(await readdir(first.directory)).includes('rehearsal.json'));
+  await rehearse(['--cancel']); // waits for the hosts
   expect(await imagesOf(first)).toEqual(['base', 'part']);
   expect(await storedBytes(first)).toBeLessThan(6.5 * MIB);
   const again = await fetchImage(first.client, { image: 'base', destination: at('again') });

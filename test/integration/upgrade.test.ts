@@ -8,6 +8,7 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import type { FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
+import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import { version } from '../../packages/daemon/src/version.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
@@ -110,7 +111,7 @@ function upgradeSuite(): void {
       [hosts.b, hosts.a],
     ] as const) {
       await fetchPublic(to, image);
-      await to.client.call(api.pinImage, { image });
+      await to.client.call(pinImage, { image });
       // Glance sends a snapshot that the tracker has not heard of yet. Then the test takes another one.
       for (let attempt = 1; !(await movesWithoutGlance(from, to)); attempt += 1) expect(attempt).toBeLessThan(10);
     }

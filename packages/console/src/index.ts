@@ -239,6 +239,10 @@ export interface Overview {
    * finding for each kind, never `ok`. Show both lists as one.
    */
   readonly attention?: readonly Finding[];
+  /** Only a seeder knows it. `storeBytes` would leave the store if all shelved instances were unshelved now. */
+  readonly shelved?:
+    | { readonly snapshots: number; readonly readySnapshots: number; readonly storeBytes: number }
+    | undefined;
   /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
   readonly onlyThisHost?: string;
 }

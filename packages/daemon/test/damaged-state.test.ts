@@ -1,4 +1,4 @@
-import { mkdir, mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { silentLogger, systemRandom } from '@quarry/runtime';
@@ -40,8 +40,6 @@ async function changeEverything(): Promise<void> {
   const { peerId } = await createIdentity(systemRandom);
   await client.call(pause, {});
   await client.call(ban, { peer: peerId, reason: 'a test', isClusterWide: true });
-  await mkdir(join(data(), 'prefetch'), { recursive: true });
-  await writeFile(join(data(), 'prefetch', 'plan.json'), '{"version":1}');
   await writeFile(join(data(), 'image-names.json'), '[]');
   await writeFile(join(data(), 'demand.json'), '{"version":1}');
   await writeFile(join(data(), 'fetches.jsonl'), '{"fetch":"1"}\n');

@@ -29,7 +29,7 @@ test.for([
   ['demand.json', '{"version":2}'],
   ['operator.json', '{"paused":[],"version":2}'],
   ['watch/state.json', '{"version":2}'],
-  ['prefetch/plan.json', '{"version":10}'],
+  ['image-dates.json', '{"version":10}'],
 ] as const)('a newer %s is refused with the version that wrote it, and no file changes', async ([name, text]) => {
   const { list, start } = await createData({ [name]: text, 'last-version': '7.1.0\n', 'banned.json': 'a new format' });
   const before = await list();
@@ -51,7 +51,7 @@ test('an older store is deleted with the state that refers to it, the log says s
   const { data, start } = await createData({});
   await (await start()).close();
   const identity = await readFile(join(data, 'identity.key'));
-  const stale = ['store/packs/ab/old', 'rehearsal.json', 'prefetch/old.json', 'watch/state.json'];
+  const stale = ['store/packs/ab/old', 'watch/state.json'];
   for (const name of stale) {
     await mkdir(dirname(join(data, name)), { recursive: true });
     await writeFile(join(data, name), '{"version":1}');

@@ -9,7 +9,7 @@ import type { Domain, ImageRef, ManifestId, PackId } from '@quarry/content';
 //   N  named by      manifest id, ref, 0, publisher                         →  nothing
 //   P  pack          pack id                                                →  pack record
 //   R  image record  ref, 0, publisher                                      →  its canonical bytes
-//   U  pin           reason                                                 →  pack ids
+//   U  pin           reason                                                 →  pack ids, and one byte if it is weak
 //   W  waiting       pack id, if some of its chunks are not in the index    →  nothing
 // Keys contain only 192 bits of a digest, which is enough against collisions and makes the index a fifth smaller.
 

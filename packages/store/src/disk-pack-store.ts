@@ -4,7 +4,6 @@ import { allocateBlock } from '@quarry/runtime';
 import { createCalls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './store-settings.ts';
-import { dropUnused } from './drop-unused.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
 import { copyFromForeignFile, isInForeignFile, keepSource } from './files-to-packs.ts';
@@ -127,14 +126,13 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
         const strays = await findStrayFiles(directory, uses);
         return { ...report, strayFiles: strays.map(({ path }) => path) };
       }),
-    dropChunks: (id, chunks, { signal, punchHole } = {}) =>
+    dropChunks: (id, chunks, { signal } = {}) =>
       calls.run(signal, async () => {
         const pack = known.find(id);
         if (!pack) return;
         await lifecycle.using(pack, async () => {
           const descriptor = await lifecycle.descriptorOf(pack);
-          if (descriptor && punchHole) await dropUnused(parts, pack, descriptor, { chunks, punchHole });
-          else if (descriptor) await marks.drop(pack, descriptor, chunks);
+          if (descriptor) await marks.drop(pack, descriptor, chunks);
         });
       }),
     onPresent(listener) {

@@ -31,7 +31,8 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
       }
       return protections.reference(ids);
     },
-    pin: (packs, reason) => calls.run(undefined, () => protections.pin(packs, reason)),
+    pin: (packs, reason, options) =>
+      calls.run(undefined, () => protections.pin(packs, reason, options?.isWeak ?? false)),
     unpin: (reason) => calls.run(undefined, () => protections.unpin(reason)),
     pins: () => calls.run(undefined, async () => protections.pins()),
     evict: (maxBytes, { only, signal } = {}) =>
@@ -45,7 +46,8 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
     usage() {
       calls.check();
       let pinnedPacks = 0;
-      for (const { id } of known.all()) if (protections.isPinned(id)) pinnedPacks += 1;
+      for (const { id } of known.all())
+        if (protections.isPinned(id) || protections.isWeaklyPinned(id)) pinnedPacks += 1;
       return {
         packs: known.size,
         presentBytes: known.presentBytes(),
@@ -125,12 +127,14 @@ function findVictims(
   // Packs in the same file are evicted together, because only the last one frees its space.
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
+  const isExcluded = (id: PackId): boolean => only !== undefined && (!only.has(id) || protections.isWeaklyPinned(id));
   const withCache = [...known.all()].filter((pack) => !known.isLinked(pack) || known.storedBytesOf(pack) > 0);
   const candidates = Array.from(Map.groupBy(withCache, groupOf).values(), (packs) => ({
     id: packs,
     bytes: packs.reduce((sum, pack) => sum + known.storedBytesOf(pack), 0),
     usedAt: Math.max(...packs.map(({ usedAt }) => usedAt)),
-    isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || only?.has(id) === false),
+    isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
+    isWeaklyPinned: packs.some(({ id }) => protections.isWeaklyPinned(id)),
   }));
   // Packs in files of other programs use no space here. They are evicted only if `only` names them.
   return planEviction(candidates, only ? -1 : maxBytes).victims.flat();
@@ -143,6 +147,8 @@ export interface EvictionCandidate<Id> {
   readonly usedAt: number;
   /** Pinned, referenced or in use. */
   readonly isProtected: boolean;
+  /** Such packs go after all others. */
+  readonly isWeaklyPinned?: boolean;
 }
 
 export interface EvictionPlan<Id> {
@@ -161,7 +167,8 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
   let keptBytes = candidates.reduce((sum, { bytes }) => sum + bytes, 0);
   const totalBytes = keptBytes;
   const victims: Id[] = [];
-  for (const candidate of candidates.toSorted((a, b) => a.usedAt - b.usedAt)) {
+  const rankOf = ({ isWeaklyPinned }: EvictionCandidate<Id>): number => (isWeaklyPinned ? 1 : 0);
+  for (const candidate of candidates.toSorted((a, b) => rankOf(a) - rankOf(b) || a.usedAt - b.usedAt)) {
     if (keptBytes <= maxBytes) break;
     if (candidate.isProtected) continue;
     victims.push(candidate.id);

@@ -8,14 +8,19 @@ import type { Database } from './database.ts';
  * unknown packs.
  */
 export interface PinsAndReferences {
+  /** A weak pin does not count for `isPinned` and `isProtected`. */
+  isWeaklyPinned(id: PackId): boolean;
   isPinned(id: PackId): boolean;
   isReferenced(id: PackId): boolean;
   isProtected(id: PackId): boolean;
   reference(ids: ReadonlySet<PackId>): PackReference;
-  pin(packs: Iterable<PackId>, reason: string): Promise<void>;
+  pin(packs: Iterable<PackId>, reason: string, isWeak: boolean): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): ReadonlyMap<string, readonly PackId[]>;
 }
+
+const ID_BYTES = 32;
+const WEAK_MARK = Uint8Array.of(1);
 
 export async function openPinsAndReferences(deps: {
   readonly database: Database;
@@ -26,17 +31,23 @@ export async function openPinsAndReferences(deps: {
   const { database, exclusively, onUnleased } = deps;
   const references = new Map<PackId, number>();
   const pinCounts = new Map<PackId, number>();
+  const weakPinCounts = new Map<PackId, number>();
   const pinned = new Map<string, readonly PackId[]>();
+  const weakReasons = new Set<string>();
 
-  const remember = (reason: string, packs: readonly PackId[]): void => {
-    for (const id of pinned.get(reason) ?? []) count(pinCounts, id, -1);
-    for (const id of packs) count(pinCounts, id, 1);
+  const remember = (reason: string, packs: readonly PackId[], isWeak: boolean): void => {
+    const wasWeak = weakReasons.delete(reason);
+    for (const id of pinned.get(reason) ?? []) count(wasWeak ? weakPinCounts : pinCounts, id, -1);
+    for (const id of packs) count(isWeak ? weakPinCounts : pinCounts, id, 1);
+    if (isWeak) weakReasons.add(reason);
     if (packs.length > 0) pinned.set(reason, packs);
     else pinned.delete(reason);
   };
-  for await (const { key, value } of database.scan(pinPrefix)) remember(reasonOfKey(key), packsIn(value));
+  for await (const { key, value } of database.scan(pinPrefix))
+    remember(reasonOfKey(key), packsIn(value), value.length % ID_BYTES !== 0);
 
   return {
+    isWeaklyPinned: (id) => weakPinCounts.has(id),
     isPinned: (id) => pinCounts.has(id),
     isReferenced: (id) => references.has(id),
     isProtected: (id) => pinCounts.has(id) || references.has(id),
@@ -54,18 +65,19 @@ export async function openPinsAndReferences(deps: {
         },
       };
     },
-    pin: (packs, reason) =>
+    pin: (packs, reason, isWeak) =>
       exclusively(async () => {
         const all = [...new Set([...(pinned.get(reason) ?? []), ...packs])];
         if (all.length === 0) return;
-        await database.write([{ key: pinKey(reason), value: Buffer.concat(all.map(idBytes)) }], { isDurable: true });
-        remember(reason, all);
+        const value = Buffer.concat([...all.map(idBytes), isWeak ? WEAK_MARK : new Uint8Array()]);
+        await database.write([{ key: pinKey(reason), value }], { isDurable: true });
+        remember(reason, all, isWeak);
       }),
     unpin: (reason) =>
       exclusively(async () => {
         if (!pinned.has(reason)) return;
         await database.write([{ key: pinKey(reason), value: undefined }], { isDurable: true });
-        remember(reason, []);
+        remember(reason, [], false);
       }),
     pins: () => new Map(pinned),
   };
@@ -78,8 +90,7 @@ function count(counts: Map<PackId, number>, id: PackId, by: 1 | -1): void {
 }
 
 function packsIn(value: Uint8Array): PackId[] {
-  const idsBytes = 32;
-  return Array.from({ length: Math.floor(value.length / idsBytes) }, (_, i) =>
-    packIdFrom(value.subarray(i * idsBytes, (i + 1) * idsBytes)),
+  return Array.from({ length: Math.floor(value.length / ID_BYTES) }, (_, i) =>
+    packIdFrom(value.subarray(i * ID_BYTES, (i + 1) * ID_BYTES)),
   );
 }

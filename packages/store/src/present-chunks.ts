@@ -89,10 +89,6 @@ export function storedBytesOf({ presentBytes, source }: PresentChunks): number {
   return source?.placedBytes === 0 ? 0 : presentBytes;
 }
 
-export function isWhole({ present }: PresentChunks): boolean {
-  return sharedSet(present) === wholeSets.get(present.chunkCount);
-}
-
 /** Returns a set of present chunks that can be changed. */
 function ownPresent(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;

@@ -1,4 +1,5 @@
-# Shelves two instances, and rehearses their unshelves on both hosts: twice on slow links, and once without a limit.
+# Shelves two instances, which both hosts then pin. Rehearses their unshelves on empty hosts:
+# twice on slow links, and once without a limit.
 # The hosts must keep nothing, and the instances must still start. The times are printed, and do not fail the scenario.
 REHEARSAL_MBIT=40
 
@@ -9,8 +10,9 @@ rehearse() {
   for round in 1 2; do servers+=("$(create "$image" c1)"); done
   for server in "${servers[@]}"; do shelve "$server"; done
   on controller quarry watch now > /dev/null
+  for server in "${servers[@]}"; do POLL_SECONDS=2 wait_until 300 is_on_both_hosts "$(shelved_image "$server")"; done
+  on controller quarry status | grep Shelved
   # The seeder is the only source, as after the loss of the hosts.
-  for server in "${servers[@]}"; do POLL_SECONDS=2 wait_until 300 seeder_has "$(shelved_image "$server")"; done
   for host in "${COMPUTES[@]}"; do on "$host" quarry gc --max 0 --yes > /dev/null; done
   POLL_SECONDS=2 wait_until 300 seeder_has_all
   before=$(stores)
@@ -26,8 +28,9 @@ rehearse() {
   unshelve_prepared "${servers[0]}" c2
 }
 
-seeder_has() {
-  on controller quarry images --json | jq -e --arg id "$1" '.[] | select(.image == $id and .localBytes > 0)' > /dev/null
+is_on_both_hosts() {
+  on controller quarry pin --json |
+    jq -e --arg id "$1" '[.pins[] | select(.image == $id and .owner == "shelve" and .state == "complete")] | length == 2' > /dev/null
 }
 
 seeder_has_all() { on controller quarry plan --shelved --all-zones --json | jq -e '.glanceBytes == 0' > /dev/null; }
@@ -38,7 +41,7 @@ stores() {
   for host in "${COMPUTES[@]}"; do
     on "$host" quarry status --json | jq .store.presentBytes
     on "$host" quarry images --json | jq -r '.[] | select(.localBytes) | .image'
-    on "$host" find /var/lib/quarry -type f '(' -path '*/packs/*' -o -name 'rehearsal*' ')' | sort
+    on "$host" find /var/lib/quarry -type f -path '*/packs/*' | sort
   done
 }
 

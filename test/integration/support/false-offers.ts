@@ -6,14 +6,14 @@ import type { Domain, ImageRecord, Manifest, PackDescriptor } from '@quarry/cont
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { systemClock } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
-import { signAnswer, signRequest } from '../../../packages/download/src/images/sign-messages.ts';
+import { seederRequest, signAnswer } from '../../../packages/download/src/images/sign-messages.ts';
 import { noUpdate } from './attacked-cluster.ts';
 import type { GlanceImage } from './attacked-cluster.ts';
 import type { Member } from './cluster.ts';
 import type { HostileHost, Session } from './hostile-host.ts';
 
 export async function askSeeder(host: HostileHost, seeder: Member, request: SignRequest): Promise<SignAnswer> {
-  return signAnswer.decode(await host.call(seeder, 'images/sign', signRequest.encode(request)));
+  return signAnswer.decode(await host.call(seeder, 'images/seeder', seederRequest.encode({ sign: request })));
 }
 
 /** A record with the host's own signature, which states that the image has this manifest. */

@@ -27,7 +27,7 @@ export interface ForeignFile {
  *   resolves, so the caller can use the buffer again.
  * - Reads reject with STORE_CHUNK_ABSENT if a chunk is absent, and with STORE_PACK_UNKNOWN if the pack was never added.
  *   They do not check digests: the code that sends or writes the bytes does.
- * - A pack with an open reference or a pin is never evicted.
+ * - A pack with an open reference or a pin is never evicted, unless all its pins are weak.
  * - After `close` every call rejects with STORE_CLOSED. A full disk causes STORE_DISK_FULL. Chunks that were present
  *   remain present.
  */
@@ -109,9 +109,9 @@ export interface PackStore {
   reference(packs: Iterable<PackId>): PackReference;
   /**
    * Prevents eviction of packs, also after a restart. A pack with several reasons remains pinned until all reasons are
-   * removed.
+   * removed. `isWeak`: `evict` removes the packs after all others, but not with `only`, and `discard` removes them.
    */
-  pin(packs: Iterable<PackId>, reason: string): Promise<void>;
+  pin(packs: Iterable<PackId>, reason: string, options?: { readonly isWeak: boolean }): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): Promise<ReadonlyMap<string, readonly PackId[]>>;
   /** Evicts the least recently used packs until at most `maxBytes` are stored. */
@@ -141,14 +141,9 @@ export interface PackStore {
   ): Promise<DiscardReport>;
   /**
    * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. Durable when resolved.
-   * Ignores chunks that are absent already. With `punchHole` the chunks are good, but unused. Then the disk space of
-   * all absent chunks of the pack is freed.
+   * Ignores chunks that are absent already.
    */
-  dropChunks(
-    pack: PackId,
-    chunks: ChunkSet,
-    options?: AbortOptions & { readonly punchHole?: PunchHole },
-  ): Promise<void>;
+  dropChunks(pack: PackId, chunks: ChunkSet, abortOptions?: AbortOptions): Promise<void>;
   /**
    * Called after chunks became present, once per written piece. The listener must not throw. Returns a function that
    * removes the listener.
@@ -185,9 +180,6 @@ export interface PackStage {
   finish(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   discard(): Promise<void>;
 }
-
-/** Frees the blocks of a range of an open file. Never rejects. */
-export type PunchHole = (fd: number, position: number, bytes: number) => Promise<void>;
 
 export interface StageTarget {
   readonly fd: number;

@@ -119,8 +119,10 @@ function keepCalls(
         },
       };
     },
-    async pin(pinned, reason) {
+    async pin(pinned, reason, options) {
       state.enter();
+      if (options?.isWeak) state.weakReasons.add(reason);
+      else state.weakReasons.delete(reason);
       state.pins.set(reason, new Set([...(state.pins.get(reason) ?? []), ...pinned]));
     },
     async unpin(reason) {

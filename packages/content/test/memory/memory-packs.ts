@@ -14,6 +14,7 @@ export class MemoryPacks {
   readonly hidden: Map<PackId, MemoryPack> = new Map();
   readonly locations: Map<string, ChunkLocation[]> = new Map();
   readonly pins: Map<string, Set<PackId>> = new Map();
+  readonly weakReasons: Set<string> = new Set();
   readonly references: Map<PackId, number> = new Map();
   readonly presentListeners: Set<(pack: PackId, piece: number, mask: number) => void> = new Set();
   readonly absentListeners: Set<(pack: PackId) => void> = new Set();
@@ -44,8 +45,8 @@ export class MemoryPacks {
     return this.hidden.get(id) ?? this.getPack(id);
   }
 
-  isPinned(id: PackId): boolean {
-    return [...this.pins.values()].some((pinned) => pinned.has(id));
+  isPinned(id: PackId, isWeak = false): boolean {
+    return [...this.pins].some(([reason, pinned]) => pinned.has(id) && this.weakReasons.has(reason) === isWeak);
   }
 
   isProtected(id: PackId): boolean {
@@ -120,10 +121,11 @@ export class MemoryPacks {
   findVictims(maxBytes: number, only?: ReadonlySet<PackId>): readonly MemoryPack[] {
     const victims: MemoryPack[] = [];
     let kept = this.presentBytes();
-    for (const pack of [...this.packs.values()].sort((a, b) => a.usedAt - b.usedAt)) {
+    const rankOf = ({ descriptor }: MemoryPack): number => Number(this.isPinned(descriptor.id, true));
+    for (const pack of [...this.packs.values()].sort((a, b) => rankOf(a) - rankOf(b) || a.usedAt - b.usedAt)) {
       if (!only && kept <= maxBytes) break;
       const { id } = pack.descriptor;
-      if (this.isProtected(id) || only?.has(id) === false) continue;
+      if (this.isProtected(id) || only?.has(id) === false || (only && this.isPinned(id, true))) continue;
       victims.push(pack);
       kept -= pack.presentBytes;
     }

@@ -1,4 +1,4 @@
-import { CodedError } from '@quarry/runtime';
+import { CodedError, parseDuration } from '@quarry/runtime';
 import { rate } from '../config/value-kind.ts';
 
 type CliErrorCode =
@@ -28,6 +28,13 @@ export function rateOption(flag: string, text: string): number {
   const value = rate.parse(text);
   if (value !== undefined && value >= 1) return value;
   throw badOption(flag, text, rate.description);
+}
+
+/** Parses the value of an option such as `90s` or `7d` as milliseconds. */
+export function durationOption(flag: string, text: string): number {
+  const ms = parseDuration(text);
+  if (ms !== undefined && ms >= 1 && Number.isFinite(ms)) return Math.round(ms);
+  throw badOption(flag, text, 'a duration such as 30m or 7d');
 }
 
 /** Parses the value of an option such as `10` or `10%`. */

@@ -1,6 +1,6 @@
 /** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
-import type { ImageCatalog, ImageRecord, PackStore, PeerId } from '@quarry/content';
-import { createClusterImages, isTrusted, type Trust } from '@quarry/download';
+import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
+import { createClusterImages, type Trust } from '@quarry/download';
 import { parsePeerId, peerOfPublicKey, SwarmError } from '@quarry/network';
 import type { ClusterKey, Identity, Network } from '@quarry/network';
 import { errorCode, messageOf } from '@quarry/runtime';
@@ -26,7 +26,6 @@ import { tcpOf } from './explain-connection.ts';
 import { createDataProbes } from './data-probes.ts';
 import type { DataProbes } from './data-probes.ts';
 import { explainDataFinding } from './data-problems.ts';
-import { findSole } from './find-sole.ts';
 import { openMemberFile } from './member-file.ts';
 import { createPeerCalls } from './peer-calls.ts';
 import type { PeerHandlers } from './peer-calls.ts';
@@ -78,7 +77,7 @@ const noHandlers: OwnHandlers = {
 
 /** The lifecycle closes all parts, also after an error. Rejects with a coded error if the data port is in use. */
 export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<QuarrySwarm> {
-  const { self, network, store, clock } = deps;
+  const { self, network, clock } = deps;
   const handlers = { ...noHandlers };
   let probes: DataProbes | undefined;
   const parts = await openParts(deps, handlers, () => probes?.finding()?.problem, lifecycle);
@@ -133,11 +132,6 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     dataAddresses: () => transfer.addresses(),
     dataFinding: () => probes?.finding(),
     holdings,
-    findSole(abortOptions) {
-      const trusted = client.current()?.isTrusted ? members().filter(({ role }) => role === 'seeder') : [];
-      const seeders = trusted.map(({ peer }) => peer);
-      return findSole({ store, holdings, seeders, withPublic: self.role === 'seeder' }, untilClosed(abortOptions));
-    },
     drain: async (options) =>
       self.role === 'seeder'
         ? await drain.run({ ...options, ...untilClosed({}) })
@@ -252,12 +246,10 @@ async function openParts(
   const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, peerOfPublicKey, ban };
   const images = createClusterImages({ ...base, ...imageDeps, trust: deps.trust });
   lifecycle.onClose('the images of the cluster', () => images.close());
-  const hasTombstone: typeof images.hasTombstone = (image) => images.hasTombstone(image);
   const trust = { signer, trustsIssuer: deps.trustsKey };
   const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
   const settings = createSettingsClient(client, { ...trust, clock, logger, saved: deps.savedSettings, onSetting });
-  const isSigned = (record: ImageRecord): boolean => isTrusted(deps.trust, record);
-  const calls = createPeerCalls({ network, client, clock, logger, hasTombstone, isSigned });
+  const calls = createPeerCalls({ network, client, clock });
 
   const scheduler = serveSegments(tracker, { network });
   const granting = serveQuota(tracker, { limit: () => quota.ownLimit() });

@@ -1,18 +1,12 @@
 /** The calls between daemons. Each one connects to the member if necessary, and rejects like `Network.call`. */
-import type { ImageRecord, PeerId } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
 import type { CallHandler, Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
-import type { Abortable, Clock, Logger, AbortOptions } from '@quarry/runtime';
+import type { Abortable, Clock, AbortOptions } from '@quarry/runtime';
 import type { TrackerClient } from '@quarry/tracker';
-import { createGuestViewCalls } from './guest-view-calls.ts';
-import type { GuestViewCalls, GuestViewHandlers } from './guest-view-calls.ts';
-import { createReplicaCalls, serveReplicaCalls } from './replica-calls.ts';
-import type { ReplicaCalls, ReplicaHandlers } from './replica-calls.ts';
 import { MAX_QUERY_BYTES, MAX_REPORT_BYTES, MAX_REPORT_NAME_BYTES, reportRequest } from './peer-call-messages.ts';
 
-export type { ReplicaAnswer, ReplicaRequest, ReplicaState } from './replica-calls.ts';
-
-export interface PeerCalls extends ReplicaCalls, GuestViewCalls {
+export interface PeerCalls {
   /** Sets or replaces handlers. Until then this host refuses the calls. */
   handle(handlers: Partial<PeerHandlers>): void;
   /**
@@ -24,7 +18,7 @@ export interface PeerCalls extends ReplicaCalls, GuestViewCalls {
   callMember(peer: PeerId, bytes: Uint8Array, abortOptions?: AbortOptions): Promise<Uint8Array>;
 }
 
-export interface PeerHandlers extends ReplicaHandlers, GuestViewHandlers {
+export interface PeerHandlers {
   /**
    * Answers a request for information about this host with JSON. Undefined: there is no such report, or the peer may not
    * see it. If it rejects, the peer does not learn the reason.
@@ -38,11 +32,6 @@ export interface PeerCallsDeps {
   readonly network: Pick<Network, 'dial' | 'call' | 'handle'>;
   readonly client: Pick<TrackerClient, 'members'>;
   readonly clock: Clock;
-  readonly logger: Logger;
-  /** Whether a trusted seeder has signed the record. */
-  readonly isSigned: (record: ImageRecord) => boolean;
-  /** Whether the image was deleted in the whole cluster. */
-  readonly hasTombstone: (record: ImageRecord) => boolean;
 }
 
 /** Maximum size of an operator's request, and of its answer. */
@@ -51,12 +40,6 @@ const MAX_CONTROL_BYTES = 65_536;
 const CONTROL_LIMIT = { burst: 32, perSecond: 4 };
 
 const noHandlers: PeerHandlers = {
-  onReplicate: () => ({ kind: 'refused', reason: 'this host stores no images for others' }),
-  replicaState: () => undefined,
-  onRelease: () => false,
-  onRehearse: () => ({ kind: 'refused', reason: 'this host does not rehearse' }),
-  rehearsalState: async () => ({ downloads: [], isRestored: false, peerBytes: 0, storeBytes: 0 }),
-  onKeepView: async () => false,
   onReport: async () => undefined,
   onMemberRequest: () => Promise.reject(new SwarmError('SWARM_REFUSED', 'this host takes no commands')),
 };
@@ -69,7 +52,6 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
     return await network.call(peer, name, request, options);
   };
 
-  serveReplicaCalls(deps, handlers);
   network.handle('report', { maxRequestBytes: 2 * MAX_QUERY_BYTES }, async ({ peer, bytes, signal }) => {
     const { report, query } = reportRequest.decode(bytes);
     const value = await handlers.onReport(report, decodeJson(query), { peer, signal });
@@ -83,8 +65,6 @@ export function createPeerCalls(deps: PeerCallsDeps): PeerCalls {
   });
   return {
     handle: (chosen) => void Object.assign(handlers, chosen),
-    ...createReplicaCalls(call),
-    ...createGuestViewCalls(deps, call, handlers),
     async requestReport(peer, report, query, { signal } = {}) {
       if (report === '' || Buffer.byteLength(report) > MAX_REPORT_NAME_BYTES)
         throw new TypeError(`the name of a report must have 1 to ${MAX_REPORT_NAME_BYTES} bytes`);

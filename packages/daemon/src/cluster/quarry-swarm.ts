@@ -3,7 +3,6 @@ import type { ClusterImages, ImageHandlers, SeederCalls } from '@quarry/download
 import type { AbortOptions } from '@quarry/runtime';
 import type { ClusterSetting, CurrentTracker, Fetcher, Member, OpenedTracker, SettingsClient } from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
-import type { SolePack } from './find-sole.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
 import type { LeaveStatus, SwarmCounters, SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
@@ -31,9 +30,10 @@ export interface QuarrySwarm
   /** See `DataProbes.finding`. */
   dataFinding(): DataFinding | undefined;
   /** See `Fetcher.holdings`. */
-  holdings(packs: Parameters<Fetcher['holdings']>[0], abortOptions: AbortOptions): ReturnType<Fetcher['holdings']>;
-  /** Finds chunks that no other trusted seeder is known to have. A node skips public images: Glance has them. */
-  findSole(abortOptions: AbortOptions): Promise<readonly SolePack[]>;
+  readonly holdings: (
+    packs: Parameters<Fetcher['holdings']>[0],
+    abortOptions: AbortOptions,
+  ) => ReturnType<Fetcher['holdings']>;
   /**
    * Prepares a seeder to stop. Resolves when three nodes have each segment that is still needed, or after the timeout.
    * On a node it resolves at once, because its chunks are also in the origin.

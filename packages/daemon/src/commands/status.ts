@@ -93,6 +93,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Now', activityLines(status)),
     ...section('Lazy', lazyFileLines(status.lazyFiles)),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
+    ...section('Shelved', readinessLines(status)),
     ...section('Tracker', [trackerText(status)]),
     ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
     ...section('Problems', problemLines(problems, isVerbose)),
@@ -126,6 +127,13 @@ function headline({ status, health }: StatusReport, problems: readonly Problem[]
 function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
   const cluster = members === 1 ? 'no other host is in the cluster yet' : `with ${counted(members - 1, 'other host')}`;
   return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, running for ${formatDuration(uptimeMs)}, ${cluster}.`;
+}
+
+function readinessLines({ readiness }: DaemonStatus): string[] {
+  if (!readiness || readiness.snapshots === 0) return [];
+  const { snapshots, readySnapshots, storeBytes } = readiness;
+  const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
+  return [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
 }
 
 function trackerText({ tracker, nodeId }: DaemonStatus): string {

@@ -2,6 +2,7 @@
 import type { Limits, TransferSummary } from '@quarry/console';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
 import type { LazyFileSummary } from '@quarry/files';
+import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
@@ -174,6 +175,8 @@ export interface DaemonStatus {
   readonly limits: Limits;
   /** Changes by operators that are not in the configuration. */
   readonly control: ControlSummary;
+  /** Undefined on a node, and while a seeder counts for the first time. */
+  readonly readiness?: Readiness | undefined;
   /** Why this seeder has not stopped yet. Undefined: it was not told to stop. */
   readonly leaving: LeaveStatus | undefined;
 }

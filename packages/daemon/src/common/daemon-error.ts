@@ -23,8 +23,6 @@ type DaemonErrorCode =
   | 'DAEMON_NO_PEERS'
   /** The cluster has no compute hosts now. */
   | 'DAEMON_NO_NODES'
-  /** No prefetch plan has this name. */
-  | 'DAEMON_PLAN_NOT_FOUND'
   /** This daemon runs a rehearsal already. */
   | 'DAEMON_REHEARSAL_EXISTS'
   /** The store has no room for a requested public image. */

@@ -11,13 +11,12 @@ import {
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
+import type { PinService } from '@quarry/pins';
 import { createSemaphore, setRecent } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
-import type { Replicas } from './replicas.ts';
-import { pinReason, rulePinReason } from './store-budget.ts';
 
 interface ImageLifecycleDeps {
   readonly store: PackStore;
@@ -26,7 +25,7 @@ interface ImageLifecycleDeps {
   readonly hasLostRecords: () => boolean;
   readonly swarm: Pick<QuarrySwarm, 'findRecords' | 'findManifest' | 'publishTombstone'>;
   readonly trust: Trust;
-  readonly peerReplicas: Replicas;
+  readonly pins: Pick<PinService, 'endWith' | 'imagesOf'>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
   /** Whether this seeder serves the image now. It stays then, also without requests. */
@@ -76,7 +75,7 @@ export function createImageLifecycle(
   deps: ImageLifecycleDeps,
   options: ImageLifecycleOptions = { privateTtlMs: PRIVATE_TTL_MS },
 ): ImageLifecycle {
-  const { store, catalog, swarm, peerReplicas, logger, metrics } = deps;
+  const { store, catalog, swarm, pins, logger, metrics } = deps;
   const closing = new AbortController();
 
   /** Two deletions at once would each keep the packs that their images share. */
@@ -92,12 +91,9 @@ export function createImageLifecycle(
       (ref === image || record.ref === ref) && (which(record) || keys.some((key) => isOfImage(key)(record)));
     const deleted = records.filter(goes);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
-    for (const { manifest } of deleted) peerReplicas.forget(manifest);
-    if (deleted.length === records.length) {
-      sweeps.forget(image);
-      await store.unpin(rulePinReason(image)); // a rule keeps nothing that is gone
-      await store.unpin(pinReason(image));
-    }
+    const isWholeImage = deleted.length === records.length;
+    if (isWholeImage) sweeps.forget(image);
+    await pins.endWith(deleted, { isWholeImage });
     let [packs, bytes] = [0, 0];
     for (const one of new Set(deleted.map((record) => record.ref))) {
       const removed = await removeImage({ store, catalog }, one, { which: goes });
@@ -154,7 +150,7 @@ function createSweeps(
     privateTtlMs,
   }: Pick<ImageLifecycle, 'forget'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
 ) {
-  const { store, catalog, clock, logger } = deps;
+  const { catalog, pins, clock, logger } = deps;
   const requestedAtMs = new Map<ImageRef, number>();
   const startedWallMs = clock.wallMs();
   let cancel = (): void => {};
@@ -169,8 +165,8 @@ function createSweeps(
     try {
       for (const record of await Array.fromAsync(catalog.listRecords({ signal }), asImage)) {
         signal.throwIfAborted();
-        // Without its record, no deletion in Glance could reach the pinned chunks.
-        if (hasExpired(record) && !(await store.pins()).has(pinReason(record.ref))) await forget(record.ref, 'expired');
+        if (hasExpired(record) && !pins.imagesOf('operator', 'prefetch', 'shelve', 'drain').has(record.ref))
+          await forget(record.ref, 'expired');
       }
       if (deps.hasLostRecords()) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });

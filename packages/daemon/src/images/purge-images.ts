@@ -5,7 +5,6 @@ import type { AbortOptions } from '@quarry/runtime';
 import type { AffectedImages, PurgeReport, PurgeRequest } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { ImageLabels } from './image-names.ts';
-import { pinReason } from './store-budget.ts';
 
 interface PurgeDeps {
   readonly store: PackStore;
@@ -42,7 +41,6 @@ export async function purgeImages(
   let bytes = 0;
   for (const ref of images) {
     signal?.throwIfAborted();
-    await store.unpin(pinReason(ref));
     const removed = await forget(ref);
     packs += removed.packs;
     bytes += removed.bytes;

@@ -35,6 +35,8 @@ export function createStoreBudget(
     readonly clock: Clock;
     readonly logger: Logger;
     readonly readRoom: () => Promise<DiskRoom>;
+    /** See `PinService.giveWay`. */
+    readonly giveWay?: (allowedBytes: number) => Promise<void>;
     readonly storeLoss?: (() => AbortSignal) | undefined;
   },
   limits: StoreLimits,
@@ -52,6 +54,7 @@ export function createStoreBudget(
     const minFreeBytes = limits.minFree * room.totalBytes;
     let { freeBytes } = room;
     if (storedBytes > allowed) {
+      await deps.giveWay?.(allowed);
       const { evictedBytes, keptBytes, protectedBytes } = await store.evict(allowed);
       metrics.count('quarry_store_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
@@ -115,25 +118,4 @@ export function createStoreBudget(
 export async function readDiskRoom(directory: string): Promise<DiskRoom> {
   const { bavail, blocks, bsize } = await statfs(directory);
   return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
-}
-
-/** The store keeps each pin under a reason, so that pins of an operator and pins of a rule never remove each other. */
-export const OPERATOR_PIN = 'image:';
-export const RULE_PIN = 'policy:';
-/** A seeder keeps a guest view for the lazy file of a host. */
-export const HOST_PIN = 'host:';
-
-/** The reason of a pin that an operator made with `quarry pin`. */
-export function pinReason(image: string): string {
-  return `${OPERATOR_PIN}${image}`;
-}
-
-/** The reason of a pin that the rules in the section `[pins]` made. */
-export function rulePinReason(image: string): string {
-  return `${RULE_PIN}${image}`;
-}
-
-/** Whether an operator or a rule pinned the image. `pins` comes from the store. */
-export function isPinned(pins: ReadonlyMap<string, unknown>, image: string): boolean {
-  return pins.has(pinReason(image)) || pins.has(rulePinReason(image));
 }

@@ -63,6 +63,11 @@ export const coreMetrics = {
   quarry_paused: gauge('1 if an operator paused reads from Glance, otherwise 0.'),
   quarry_lazy_incomplete_files: gauge('Lazy files that are not complete. Their instances depend on the cluster.'),
   quarry_lazy_read_wait_seconds_total: counter('Time for which reads of lazy files have waited for other hosts.'),
+  quarry_pins: gauge('Pins on this host, by owner: operator, rule, prefetch, shelve, drain, lazy, rehearsal.', 'owner'),
+  quarry_incomplete_pins: gauge('Pins on this host whose download runs or has failed, by owner.', 'owner'),
+  quarry_shelved_snapshots: gauge('Snapshots of shelved instances that this seeder knows.'),
+  quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),
+  quarry_shelved_store_bytes: gauge('Bytes that would leave the store if all shelved instances were unshelved now.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
   quarry_audit_failures_total: counter(
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',

@@ -38,9 +38,9 @@ function hostOf({ config, operator }: Parts): LazyFilesHost {
   };
 }
 
-function imagesOf({ seederRefs, swarm, images, labels }: Parts): LazyImages {
+function imagesOf({ pinLazyView, swarm, images, labels }: Parts): LazyImages {
   return {
-    keep: (view) => seederRefs.keep(view),
+    keep: ({ record }) => pinLazyView(record),
     hasTombstone: (record) => swarm.hasTombstone(record),
     forget: ({ record, manifest }) => images.forget(record.ref, 'deleted', (other) => other.manifest === manifest.id),
     nameOf: (image) => labels.of(image).name,

@@ -1,6 +1,6 @@
 /** Answers the control calls of the core: status, images and the store. `control/control-api.ts` declares them. */
 import { digestBackend, imageRef } from '@quarry/content';
-import type { ImageRef, PackId } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import { dataProblems } from '@quarry/tracker';
 import { limitsOf, originBudgetOf } from '../common/call-types.ts';
@@ -13,14 +13,12 @@ import type { ControlRoute } from '../control/control-call.ts';
 import type { HealthCheck } from '../control/control-server.ts';
 import { fetchRoutes } from '../images/fetch-routes.ts';
 import { nameInOrigin } from '../images/image-names.ts';
-import { findLocalManifest, findLocalView, listImages } from '../images/list-images.ts';
+import { listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
-import { pinReason } from '../images/store-budget.ts';
 import { setFigures } from '../metrics/open-metrics.ts';
 import { version } from '../version.ts';
 import type { Core } from './node.ts';
 import type { Cluster } from './open-cluster.ts';
-import type { Disk } from './open-disk.ts';
 import type { Images } from './open-images.ts';
 
 export function coreRoutes(deps: Core): readonly ControlRoute[] {
@@ -52,6 +50,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
   return [
     routeOf(api.showStatus, async ({ signal }): Promise<DaemonStatus> => {
       const lazyFiles = await deps.lazyFiles.list({ signal });
+      const readiness = await deps.shelved.readiness();
       const figures = swarm.figures();
       const { transfer } = figures;
       const hosts = swarm.members();
@@ -79,6 +78,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         uptimeMs: clock.now() - startedMs,
         activity: activitySummary(deps),
         lazyFiles,
+        readiness,
         today: deps.history.totals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
         addresses: network.addresses(),
@@ -130,7 +130,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
 }
 
 function imageRoutes(deps: Core): readonly ControlRoute[] {
-  const { store, swarm, images, operator, seeding } = deps;
+  const { swarm, images, operator, seeding } = deps;
   const findImage = async (text: string, abortOptions: AbortOptions): Promise<ImageRef> => {
     const named = await deps.names.find(text, abortOptions);
     const image = imageRef(named === text ? await nameInOrigin(deps.origin, text, abortOptions) : named);
@@ -161,22 +161,6 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
       await deps.storeBudget.keep();
       deps.storeBudget.start();
       return report;
-    }),
-    routeOf(api.pinImage, async ({ args }) => {
-      const image = await findHere(textOf(args, 'image'));
-      const packs = await packsOf(deps, image);
-      await store.pin(packs, pinReason(image));
-      return { image, name: nameOf(image), packs: packs.length };
-    }),
-    routeOf(api.unpinImage, async ({ args }) => {
-      const image = await findHere(textOf(args, 'image'));
-      const packs = (await store.pins()).get(pinReason(image));
-      if (!packs)
-        throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `image ${JSON.stringify(image)} is not pinned on this host`, {
-          details: { image },
-        });
-      await store.unpin(pinReason(image));
-      return { image, name: nameOf(image), packs: packs.length };
     }),
     routeOf(api.purgeImages, async ({ args, signal }) => {
       if (args.isClusterWide === true && deps.self.role !== 'seeder')
@@ -237,17 +221,6 @@ function activitySummary({
     receivedBytesPerSecond: rates.rate('receivedBytes'),
     originBytesPerSecond: rates.rate('originEgressBytes'),
   };
-}
-
-/** The packs of an image and of its guest view. */
-async function packsOf({ catalog }: Disk, image: string): Promise<readonly PackId[]> {
-  const both = [await findLocalManifest(catalog, imageRef(image)), await findLocalView(catalog, imageRef(image))];
-  if (both.some(Boolean)) return [...new Set(both.flatMap((manifest) => manifest?.packs ?? []))];
-  throw new DaemonError(
-    'DAEMON_IMAGE_NOT_FOUND',
-    `this host has no image ${JSON.stringify(image)}. Download it first`,
-    { details: { image } },
-  );
 }
 
 /**

@@ -13,13 +13,13 @@ import { version } from '../version.ts';
 /** Names the version of Quarry that used the directory last. */
 const VERSION_FILE = 'last-version';
 /** The folders with state files that have a field `version`. */
-const STATE_FOLDERS = ['.', 'prefetch', 'watch'];
+const STATE_FOLDERS = ['.', 'watch'];
 const STATE_VERSION = 1;
 /**
  * The state that refers to packs or images in the store. Lazy files are not in this list: guests still read them, and
  * their state has its own record and manifest.
  */
-const STATE_OF_STORE = ['rehearsal.json', 'prefetch', 'watch'];
+const STATE_OF_STORE = ['watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 

@@ -4,22 +4,19 @@
  *   fetch-routes      the daemon's side of `quarry fetch`
  *   image-lifecycle   finds and deletes images
  *   offers            offers the images that this node has cut to the seeders
- *   replicas          images that this node keeps because a peer asked for it
- *   seeder-refs       asks the seeders to keep guest views for lazy files (`kept-views`)
  *   public-list       the images that clients without a token may read, with `content-versions` and `version-dates`
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
 import { isOfImage, publicDomain } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
-import { limitedOrigin } from '@quarry/download';
+import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
 import { shareBlocks } from '@quarry/runtime/linux';
 import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createContentVersions } from '../images/content-versions.ts';
-import { createReplicas } from '../images/replicas.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
@@ -33,9 +30,8 @@ import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 import { createPeerCheck, openSeeder } from './open-seeder.ts';
-import { openGuestViews } from './open-guest-views.ts';
-
-const DRAINING = { kind: 'refused', reason: 'this host takes no new images' } as const;
+import { connectPins } from './connect-pins.ts';
+import { connectShelved } from './connect-shelved.ts';
 
 /**
  * What this node knows of images and does with them: their origin, names and requests, and which it keeps for others.
@@ -46,7 +42,7 @@ export async function openImages(
   deps: Base & Disk & Cluster & { readonly operator: OperatorState },
   lifecycle: Lifecycle,
 ) {
-  const { config, self, swarm, history, operator, logger } = deps;
+  const { config, self, swarm, history, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images are public. */
   const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
@@ -55,29 +51,22 @@ export async function openImages(
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),
   );
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(deps.storeDirectory);
-  const storeBudget = createStoreBudget({ ...deps, readRoom }, config.store);
+  const giveWay = (allowedBytes: number): Promise<void> => pinning.pins.giveWay(allowedBytes);
+  const storeBudget = createStoreBudget({ ...deps, readRoom, giveWay }, config.store);
   lifecycle.onClose('the store budget', () => storeBudget.close());
   /** Evicts images after a download. Never rejects. */
   const stayWithinBudget = (): Promise<void> =>
     storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
-  const peerReplicas = createReplicas(
-    {
-      ...deps,
-      isSeeder: self.role === 'seeder',
-      freeBytes: () => storeBudget.freeBytes(),
-      stayWithinBudget,
-      fetchLog: history,
-    },
-    { maxBytes: config.images.heldMaxBytes },
-  );
-  lifecycle.onClose('images that are held for others', () => peerReplicas.close());
+  const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
+  const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
+  const pinning = await connectPins({ ...deps, freeBytes, stayWithinBudget, restored }, lifecycle);
+  const { pins } = pinning;
   const seededImages: SeededImages = { references: new Set(), isComplete: false };
   const isSeeded = (image: ImageRef): boolean => seededImages.references.values().some(({ ref }) => ref === image);
   const isSeeder = self.role === 'seeder';
-  const images = createImageLifecycle({ ...deps, peerReplicas, isSeeded, glance: isSeeder ? glance : undefined });
+  const images = createImageLifecycle({ ...deps, pins, isSeeded, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
-  const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
   const reading = { domain: publicDomain, isInPlace: config.origin.inPlace, hasPeers };
@@ -87,9 +76,6 @@ export async function openImages(
 
   swarm.handle({
     mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
-    onReplicate: (request) => (operator.summary().isDraining ? DRAINING : peerReplicas.replicate(request)),
-    replicaState: (manifest) => peerReplicas.state(manifest),
-    onRelease: (manifest, from) => peerReplicas.release(manifest, from),
     onTombstoned(ref, key, publishers) {
       const isMeant = (record: ImageRecord): boolean =>
         isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);
@@ -100,7 +86,8 @@ export async function openImages(
   });
 
   return {
-    ...(await openGuestViews({ ...deps, freeBytes, restored: () => seeder?.restorer.restored() ?? [] }, lifecycle)),
+    ...pinning,
+    shelved: connectShelved({ ...deps, ...pinning, glance, labels }, lifecycle),
     origin,
     originReads,
     seededImages,
@@ -112,7 +99,6 @@ export async function openImages(
     stayWithinBudget,
     shareBlocks,
     images,
-    peerReplicas,
     labels,
     /** These three are undefined on a node. */
     signing: seeder?.signing,
@@ -124,6 +110,7 @@ export async function openImages(
     noteRequested: (ref: ImageRef): void => {
       images.noteRequested(ref);
       demand.note(ref);
+      pins.noteRequested(ref);
     },
     seedSources: (what: readonly string[], { signal }: AbortOptions) =>
       seedSources(what, origin, { lifecycle, signal, skipped, guard }),

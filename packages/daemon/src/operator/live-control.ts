@@ -4,7 +4,7 @@
  */
 import type { Limits } from '@quarry/console';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
-import type { Trust } from '@quarry/download';
+import type { Evacuation } from '@quarry/pins';
 import type { LazyFiles } from '@quarry/files';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
@@ -21,7 +21,7 @@ import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
-import { createNodeDrain } from './drain-node.ts';
+import { affectedImages } from '../images/purge-images.ts';
 import { liveRoutes, othersAtSameHost } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
 import type { BannedPeers, OperatorState, SavedState, SettingFile } from './operator-state.ts';
@@ -36,7 +36,7 @@ export function openLiveControl(deps: {
   readonly swarm: QuarrySwarm;
   readonly network: Pick<Network, 'addresses' | 'peers'>;
   readonly trustsPeer: (peer: string) => boolean;
-  readonly trust: Trust;
+  readonly evacuation: Evacuation;
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
@@ -71,7 +71,14 @@ export function openLiveControl(deps: {
     ...operator,
     live,
     swarm,
-    drain: createNodeDrain(deps),
+    async previewDrain(options) {
+      return await affectedImages(deps, await deps.evacuation.findSolePacks(options), options);
+    },
+    async drain(options) {
+      const progress = await deps.evacuation.round(options);
+      const lazyFiles = await deps.lazyFiles.list(options);
+      return { isSafe: progress.solePacks === 0 && lazyFiles.length === 0, ...progress, lazyFiles };
+    },
     findPeer,
     logger,
   });

@@ -1,16 +1,22 @@
 import type { Limits } from '@quarry/console';
 import { parsePeerId } from '@quarry/network';
-import type { AbortOptions, Logger } from '@quarry/runtime';
+import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';
 import type { Member, SettingChange } from '@quarry/tracker';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import type { BannedPeer, ClusterReport, ControlSummary, LimitsChange } from '../common/call-types.ts';
+import type {
+  AffectedImages,
+  BannedPeer,
+  ClusterReport,
+  ControlSummary,
+  DrainSummary,
+  LimitsChange,
+} from '../common/call-types.ts';
 import * as api from '../control/control-api.ts';
 import type { StateFile } from '../common/state-file.ts';
 import { limitOf, routeOf, textOf } from '../control/control-call.ts';
 import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { NodeDrain } from './drain-node.ts';
 import { summaryOf } from './operator-state.ts';
 import type { BannedPeers, SavedState, SettingFile } from './operator-state.ts';
 
@@ -33,7 +39,10 @@ interface LiveRoutesDeps {
   readonly banned: BannedPeers;
   readonly logger: Logger;
   readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting' | 'members' | 'tracker'>;
-  readonly drain: NodeDrain;
+  /** The images with chunks that no seeder has. */
+  readonly previewDrain: (options: Abortable) => Promise<AffectedImages>;
+  /** See `Evacuation.round`. */
+  readonly drain: (options: Abortable & { readonly isAnew: boolean }) => Promise<DrainSummary>;
   /** Returns the peer id of the host that an operator means. */
   readonly findPeer: (host: string) => string;
 }
@@ -88,12 +97,12 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     routeOf(api.resume, ({ note }) => setPaused(false, note)),
     routeOf(api.drain, async ({ note, signal }) => {
       await setState({ isDraining: true }, note, 'draining: this host takes no new images');
-      return await drain.round({ signal, isAnew: true });
+      return await drain({ signal, isAnew: true });
     }),
-    routeOf(api.previewDrain, ({ signal }) => drain.preview({ signal })),
+    routeOf(api.previewDrain, ({ signal }) => deps.previewDrain({ signal })),
     routeOf(api.continueDrain, async ({ signal }) => {
       if (!summary().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not being drained');
-      return await drain.round({ signal });
+      return await drain({ signal, isAnew: false });
     }),
     routeOf(api.undrain, ({ note }) => setState({ isDraining: false }, note, 'this host takes new images again')),
     routeOf(api.lock, async ({ args, signal, note }) => {

@@ -1,12 +1,13 @@
 // When a host deletes images by itself. Runs with a virtual clock.
-import { domain, imageRef, manifestId, packId, publicDomain, signImageRecord } from '@quarry/content';
+import { domain, imageRef, manifestId, publicDomain, signImageRecord } from '@quarry/content';
 import type { ImageKey, ImageRecord } from '@quarry/content';
+import { sampleManifest } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
-import { pinReason } from '../../src/images/store-budget.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
+import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
 
 const HOUR_MS = 3_600_000;
@@ -25,8 +26,11 @@ test('a private image expires without requests, unless it is pinned, or this see
   for (const key of [unused, requested, listed]) await catalog.putRecord(await recordOf(key));
   await catalog.putRecord(await recordOf(open, publicDomain));
   const [store, pinned] = [createMemoryPackStore(), keyOf(6)];
-  await catalog.putRecord(await recordOf(pinned));
-  await store.pin([packId('cd'.repeat(32))], pinReason(pinned.ref));
+  const manifest = sampleManifest(1);
+  await catalog.putManifest(manifest);
+  await catalog.putRecord({ ...(await recordOf(pinned)), manifest: manifest.id });
+  const pins = await openLocalPins({ store, catalog });
+  await pins.pinLocal({ owner: 'operator', image: pinned.ref, manifest: manifest.id });
   const images = createImageLifecycle(
     {
       clock,
@@ -38,7 +42,7 @@ test('a private image expires without requests, unless it is pinned, or this see
       hasLostRecords: () => false,
       glance: undefined,
       swarm: {} as never,
-      peerReplicas: { forget() {} } as never,
+      pins,
       isSeeded: (ref) => ref === listed.ref,
     },
     { privateTtlMs: 3 * HOUR_MS },

@@ -8,7 +8,6 @@ import { expect, test } from 'vitest';
 import { createImageLabels } from '../../src/images/image-names.ts';
 import { listImages } from '../../src/images/list-images.ts';
 import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
-import { pinReason } from '../../src/images/store-budget.ts';
 import { createSigner } from '../support/signer.ts';
 
 const ref = imageRef('private');
@@ -36,7 +35,8 @@ function node() {
       await clock.advance(1);
     },
     localBytes: async (): Promise<number | undefined> => {
-      const deps = { store, catalog, signer, labels, trust: { publishers: [] }, peerOfKey: () => 'peer' };
+      const pins = { imagesOf: () => new Set<ImageRef>() };
+      const deps = { store, catalog, signer, labels, pins, trust: { publishers: [] }, peerOfKey: () => 'peer' };
       const listed = await listImages({ ...deps, listRecords: async () => [], demand: { perDay: () => 0 } }, {});
       return listed[0]?.localBytes;
     },
@@ -70,13 +70,9 @@ test('chunks count when the latest record is of another host', async () => {
   expect(await localBytes()).toBe(MIB);
 });
 
-test('a purge leaves no chunk of a record that was replaced, also of a pinned image', async () => {
+test('a purge leaves no chunk of a record that was replaced', async () => {
   const { store, read, purge, preview } = node();
   await read(bytes);
-  await store.pin(
-    Array.from(store.inventory(), ({ pack }) => pack),
-    pinReason(ref),
-  );
   expect(await preview()).toEqual({ images: [{ image: ref, name: ref, bytes: MIB }], bytes: MIB });
   await read(createSeededRandom(2).bytes(MIB));
   expect(store.usage().presentBytes).toBe(2 * MIB);

@@ -1,19 +1,19 @@
 // For operators and for deletions, a guest view is a part of its image.
 import { isOfImage, domain, guestViewRef, imageRef } from '@quarry/content';
-import type { ImageKey, ImageRecord, Origin } from '@quarry/content';
+import type { ImageKey, ImageRecord, ManifestId, Origin } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { createPinService } from '../../src/features/pins/pin-service.ts';
+import { createPinRules } from '../../src/features/pins/pin-rules.ts';
 import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageLabels } from '../../src/images/image-names.ts';
 import { listImages } from '../../src/images/list-images.ts';
 import { withoutViewNames } from '../../src/images/openstack-files.ts';
 import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
-import { pinReason, rulePinReason } from '../../src/images/store-budget.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createGlanceCheck } from '../../src/node/image-sources.ts';
+import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
 import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
 
@@ -28,6 +28,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
     store,
     catalog,
     clock,
+    pins: await openLocalPins({ store, catalog }),
     signer: createSigner(),
     logger: silentLogger,
     metrics: createMetrics(),
@@ -42,7 +43,6 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
       hasLostRecords: () => false,
       trust: { publishers: [] },
       swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
-      peerReplicas: { forget() {} } as never,
     },
     { privateTtlMs: 3 * HOUR_MS },
   );
@@ -50,7 +50,8 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
   for (const part of parts) await publish(host, 1, part);
   const packs = () => Array.from(store.inventory(), ({ pack }) => pack).sort();
   const left = async () => [(await Array.fromAsync(catalog.listRecords())).length, packs().length];
-  return { ...host, images, tombstoned, packs, left };
+  const pinByHand = () => host.pins.pinLocal({ owner: 'operator', image: ref, manifest: 'any' as ManifestId });
+  return { ...host, images, tombstoned, packs, left, pinByHand };
 }
 
 describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', (parts) => {
@@ -58,7 +59,7 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
 
   test('deletes the view with its image despite a pin, but not with another image of the same id', async () => {
     const host = await hostWith(parts);
-    await host.store.pin(host.packs(), pinReason(ref));
+    await host.pinByHand();
     await host.images.forget(ref, 'deleted', isOfImage(sourceKey(2)));
     expect(await host.left()).toEqual(all);
     await host.images.forget(ref, 'deleted', isOfImage(key));
@@ -83,12 +84,12 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
     expect(await listImages({ ...host, ...others }, {})).toMatchObject([
       { image: ref, imageBytes: 1000, guestViewBytes: VIEW_CHUNKS * 65_536 },
     ]);
-    await createPinService(
+    await createPinRules(
       { ...host, metrics: { set() {} } },
       { names: ['*'], tags: [], top: 0, minPerDay: null, maxBytes: 2 ** 30 },
     ).apply({});
-    const pins = Array.from(await host.store.pins(), ([reason, packs]) => [reason, packs.toSorted()]);
-    expect(pins).toEqual([[rulePinReason(ref), host.packs()]]);
+    const pins = Array.from(await host.store.pins(), ([, packs]) => packs.toSorted());
+    expect(pins).toEqual([host.packs()]);
     expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);
     const deps = {
       ...host,
@@ -102,7 +103,7 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
 
 test('deleting only the view keeps the image and its pin', async () => {
   const host = await hostWith(['image']);
-  await host.store.pin(host.packs(), pinReason(ref));
+  await host.pinByHand();
   await publish(host, 1, 'view');
   await host.images.forget(guestViewRef(ref), 'swept');
   expect([await host.left(), (await host.store.pins()).size]).toEqual([[1, 1], 1]);

@@ -79,7 +79,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     figures: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
     async start(given) {
       handlers = given;
-      const stops = [...serveBlobs(context, local, given), ...serveSeederCalls(context, given)];
+      const stops = [...serveBlobs(context, local, given), serveSeederCalls(context, given)];
       for (const stop of stops) closing.signal.addEventListener('abort', stop);
       await local.follow(deps.catalog, closing.signal);
     },

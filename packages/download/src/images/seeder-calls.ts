@@ -1,4 +1,4 @@
-/** Both halves of the calls in `sign-messages.ts`. */
+/** Both halves of the call in `sign-messages.ts`. */
 import { asImage, digestHex, imageKeyOf } from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -9,9 +9,10 @@ import type { ImagesContext } from './context.ts';
 import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
 import type { ImageHandlers, SeederCalls } from './images-port.ts';
 import { topicsOf } from './records.ts';
-import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, noSourceReport, signAnswer, signRequest } from './sign-messages.ts';
-import { uploadReport } from './sign-messages.ts';
+import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, seederRequest, signAnswer } from './sign-messages.ts';
+import type { SeederRequest } from './sign-messages.ts';
 
+const CALL_NAME = 'images/seeder';
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
 /** Minimum time between two reports that a manifest has no source. */
@@ -28,11 +29,14 @@ export function createSeederCalls(
   const reported = createExpiringMap<string, true>(clock, { keepMs: REPORT_EVERY_MS, maxWeight: 1024 });
   closing.addEventListener('abort', reported.clear);
 
-  const call = async (peer: PeerId, name: string, bytes: Uint8Array, { signal }: Abortable): Promise<Uint8Array> => {
+  const call = async (peer: PeerId, request: SeederRequest, { signal }: Abortable): Promise<Uint8Array> => {
     // A slow dial continues, so that the next request finds a connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     await unlessAborted(dialled, { signal });
-    return await network.call(peer, `images/${name}`, bytes, { maxBytes: MAX_SIGN_MESSAGE_BYTES, signal });
+    return await network.call(peer, CALL_NAME, seederRequest.encode(request), {
+      maxBytes: MAX_SIGN_MESSAGE_BYTES,
+      signal,
+    });
   };
 
   const seedersFor = (ref: ImageRef): PeerId[] => {
@@ -47,13 +51,13 @@ export function createSeederCalls(
     const signal = options.signal ? AbortSignal.any([options.signal, closing]) : closing;
     const own = seeder === network.peerId ? ownHandlers() : undefined;
     if (own) return await own.onSignRequest(request, { peer: seeder, signal });
-    return signAnswer.decode(await call(seeder, 'sign', signRequest.encode(request), { signal }));
+    return signAnswer.decode(await call(seeder, { sign: request }, { signal }));
   };
 
   const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
-  const report = (ref: ImageRef, name: string, bytes: Uint8Array): void => {
+  const report = (ref: ImageRef, request: SeederRequest): void => {
     for (const seeder of seedersFor(ref).filter((peer) => peer !== network.peerId))
-      call(seeder, name, bytes, { signal: closing }).catch(logFailure);
+      call(seeder, request, { signal: closing }).catch(logFailure);
   };
 
   const requestBlob = <T>(peer: PeerId, blob: Blob<T>, { signal }: Abortable): Promise<T | undefined> => {
@@ -77,9 +81,9 @@ export function createSeederCalls(
       const [first] = seedersFor(image.ref);
       // A seeder that has lost the image reads it again.
       if (key && first) askSeeder(first, { kind: 'await', key }, { signal: closing }).catch(logFailure);
-      report(image.ref, 'no-source', noSourceReport.encode({ record }));
+      report(image.ref, { noSource: record });
     },
-    reportUpload: (ref) => report(ref, 'upload', uploadReport.encode({ ref })),
+    reportUpload: (ref) => report(ref, { upload: ref }),
     requestManifest: (peer, record, options) =>
       requestBlob(peer, manifestBlob(record, topicsOf(record)[0] ?? '', network.peerId), options),
     requestDescriptor: (peer, pack, { secret, signal }) =>
@@ -87,34 +91,21 @@ export function createSeederCalls(
   };
 }
 
-/** Answers the calls of hosts. Returns the functions that remove the handlers. */
-export function serveSeederCalls(context: ImagesContext, handlers: ImageHandlers): (() => void)[] {
+/** Answers the calls of hosts. Returns the function that removes the handler. */
+export function serveSeederCalls(context: ImagesContext, handlers: ImageHandlers): () => void {
   const { network, tombstones } = context;
   const admits = createRequestLimit(context.clock, REQUEST_LIMIT);
-  const admit = (peer: PeerId): void => {
+  return network.handle(CALL_NAME, { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
     if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-  };
-  const limit = { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES };
-  return [
-    network.handle('images/sign', limit, async ({ peer, bytes, signal }) => {
-      admit(peer);
-      const answer = await handlers.onSignRequest(signRequest.decode(bytes), { peer, signal });
-      const reason = answer.reason
-        .replaceAll(/\p{Cc}/gu, ' ')
-        .slice(0, MAX_REASON_LENGTH)
-        .toWellFormed();
-      return signAnswer.encode({ ...answer, reason });
-    }),
-    network.handle('images/upload', limit, async ({ peer, bytes }) => {
-      admit(peer);
-      handlers.onUpload(uploadReport.decode(bytes).ref);
-      return new Uint8Array();
-    }),
-    network.handle('images/no-source', limit, async ({ peer, bytes }) => {
-      admit(peer);
-      const { record } = noSourceReport.decode(bytes);
-      if (context.isTrusted(record) && !tombstones.covers(record)) handlers.onNoSource(record, peer);
-      return new Uint8Array();
-    }),
-  ];
+    const { sign, upload, noSource } = seederRequest.decode(bytes);
+    if (upload !== undefined) handlers.onUpload(upload);
+    if (noSource && context.isTrusted(noSource) && !tombstones.covers(noSource)) handlers.onNoSource(noSource, peer);
+    if (!sign) return new Uint8Array();
+    const answer = await handlers.onSignRequest(sign, { peer, signal });
+    const reason = answer.reason
+      .replaceAll(/\p{Cc}/gu, ' ')
+      .slice(0, MAX_REASON_LENGTH)
+      .toWellFormed();
+    return signAnswer.encode({ ...answer, reason });
+  });
 }

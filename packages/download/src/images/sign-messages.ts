@@ -1,4 +1,4 @@
-/** The calls with which a host turns to a seeder. Only trusted seeders get them, because they contain image keys. */
+/** The call with which a host turns to a seeder. Only trusted seeders get it, because it contains image keys. */
 import { decodeImageKey, encodeImageKey, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
@@ -32,7 +32,7 @@ export interface SignAnswer {
 
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
-export const signRequest: Message<SignRequest> = pb.message<SignRequest>('SignRequest', {
+const signRequest = pb.message<SignRequest>('SignRequest', {
   kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
@@ -44,12 +44,19 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   workedBytes: [3, pb.uint()],
 });
 
-/** A signed record for whose chunks a host finds no source. The answer is empty. */
-export const noSourceReport: Message<{ readonly record: ImageRecord }> = pb.message('NoSourceReport', {
-  record: [1, signedRecord],
-});
+/** The call `images/seeder`. The answer is a `SignAnswer` if the request has `sign`, and otherwise empty. */
+export interface SeederRequest {
+  readonly sign?: SignRequest | undefined;
+  /** An image that the host is cutting, and will offer. Its size and hash are not known yet. */
+  readonly upload?: ImageRef | undefined;
+  /** A signed record for whose chunks the host finds no source. */
+  readonly noSource?: ImageRecord | undefined;
+}
 
 const ref = pb.mapped<ImageRef, string>(pb.text(255), { encode: String, decode: imageRef });
 
-/** An image that a host is cutting, and will offer. Its size and hash are not known yet. The answer is empty. */
-export const uploadReport: Message<{ readonly ref: ImageRef }> = pb.message('UploadReport', { ref: [1, ref] });
+export const seederRequest: Message<SeederRequest> = pb.message<SeederRequest>('SeederRequest', {
+  sign: [1, pb.optional(signRequest)],
+  upload: [2, pb.optional(ref)],
+  noSource: [3, pb.optional(signedRecord)],
+});

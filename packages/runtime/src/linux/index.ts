@@ -1,6 +1,5 @@
 /** System calls of Linux that Node lacks. The native module is loaded with the first call. */
 export type { TypeObject } from 'koffi';
 export { callLibc, native } from './libc.ts';
-export { punchHole } from './punch-hole.ts';
 export { shareBlocks } from './share-blocks.ts';
 export { tryLock } from './try-lock.ts';

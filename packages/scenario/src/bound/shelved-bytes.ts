@@ -10,7 +10,7 @@ export interface ShelvedBytes {
   readonly originalBytes: number;
   /** The needed data that the shelving hosts have kept. */
   readonly changedBytes: number;
-  /** The part of `changedBytes` that only dead hosts have. */
+  /** The part of `changedBytes` that dead hosts have shelved. Real daemons have a second copy of it; the simulator has none. */
   readonly lostBytes: number;
   /** The promise: 1.05 copies of the original and of the lost bytes, and 2 % of the other changed bytes. */
   readonly allowedBytes: number;
@@ -47,12 +47,12 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
 /** Compares the bytes that have left the store, including messages, with the promise. */
 export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
   const { originalBytes, changedBytes, lostBytes, allowedBytes } = shelved;
-  const lost = lostBytes > 0 ? `, the ${formatBytes(lostBytes)} of dead hosts` : '';
-  const percent = ((100 * (storeBytes - originalBytes - lostBytes)) / changedBytes).toFixed(2);
+  const percentOf = (bytes: number): string => `${((100 * (storeBytes - originalBytes)) / bytes).toFixed(2)} %`;
+  const lost = lostBytes > 0 ? `, which is ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} of dead hosts` : '';
   const verdict = storeBytes <= allowedBytes ? 'within' : 'MORE than';
   return (
     `the store sent ${formatBytes(storeBytes)}, ${verdict} the allowed ${formatBytes(allowedBytes)}: ` +
-    `one copy of the original (${formatBytes(originalBytes)})${lost}, ` +
-    `and ${percent} % of the ${formatBytes(changedBytes)} that guests have changed`
+    `one copy of the original (${formatBytes(originalBytes)}), ` +
+    `and ${percentOf(changedBytes)} of the ${formatBytes(changedBytes)} that guests have changed${lost}`
   );
 }

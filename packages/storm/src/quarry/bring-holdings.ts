@@ -1,5 +1,5 @@
 import { limits } from '@quarry/content';
-import { showStatus, startPrefetch } from '@quarry/daemon';
+import { showPins, showStatus, startPrefetch } from '@quarry/daemon';
 import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Stage } from '../contestant.ts';
 import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts';
@@ -18,6 +18,9 @@ const HOSTS_AT_ONCE = 4;
 const IMAGES_PER_PREFETCH = 32;
 const POLL_MS = 200;
 const PRESENT_WITHIN_MS = 30_000;
+/** Each poll asks all hosts. */
+const COPIES_POLL_MS = 2000;
+const COPIES_WITHIN_MS = 600_000;
 
 /**
  * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result.
@@ -38,13 +41,41 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
     cluster.seeders.map((seeder) => awaitLogged(stage, seeder, { message: 'image seeded', ids: shelved })),
   );
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
+  const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
+  const copiedBytes = await awaitCopies(stage, cluster, shelvers);
   if (plan.reads.length > 0) note('reading parts of images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(stage, ofHost), { signal })));
   if (storm.holdings.length === 0) return;
   await Promise.all(
-    storm.hosts.map((_, host) => slots.run(() => checkStored(stage, nodeOf(cluster, host), host), { signal })),
+    storm.hosts.map((_, host) =>
+      slots.run(() => checkStored(stage, nodeOf(cluster, host), host, copiedBytes), { signal }),
+    ),
   );
+}
+
+/**
+ * Waits until a second host has each shelved snapshot, as it has in a cloud long before the unshelve. `shelvers` has
+ * the peer id of the first host for each image id. Resolves to the size of the second copies by peer id.
+ */
+async function awaitCopies(
+  { storm, clock, signal, note }: Stage,
+  cluster: StormCluster,
+  shelvers: ReadonlyMap<string, string>,
+): Promise<ReadonlyMap<string, number>> {
+  const copiedBytes = new Map<string, number>();
+  if (shelvers.size === 0 || storm.hosts.length < 2) return copiedBytes;
+  await pollUntilSolved({ clock, signal }, { everyMs: COPIES_POLL_MS, limitMs: COPIES_WITHIN_MS }, async () => {
+    const { pins } = await seederOf(cluster).client.call(showPins, {}, { signal });
+    const complete = pins.filter(({ owner, state }) => owner === 'shelve' && state === 'complete');
+    const copies = complete.filter(({ image, host }) => shelvers.get(image) !== host);
+    if (copies.length < shelvers.size)
+      return `only ${copies.length} of ${shelvers.size} snapshots are on a second host`;
+    for (const { host, presentBytes } of copies) copiedBytes.set(host, (copiedBytes.get(host) ?? 0) + presentBytes);
+    return undefined;
+  });
+  note('each snapshot is on a second host');
+  return copiedBytes;
 }
 
 /** Uploads an image through the gateway of the host, as Nova does. Returns its id in Glance. */
@@ -96,9 +127,14 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
 }
 
 /** A node stores chunks shortly after it has sent them to the client. */
-async function checkStored({ storm, clock, signal }: Stage, node: ClusterDaemon, host: number): Promise<void> {
+async function checkStored(
+  { storm, clock, signal }: Stage,
+  node: ClusterDaemon,
+  host: number,
+  copiedBytes: ReadonlyMap<string, number>,
+): Promise<void> {
   const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
-  const wantedBytes = chunks * limits.fixedChunkBytes;
+  const wantedBytes = chunks * limits.fixedChunkBytes + (copiedBytes.get(node.nodeId) ?? 0);
   // The storm counts all tables of a qcow2 file, but a node does not store those that are empty or equal.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {

@@ -163,6 +163,21 @@ export function referenceLaws({ open }: Laws): void {
     expect(await store.evict(0)).toMatchObject({ evictedPacks: 0 });
   });
 
+  test('a weakly pinned pack is evicted last and not by its name, and can be discarded', async () => {
+    const store = await open();
+    const weak = await addWhole(store, { seed: 1 });
+    const { id } = weak.descriptor;
+    await store.pin([id], 'copy', { isWeak: true });
+    await addWhole(store, { seed: 2 });
+    expect(await store.evict(0, { only: new Set([id]) })).toMatchObject({ evictedPacks: 0 });
+    await store.evict(weak.bytes.length);
+    expect(knownIds(store)).toEqual([id]);
+    expect(store.evictable(0)).toEqual([id]);
+    expect(await store.evict(0)).toMatchObject({ evictedPacks: 1 });
+    await addWhole(store, { seed: 1 });
+    expect(await store.discard([id])).toMatchObject({ removedPacks: [id] });
+  });
+
   test('what cannot be evicted is passed over, and others go in its stead', async () => {
     const store = await open();
     const oldest = await addWhole(store, { seed: 1 });

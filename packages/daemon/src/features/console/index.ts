@@ -51,7 +51,9 @@ async function open(node: Node): Promise<void> {
     isPaused: operator.summary().isPaused,
     limits: limitsOf(swarm.rates()),
   }));
-  node.serve(query(summaryPaths.overview), (request) => show('overview', request));
+  node.serve(query(summaryPaths.overview), async (request) => {
+    return { ...(await show('overview', request)), shelved: await node.shelved.readiness() };
+  });
   node.serve(query(summaryPaths.cluster), async (request) => cluster(await show('hosts', request)));
   node.serve(query(summaryPaths.transfers), async (request) => withHosts(await show('transfers', request)));
   node.serve(query(summaryPaths.clusterFetches), async (request) => {

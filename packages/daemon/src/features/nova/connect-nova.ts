@@ -11,7 +11,6 @@ import { trustHostAuthorities } from '@quarry/runtime';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
-import { isPinned } from '../../images/store-budget.ts';
 import type { Node } from '../../node/node.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
 
@@ -52,11 +51,11 @@ export async function connectNova(node: NovaNode): Promise<void> {
 
 /** An operator brings an image to a host so that its first boot needs no network. */
 async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifest): Promise<boolean> {
-  const { store, catalog, peerReplicas } = node;
+  const { store, catalog, pins } = node;
   const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
   const manifest = await findLocalManifest(catalog, ref);
   if (!manifest || !isHere(manifest) || isHere(view)) return false;
-  return peerReplicas.state(manifest.id) !== undefined || isPinned(await store.pins(), ref);
+  return pins.imagesOf('operator', 'rule', 'prefetch').has(ref);
 }
 
 function observerOf({ labels, noteRequested, fetchLog, metrics, logger }: NovaNode): PreparerObserver {

@@ -6,7 +6,6 @@
 import type { Limits } from '@quarry/console';
 import type { Role } from '@quarry/tracker';
 import { work } from '../../control/control-call.ts';
-import type { PlanTask } from '../../images/run-prefetch-plan.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
@@ -16,7 +15,9 @@ export const metrics = {
 };
 
 /** Resolves when the hosts have removed the data again. The rehearsal is cancelled if the client goes away. */
-export const startRehearsal = work<Rehearsed, { unshelves: readonly RehearsedUnshelve[] }>('/v1/rehearse');
+export const startRehearsal = work<Rehearsed, { unshelves: readonly RehearsedUnshelve[]; deadlineMs: number }>(
+  '/v1/rehearse',
+);
 /** Resolves when the rehearsal has ended. */
 export const cancelRehearsal = work<{ readonly wasRunning: boolean }>('/v1/rehearse/cancel');
 
@@ -40,8 +41,13 @@ export interface Rehearsed {
   readonly unconfirmed: readonly string[];
 }
 
-/** `reason` is the main reason for the time or for the failure, as in `quarry explain`. */
-export interface DownloadResult extends Pick<PlanTask, 'image' | 'peer' | 'state' | 'reason'> {
+export interface DownloadResult {
+  readonly image: string;
+  readonly peer: string;
+  /** `late`: the deadline has passed. */
+  readonly state: 'complete' | 'failed' | 'refused' | 'unreachable' | 'cancelled' | 'late';
+  /** The main reason for the time or for the failure, as in `quarry explain`. */
+  readonly reason: string | undefined;
   /** Seconds after the start of the rehearsal. Null: the download is not complete. */
   readonly endSeconds: number | null;
 }

@@ -53,35 +53,27 @@ export const plan: Feature<{}, typeof metrics> = {
   },
 };
 
-/** Each daemon has both halves of a rehearsal. */
 async function openRehearsals(node: Node<{}, typeof metrics>): Promise<void> {
-  const { swarm, images, names } = node;
-  const { createRehearsingHost } = await import('./rehearsing-host.ts');
-  const { createRehearsals } = await import('./rehearsals.ts');
-  const { close, ...handlers } = createRehearsingHost({
-    ...node,
-    freeBytes: () => node.storeBudget.freeBytes(),
-    received: () => swarm.figures().fetcher.receivedBySource,
-    acceptsImages: () => node.role === 'node' && !node.operator.summary().isDraining,
-  });
-  swarm.handle(handlers);
+  const { images, names } = node;
+  const { createRehearsals } = await import('./serve-rehearsals.ts');
   const rehearsals = createRehearsals({
     ...node,
     find: async (image, abortOptions) => await images.find(await names.find(image, abortOptions), abortOptions),
   });
-  node.onClose(async () => void (await Promise.all([rehearsals.cancel(), close()])));
-  node.serve(startRehearsal, ({ args, ...options }) => rehearsals.run(args.unshelves, options));
+  node.onClose(async () => void (await rehearsals.cancel()));
+  node.serve(startRehearsal, ({ args, ...options }) => rehearsals.run(args, options));
   node.serve(cancelRehearsal, () => rehearsals.cancel());
 }
 
-/** Nova names the snapshot of a shelved instance like this. Without Glance, the images of this host are listed. */
+/** Without Glance, the images of this host are listed. */
 async function findShelved(
   { glance, catalog, labels }: Pick<Node, 'glance' | 'catalog' | 'labels'>,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
+  const { isShelvedName } = await import('@quarry/pins');
   const ids = new Set<string>();
   for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
-    if (('name' in image ? image : labels.of(image.ref)).name.endsWith('-shelved')) ids.add(image.ref);
+    if (isShelvedName(('name' in image ? image : labels.of(image.ref)).name)) ids.add(image.ref);
   if (ids.size > 0) return [...ids].sort();
   throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no image is called "*-shelved". Run the command on a seeder');
 }
@@ -115,7 +107,10 @@ function addCommands(cli: Cli): void {
         'after',
         examples(`quarry ${name} --shelved --hosts 20`, `quarry ${name} --images debian-12 --all-zones`) + about,
       );
-    if (name === 'rehearse') command.option('--cancel', 'Stop the rehearsal that runs');
+    if (name === 'rehearse')
+      command
+        .option('--deadline <duration>', 'Stop the rehearsal after this time', '1h')
+        .option('--cancel', 'Stop the rehearsal that runs');
     cli.run(command, async (session, flags: PlanFlags, args) => {
       const { runPlan, rehearse } = await import('./run-plan.ts');
       await (name === 'plan' ? runPlan : rehearse)(session, flags, args);

@@ -4,7 +4,7 @@ import { text as textOf } from 'node:stream/consumers';
 import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
 import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
-import { CliError } from '../../cli/cli-error.ts';
+import { CliError, durationOption } from '../../cli/cli-error.ts';
 import type { Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { cancelRehearsal, gatherFacts, startRehearsal } from './api.ts';
@@ -21,6 +21,7 @@ import { rehearsalText, reportOf } from './rehearsal-report.ts';
 export interface PlanFlags extends BatchFlags {
   readonly file?: string;
   readonly cancel?: boolean;
+  readonly deadline?: string;
   readonly link?: number;
   readonly originLink?: number;
   readonly zoneLink?: number;
@@ -40,11 +41,12 @@ export async function rehearse(session: Session, options: PlanFlags, args: reado
     return await print(await send(cancelRehearsal), ({ wasRunning }) =>
       wasRunning ? 'The rehearsal was cancelled.' : 'No rehearsal runs.',
     );
+  const deadlineMs = durationOption('--deadline', options.deadline ?? '');
   const plan = await forecast(session, options, args);
   terminal.note(`Forecast: ${expectedWords(plan)}. The hosts download now; Ctrl-C stops them.`);
   const unshelves = plan.unshelves.map(({ image, peer, atSeconds }) => ({ image, peer, atMs: atSeconds * 1000 }));
   session.stopLater(CANCEL_MS);
-  const result = await send(startRehearsal, { unshelves }).catch(async (error: unknown) => {
+  const result = await send(startRehearsal, { unshelves, deadlineMs }).catch(async (error: unknown) => {
     // The daemon has noticed the lost connection. This call only waits until the hosts are as they were.
     if (signal.aborted) await send(cancelRehearsal, {}, { signal: undefined }).catch(() => {});
     throw error;

@@ -1,99 +1,49 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { summaryPaths } from '@quarry/console';
-import type { Progress } from '../../common/call-types.ts';
+import type { PinTask, PrefetchTargets } from '@quarry/pins';
 import { query, work } from '../../control/control-call.ts';
-import type { PrefetchTargets } from '../../images/choose-targets.ts';
-import type { PlanTask } from '../../images/run-prefetch-plan.ts';
-import { counter, gauge } from '../../metrics/core-metrics.ts';
+import { counter } from '../../metrics/core-metrics.ts';
 
 export const metrics = {
-  quarry_prefetch_plans_total: counter('Prefetches that ended, by result: complete, incomplete, cancelled.', 'result'),
-  quarry_prefetch_open_tasks: gauge('Image copies that running prefetches still wait for.'),
+  quarry_prefetches_total: counter('Prefetches that were awaited, by result: complete, incomplete.', 'result'),
 };
 
-/** Resolves when the plan has ended, or with `watch: false` as soon as it is saved. */
+/** Resolves when the copies have ended, or with `watch: false` as soon as each host has answered. */
 export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: boolean | undefined }>('/v1/prefetch');
-/** Latest first. */
-export const listPrefetches = query<readonly PrefetchSummary[]>('/v1/prefetch/plans');
-/** `rest` is the id of the plan. */
-export const showPrefetch = query<PrefetchReport, { rest: string }>('/v1/prefetch/plan/*');
-/** Like `showPrefetch`, but resolves when the plan has ended. */
-export const watchPrefetch = work<PrefetchReport, { rest: string }>('/v1/prefetch/watch/*', {
-  method: 'GET',
-  role: 'view',
-});
+/** Ends the pins of earlier prefetches. Resolves to the peer ids of the hosts that have not confirmed that. */
+export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, PrefetchRequest>('/v1/prefetch/remove');
 /** `rest` is the id of an image. The result is that of `Coverage.copies`. */
 export const showCopies = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
-export const cancelPrefetch = work<PrefetchReport, { id: string }>('/v1/prefetch/cancel');
-export const resumePrefetch = work<PrefetchReport, { id: string }>('/v1/prefetch/resume');
 
-/** The images, and the nodes that should get them. */
+/** The images, and the nodes that should keep them. */
 export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
+  /** Time until the pins end. Default: `DEFAULT_LIFE_MS`. */
+  readonly lifeMs?: number | undefined;
 }
 
+export const DEFAULT_LIFE_MS = 7 * 86_400_000;
+
 /** One image on one node. */
-export type PrefetchedNode = Omit<PlanTask, 'manifest'>;
+export interface PrefetchedNode extends Pick<PinTask, 'state' | 'reason' | 'wantedBytes' | 'presentBytes'> {
+  readonly image: string;
+  readonly peer: string;
+  readonly zone: string;
+}
 
 /** Which part of an image is on the nodes, 0 to 1. */
 export interface Coverage {
   readonly image: string;
-  /** Part of the image that the nodes of the plan report to have: in total, and for each zone. */
+  /** Part of the image that the chosen nodes report to have: in total, and for each zone. */
   readonly all: number;
   readonly zones: Readonly<Record<string, number>>;
-  /**
-   * Number of other compute hosts in the cluster that have the rarest chunk of the image. Null if its chunks are
-   * unknown. Only `showPrefetch` counts it.
-   */
-  readonly copies?: number | null;
+  /** Number of other compute hosts in the cluster that have the rarest chunk of the image. Null: unknown. */
+  readonly copies: number | null;
 }
-
-export type PlanState = 'running' | 'complete' | 'incomplete' | 'cancelled';
 
 export interface PrefetchReport {
-  /** Used to show, cancel and resume the plan. */
-  readonly id: string;
-  /** Unix milliseconds. */
-  readonly createdAtMs: number;
-  /** `incomplete`: the plan ended, and some nodes lack some of their images. */
-  readonly state: PlanState;
+  /** `incomplete`: some nodes have refused, failed or not answered. */
+  readonly state: 'running' | 'complete' | 'incomplete';
   readonly nodes: readonly PrefetchedNode[];
   readonly coverage: readonly Coverage[];
-}
-
-/** Progress of `startPrefetch` and `watchPrefetch`. */
-export interface PrefetchProgress extends Progress {
-  readonly prefetch: PrefetchReport;
-}
-
-/** A plan in a list, without its nodes. */
-export interface PrefetchSummary {
-  readonly id: string;
-  readonly createdAtMs: number;
-  readonly state: PlanState;
-  readonly images: readonly string[];
-  /** Number of images times nodes, and how many of them are complete. */
-  readonly tasks: number;
-  readonly complete: number;
-  readonly wantedBytes: number;
-  readonly presentBytes: number;
-}
-
-/** Calculates the coverage from what the nodes report. Nodes that refused or failed count with what they have. */
-export function coverageOf(nodes: readonly PrefetchedNode[]): readonly Coverage[] {
-  const images = [...new Set(nodes.map(({ image }) => image))];
-  const part = (of: readonly PrefetchedNode[]): number => {
-    const wanted = of.reduce((sum, { wantedBytes }) => sum + wantedBytes, 0);
-    const present = of.reduce((sum, { presentBytes }) => sum + presentBytes, 0);
-    return wanted === 0 ? 1 : present / wanted;
-  };
-  return images.map((image) => {
-    const of = nodes.filter((node) => node.image === image);
-    const zones = [...new Set(of.map(({ zone }) => zone))].sort();
-    return {
-      image,
-      all: part(of),
-      zones: Object.fromEntries(zones.map((zone) => [zone, part(of.filter((node) => node.zone === zone))])),
-    };
-  });
 }

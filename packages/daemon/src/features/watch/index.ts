@@ -42,7 +42,15 @@ export const watch: Feature<{}, typeof metrics> = {
         node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
       const watcher = await openWatcher({ ...node, origin, signing, isPaused, onHidden }, config);
       opened = watcher;
-      if (watcher.answer) node.swarm.handle({ onSignRequest: watcher.answer, onUpload: watcher.noteUpload });
+      const { answer } = watcher;
+      if (answer)
+        node.swarm.handle({
+          onSignRequest(request, from) {
+            if (request.kind === 'offer') node.shelved.noteOffer(from.peer);
+            return answer(request, from);
+          },
+          onUpload: watcher.noteUpload,
+        });
       node.addCheck('watch', async () => watchFindings(watcher.summary({ stage: 'queued', limit: MAX_IMAGES })));
       let isClosing = false;
       const onChecked = (): void => {
@@ -51,6 +59,7 @@ export const watch: Feature<{}, typeof metrics> = {
         node.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
+      node.onStart(() => node.shelved.start(() => watcher.images()));
       node.onClose(() => {
         isClosing = true;
         return watcher.close();

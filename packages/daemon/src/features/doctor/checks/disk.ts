@@ -46,7 +46,7 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
     findings.push(
       space.warning(
         `the store uses ${formatBytes(daemon.storedBytes)}, but its limit is ${formatBytes(daemon.maxBytes)}`,
-        'No more images can be deleted. Unpin images, lower images.heldMaxBytes, or raise store.maxBytes.',
+        'No more images can be deleted. Unpin images, or raise store.maxBytes.',
       ),
     );
   }

@@ -1,0 +1,67 @@
+/** The output of `quarry pin`. Pure. */
+import { counted, formatBytes } from '@quarry/runtime';
+import type { Names } from '../../cli/feature-cli.ts';
+import { textTable } from '../../cli/terminal.ts';
+import type { ListedPin, PinPolicy, PinsReport } from './api.ts';
+
+const MAX_ROWS = 100;
+const MAX_NAMED_HOSTS = 3;
+
+/** One row for each image and owner. Shelved snapshots come last, because a cloud can have thousands. */
+export function pinsText({ pins, unreachable, policy, pinned, tooLarge, usedBytes }: PinsReport, names: Names): string {
+  const orderOf = ({ owner, name }: ListedPin): string => `${Number(owner === 'shelve')} ${owner} ${name}`;
+  const sorted = pins.toSorted((a, b) => orderOf(a).localeCompare(orderOf(b), 'en'));
+  const groups = [...Map.groupBy(sorted, ({ owner, image }) => `${owner} ${image}`).values()];
+  const ruleOf = new Map(pinned.map(({ image, reason }) => [image, reason]));
+  const rows = groups.slice(0, MAX_ROWS).map((group) => rowOf(group, ruleOf, names));
+  const rules = rulesOf(policy);
+  const lines = [
+    rows.length > 0 ? textTable(['image', 'owner', 'hosts', 'progress', 'ends', ''], rows) : 'No image is pinned.',
+  ];
+  if (groups.length > MAX_ROWS) lines.push(`And ${groups.length - MAX_ROWS} more. --json lists all.`);
+  if (unreachable.length > 0)
+    lines.push(`These hosts did not answer: ${unreachable.map((peer) => names.host(peer)).join(', ')}`);
+  if (rules.length > 0)
+    lines.push(`Rules: ${rules.join(', or ')}. They use ${formatBytes(usedBytes)} of ${formatBytes(policy.maxBytes)}.`);
+  for (const image of tooLarge) lines.push(`Not pinned, because pins.maxBytes is too small: ${names.image(image)}`);
+  return lines.join('\n');
+}
+
+function rowOf(group: readonly ListedPin[], ruleOf: ReadonlyMap<string, string>, names: Names): string[] {
+  const { name, image, owner } = group[0] as ListedPin;
+  const hosts = [...new Set(group.map(({ host }) => names.host(host)))].sort();
+  const requesters = new Set(group.flatMap(({ requester }) => (requester === '' ? [] : names.host(requester))));
+  const failure = group.find(({ state }) => state === 'failed');
+  const remarks = [
+    owner === 'rule' ? ruleOf.get(image) : undefined,
+    requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
+    failure && `${names.host(failure.host)}: ${failure.reason}`,
+  ];
+  return [name, owner, hostsText(hosts), progressText(group), endText(group), remarks.filter(Boolean).join('; ')];
+}
+
+function hostsText(hosts: readonly string[]): string {
+  return hosts.length > MAX_NAMED_HOSTS ? counted(hosts.length, 'host') : hosts.join(', ');
+}
+
+function progressText(group: readonly ListedPin[]): string {
+  const wantedBytes = Math.max(...group.map((pin) => pin.wantedBytes));
+  if (wantedBytes === 0) return group.every(({ state }) => state === 'complete') ? '100 %' : 'begins';
+  const presentBytes = group.reduce((sum, pin) => sum + pin.presentBytes, 0);
+  return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))} % of ${formatBytes(wantedBytes)}`;
+}
+
+function endText(group: readonly ListedPin[]): string {
+  const untilMs = Math.max(...group.map((pin) => pin.untilMs ?? Infinity));
+  const end = new Date(untilMs);
+  return Number.isNaN(end.getTime()) ? 'with the image' : `${end.toISOString().slice(0, 16)}Z`;
+}
+
+function rulesOf({ names, tags, top, minPerDay }: PinPolicy): readonly string[] {
+  const rules: string[] = [];
+  if (names.length > 0) rules.push(`named ${names.join(', ')}`);
+  if (tags.length > 0) rules.push(`tagged ${tags.join(', ')}`);
+  if (top > 0) rules.push(`the ${top} most requested`);
+  if (minPerDay !== null) rules.push(`at least ${minPerDay} requests per day`);
+  return rules;
+}

@@ -1,0 +1,139 @@
+/** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
+import { chunkNeeds } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackStore } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
+import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
+import type { PinTask, RequestPins } from '@quarry/pins';
+import { createSemaphore } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { findMember } from '../../cluster/member-names.ts';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { WorkOptions } from '../../control/control-call.ts';
+import { findDescriptors } from '../../images/list-images.ts';
+import { DEFAULT_LIFE_MS } from './api.ts';
+import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from './api.ts';
+
+export interface PrefetchDeps {
+  readonly store: Pick<PackStore, 'findPack'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'holdings' | 'findDescriptor'>;
+  readonly requestPins: RequestPins;
+  /** Finds the image that an operator means, here or on other hosts. */
+  readonly find: (image: string, options: Abortable) => Promise<FoundManifest>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** The calls reject with DAEMON_BAD_REQUEST for an unknown host or zone, DAEMON_NO_NODES and DAEMON_IMAGE_NOT_FOUND. */
+export function createPrefetch(deps: PrefetchDeps) {
+  const { swarm, logger } = deps;
+  /** Each count has a long answer from the tracker. */
+  const counting = createSemaphore(1);
+  const copiesOf = async (image: string, { signal }: Abortable): Promise<number | null> => {
+    try {
+      const { manifest } = await deps.find(image, { signal });
+      return await counting.run(() => countNodesWith(deps, manifest, { signal }), { signal });
+    } catch (error) {
+      signal.throwIfAborted();
+      logger.debug('cannot count the copies of an image', { image, error });
+      return null;
+    }
+  };
+  return {
+    copiesOf,
+    async start(
+      request: PrefetchRequest,
+      isWatched: boolean,
+      { signal, onProgress }: WorkOptions,
+    ): Promise<PrefetchReport> {
+      const zones = new Map(swarm.members().map(({ peer, zone }) => [peer, zone]));
+      const tasks = await findTasks(deps, request, { signal });
+      const onAnswer = (): void =>
+        onProgress?.({
+          step: 'prefetching',
+          doneBytes: sum(tasks, 'presentBytes'),
+          totalBytes: sum(tasks, 'wantedBytes'),
+        });
+      await followPins(deps, tasks, { until: isWatched ? 'ended' : 'requested', onAnswer, signal });
+      const nodes = tasks.map(({ host, pin, state, reason, wantedBytes, presentBytes }): PrefetchedNode => {
+        return {
+          image: pin.record.ref,
+          peer: host,
+          zone: zones.get(host) ?? '',
+          state,
+          reason,
+          wantedBytes,
+          presentBytes,
+        };
+      });
+      const coverage: Coverage[] = [];
+      for (const [image, own] of Map.groupBy(nodes, (node) => node.image)) {
+        const byZone = [...Map.groupBy(own, ({ zone }) => zone)].map(([zone, some]) => [zone, partOf(some)] as const);
+        const copies = isWatched ? await copiesOf(image, { signal }) : null;
+        coverage.push({ image, all: partOf(own), zones: Object.fromEntries(byZone), copies });
+      }
+      return { state: stateOf(tasks), nodes, coverage };
+    },
+    async remove(request: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
+      const unconfirmed: string[] = [];
+      const byHost = Map.groupBy(await findTasks(deps, request, options), ({ host }) => host);
+      const removing = Array.from(byHost, async ([host, tasks]) => {
+        const names = tasks.map(({ pin }) => nameOfPin(pin));
+        if (!(await removePins(deps, host, names))) unconfirmed.push(host);
+      });
+      await Promise.all(removing);
+      return { unconfirmed };
+    },
+  };
+}
+
+async function findTasks(
+  { swarm, find }: PrefetchDeps,
+  request: PrefetchRequest,
+  options: Abortable,
+): Promise<PinTask[]> {
+  const { lifeMs = DEFAULT_LIFE_MS } = request;
+  const found = new Map<string, FoundManifest['record']>();
+  for (const image of request.images) {
+    const { record } = await find(image, options);
+    found.set(record.ref, record);
+  }
+  const members = swarm.members();
+  const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, members)) };
+  const nodes = members.filter(({ role }) => role === 'node');
+  if (nodes.length === 0)
+    throw new DaemonError('DAEMON_NO_NODES', 'no other compute host is connected', { canRetry: true });
+  return [...found.values()].flatMap((record) => {
+    const { chosen, unknown } = chooseHosts(members, targets, record.ref);
+    if (unknown.length === 0) return chosen.map(({ peer }) => createTask(peer, { owner: 'prefetch', record, lifeMs }));
+    const connected = nodes.map(({ peer, zone }) => `${peer} (${zone})`).join(', ');
+    const message = `no such host or zone: ${unknown.join(', ')}. Connected hosts: ${connected}`;
+    throw new DaemonError('DAEMON_BAD_REQUEST', message, { details: { unknown } });
+  });
+}
+
+async function countNodesWith(deps: PrefetchDeps, manifest: Manifest, { signal }: Abortable): Promise<number | null> {
+  const { swarm } = deps;
+  const descriptors = await findDescriptors(deps, manifest, signal);
+  if (!descriptors) return null;
+  const byId = new Map(descriptors.map((descriptor) => [descriptor.id, descriptor]));
+  const chunks = chunkNeeds(manifest, (id) => byId.get(id) as PackDescriptor);
+  const hosts = swarm.members().flatMap(({ role, peer }) => (role === 'node' ? peer : []));
+  return await countCopies(swarm.holdings, { chunks, hosts }, { signal });
+}
+
+function stateOf(tasks: readonly PinTask[]): PrefetchReport['state'] {
+  if (tasks.some(isOpenTask)) return 'running';
+  return tasks.every(({ state }) => state === 'complete') ? 'complete' : 'incomplete';
+}
+
+type Bytes = Pick<PinTask, 'presentBytes' | 'wantedBytes'>;
+
+function sum(all: readonly Bytes[], field: keyof Bytes): number {
+  return all.reduce((total, one) => total + one[field], 0);
+}
+
+function partOf(all: readonly Bytes[]): number {
+  const wantedBytes = sum(all, 'wantedBytes');
+  return wantedBytes === 0 ? 1 : sum(all, 'presentBytes') / wantedBytes;
+}

@@ -1,0 +1,134 @@
+/** Gives the package `pins` the store, the hosts, the limits and the metrics of this daemon. */
+import { imageOfGuestView, verifyImageRecord } from '@quarry/content';
+import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import { isTrusted } from '@quarry/download';
+import type { FoundManifest } from '@quarry/download';
+import { createEvacuation, createLazyPins, openPins, pinOwners } from '@quarry/pins';
+import type { RecordDownload } from '@quarry/pins';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
+import type { OperatorState } from '../operator/operator-state.ts';
+import type { Cluster } from './open-cluster.ts';
+import type { Base, Disk } from './open-disk.ts';
+
+interface PinParts extends Base, Disk, Cluster {
+  readonly operator: OperatorState;
+  readonly freeBytes: () => Promise<number>;
+  readonly stayWithinBudget: () => Promise<void>;
+  readonly restored: () => readonly FoundManifest[];
+}
+
+const MAX_NAMES = 5;
+
+export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
+  const { self, store, swarm, operator, metrics, warnings } = parts;
+  const isSeeder = self.role === 'seeder';
+  /** A reload of the configuration changes them. */
+  const pinLimits = { ...pinLimitsOf(parts.config) };
+  const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
+  const { pins, requestPins } = await openPins(
+    {
+      ...parts,
+      isSeeder,
+      isDraining: () => operator.summary().isDraining,
+      trustsPeer: (peer) => peer === self.peer || parts.trustsPeer(peer),
+      findMember: (peer) => swarm.services.client.members().get(peer),
+      isSigned: (record) => isTrusted(parts.trust, record) && hasValidSignature(record),
+      hasTombstone: (record) => swarm.hasTombstone(record),
+      async readSpace() {
+        const freeBytes = await parts.freeBytes();
+        const allowedBytes = store.usage().storedBytes + freeBytes;
+        return { freeBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, MAX_PINNED_PART * allowedBytes) };
+      },
+      received() {
+        const { peer, seeder } = swarm.plainCounters();
+        return { peerBytes: peer, seederBytes: seeder };
+      },
+      recordDownload: createRecordDownload(parts),
+      onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, parts.hostNames())),
+    },
+    lifecycle,
+  );
+  metrics.onScrape(() => {
+    const all = pins.list();
+    for (const owner of pinOwners) {
+      const own = all.filter((pin) => pin.owner === owner);
+      metrics.set('quarry_pins', own.length, { owner });
+      metrics.set('quarry_incomplete_pins', own.filter(({ state }) => state !== 'complete').length, { owner });
+    }
+  });
+  const requesting = { ...parts, requestPins, isSeeder };
+  return {
+    pins,
+    requestPins,
+    pinLimits,
+    /** A seeder that mounts an image asks itself, too. */
+    pinLazyView: createLazyPins(
+      {
+        ...requesting,
+        seeders: () => (isSeeder ? [self.peer, ...otherSeeders()] : otherSeeders()),
+        reportNoSource: (record) => swarm.reportNoSource(record),
+      },
+      lifecycle,
+    ),
+    evacuation: createEvacuation({
+      ...requesting,
+      seeders: otherSeeders,
+      isTrackerTrusted: () => swarm.tracker()?.isTrusted === true,
+      ownPins: () => pins.list(),
+    }),
+  };
+}
+
+function hasValidSignature(record: ImageRecord): boolean {
+  try {
+    verifyImageRecord(record);
+    return true;
+  } catch {
+    return false; // the pin is refused with that reason
+  }
+}
+
+function describeOutlived(
+  pins: readonly { readonly image: ImageRef; readonly requester: string }[],
+  names: ReadonlyMap<string, string>,
+): string | undefined {
+  if (pins.length === 0) return undefined;
+  const list = (items: readonly (string | undefined)[]): string => {
+    const unique = [...new Set(items)];
+    const more = unique.length > MAX_NAMES ? ` and ${unique.length - MAX_NAMES} more` : '';
+    return unique.slice(0, MAX_NAMES).join(', ') + more;
+  };
+  const images = list(pins.map(({ image }) => imageOfGuestView(image)));
+  const hosts = list(pins.map(({ requester }) => names.get(requester) ?? requester));
+  return `this seeder still stores data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
+}
+
+function createRecordDownload({ history, clock }: PinParts): RecordDownload {
+  return async (owner, file, work) => {
+    const { ref: image } = file.record;
+    const via = owner === 'rehearsal' ? 'rehearsal' : 'prefetch';
+    const beganMs = clock.now();
+    using _running = history.fetchBegan?.({ via });
+    let why = '';
+    const explaining = via === 'rehearsal' && { onlyExplain: (cause: string) => (why = cause) };
+    const end = (result: { isOk: boolean; reason?: string | undefined; message?: string }): void =>
+      history.fetchEnded({
+        image,
+        via,
+        durationMs: clock.now() - beganMs,
+        bytesBySource: file.progress(),
+        ...explaining,
+        ...result,
+      });
+    try {
+      await work();
+    } catch (error) {
+      end({ isOk: false, reason: errorCode(error), message: messageOf(error) });
+      throw error;
+    }
+    end({ isOk: true });
+    return why.replaceAll(image, 'the image');
+  };
+}

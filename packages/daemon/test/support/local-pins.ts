@@ -1,0 +1,22 @@
+import type { ImageCatalog, PackStore } from '@quarry/content';
+import { openPins } from '@quarry/pins';
+import type { PinService } from '@quarry/pins';
+import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { onTestFinished } from 'vitest';
+
+/** The pins of a host without a network, for an operator and for rules. */
+export async function openLocalPins(host: {
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+}): Promise<PinService> {
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  const deps = {
+    store: host.store,
+    catalog: host.catalog,
+    clock: createVirtualClock(),
+    logger: silentLogger,
+    network: { handle() {} },
+  };
+  return (await openPins(deps as unknown as Parameters<typeof openPins>[0], lifecycle)).pins;
+}

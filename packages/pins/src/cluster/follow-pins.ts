@@ -1,0 +1,138 @@
+/** Requests pins on many hosts, and follows them. The hosts download by themselves, also if the caller goes away. */
+import type { PeerId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { isSamePin, nameOfPin } from '../pin.ts';
+import type { PinAnswer, PinName, PinStatus, WantedPin } from '../pin.ts';
+import type { RequestPins } from '../pin-calls.ts';
+import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+
+export interface FollowDeps {
+  readonly requestPins: RequestPins;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** One pin on one host. `followPins` updates it. */
+export interface PinTask {
+  readonly host: PeerId;
+  readonly pin: WantedPin;
+  /** Time after the start at which the pin is requested. */
+  readonly afterMs: number;
+  /** `waiting`: the host has not reported the pin yet. */
+  state: 'waiting' | 'filling' | 'complete' | 'failed' | 'refused' | 'unreachable';
+  reason: string;
+  wantedBytes: number;
+  presentBytes: number;
+  /** Time after the start at which the pin was complete. */
+  endMs: number | undefined;
+}
+
+export interface FollowOptions extends Abortable {
+  /**
+   * `requested`: resolves when each host has answered once. `ended`: resolves when no pin is filling. `renewed` is like
+   * `ended`, and also renews complete pins until then.
+   */
+  readonly until: 'requested' | 'ended' | 'renewed';
+  readonly onAnswer?: (host: PeerId, answer: PinAnswer) => void;
+}
+
+const POLL_MS = 1000;
+/** A host that does not answer for this time is given up. */
+const TIMEOUT_MS = 30_000;
+/** Maximum time for which a host is asked to confirm the removal of pins. */
+const REMOVAL_MS = 12_000;
+
+export function createTask(host: PeerId, pin: WantedPin, afterMs = 0): PinTask {
+  const wantedBytes = pin.record.imageBytes;
+  return { host, pin, afterMs, state: 'waiting', reason: '', wantedBytes, presentBytes: 0, endMs: undefined };
+}
+
+export function isOpenTask(task: PinTask): boolean {
+  return task.state === 'waiting' || task.state === 'filling';
+}
+
+/** Rejects only with the signal's reason. */
+export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], options: FollowOptions): Promise<void> {
+  const { requestPins, clock, logger } = deps;
+  const { until, onAnswer } = options;
+  const startMs = clock.now();
+  const allEnded = new AbortController();
+  const signal = AbortSignal.any([options.signal, allEnded.signal]);
+
+  const request = async (host: PeerId, due: readonly PinTask[], waitMs: number): Promise<void> => {
+    const answer = await requestPins(host, { add: due.map(({ pin }) => pin), waitMs }, { signal });
+    const statuses = new Map(answer.pins.map((status) => [`${status.manifest} ${status.image}`, status]));
+    for (const task of due) {
+      const status = statuses.get(`${task.pin.record.manifest} ${task.pin.record.ref}`);
+      if (status && task.state !== 'complete') update(task, status, clock.now() - startMs);
+    }
+    onAnswer?.(host, answer);
+  };
+  const followHost = async (host: PeerId, own: readonly PinTask[]): Promise<void> => {
+    const isFollowed = (task: PinTask): boolean =>
+      isOpenTask(task) || (until === 'renewed' && task.state === 'complete');
+    for (let answeredMs = 0; own.some(isFollowed); ) {
+      const roundMs = clock.now() - startMs;
+      const due = own.filter((task) => isFollowed(task) && task.afterMs <= roundMs);
+      const later = own.flatMap(({ afterMs }) => (afterMs > roundMs ? afterMs : []));
+      const nextMs = Math.min(roundMs + POLL_MS, ...later);
+      try {
+        if (due.length > 0) await request(host, due, Math.floor(nextMs - roundMs));
+        answeredMs = clock.now() - startMs;
+        if (until === 'requested') return;
+      } catch (error) {
+        if (signal.aborted) return;
+        logger.debug('a host did not answer a request for pins', { peer: host, code: errorCode(error) });
+        if (clock.now() - startMs - answeredMs >= TIMEOUT_MS) return giveUp(own);
+      }
+      if (!tasks.some(isOpenTask)) return;
+      if (!(await sleepUnlessAborted(clock, Math.max(0, startMs + nextMs - clock.now()), { signal }))) return;
+    }
+  };
+  const following = Array.from(
+    Map.groupBy(tasks, ({ host }) => host),
+    async ([host, own]) => {
+      await followHost(host, own);
+      if (!tasks.some(isOpenTask)) allEnded.abort(new Error('all pins have ended'));
+    },
+  );
+  await Promise.all(following);
+  options.signal.throwIfAborted();
+}
+
+/** Ends pins on a host. Resolves to whether the host has confirmed that it has cleaned up. Never rejects. */
+export async function removePins(deps: FollowDeps, host: PeerId, names: readonly PinName[]): Promise<boolean> {
+  const { requestPins, clock, logger } = deps;
+  for (const untilMs = clock.now() + REMOVAL_MS; clock.now() < untilMs; ) {
+    const nextMs = clock.now() + POLL_MS;
+    try {
+      const { pins } = await requestPins(host, { remove: names, waitMs: POLL_MS }, {});
+      if (pins.length === 0) return true;
+    } catch (error) {
+      logger.debug('a host did not answer a request to end pins', { peer: host, code: errorCode(error) });
+    }
+    await clock.sleep(Math.max(0, nextMs - clock.now()));
+  }
+  return false;
+}
+
+/** The status of a wanted pin in the answer of its host. */
+export function findStatus({ pins }: PinAnswer, wanted: WantedPin): PinStatus | undefined {
+  return pins.find((status) => isSamePin(status, nameOfPin(wanted)));
+}
+
+function update(task: PinTask, status: PinStatus, nowMs: number): void {
+  task.state = status.state === 'ending' ? 'refused' : status.state;
+  task.reason = status.reason;
+  task.presentBytes = status.presentBytes;
+  if (status.wantedBytes > 0 || status.state === 'complete') task.wantedBytes = status.wantedBytes;
+  if (status.state === 'complete') task.endMs = Math.max(task.afterMs, nowMs - status.stateAgeMs);
+}
+
+function giveUp(tasks: readonly PinTask[]): void {
+  for (const task of tasks.filter(isOpenTask)) {
+    task.state = 'unreachable';
+    task.reason = `no answer for ${TIMEOUT_MS / 1000} s`;
+  }
+}

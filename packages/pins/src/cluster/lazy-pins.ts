@@ -1,0 +1,130 @@
+/** Pins the guest view of each incomplete lazy file on the trusted seeders, and renews these pins. */
+import type { ImageRecord, PeerId } from '@quarry/content';
+import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
+import type { Abortable, AbortOptions } from '@quarry/runtime';
+import { nameOfPin } from '../pin.ts';
+import type { WantedPin } from '../pin.ts';
+import { MAX_WAIT_MS } from '../pin-messages.ts';
+import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+import { findStatus } from './follow-pins.ts';
+import type { FollowDeps } from './follow-pins.ts';
+
+export interface LazyPinsDeps extends FollowDeps {
+  /** The trusted seeders that are connected now. */
+  readonly seeders: () => readonly PeerId[];
+  /** See `Swarm.reportNoSource`. */
+  readonly reportNoSource: (record: ImageRecord) => void;
+}
+
+export interface LazyPin {
+  /** Resolves to true as soon as a seeder keeps the whole view. False: all have refused, or do not answer in time. */
+  isKept(options?: AbortOptions): Promise<boolean>;
+  /** This host needs no more chunks. Has no effect while the daemon stops. */
+  release(): void;
+}
+
+/** The pins of one view. All its lazy files share them. */
+interface PinnedView {
+  readonly pin: WantedPin;
+  readonly released: AbortController;
+  readonly firstAnswer: PromiseWithResolvers<void>;
+  readonly keepingSeeders: Set<PeerId>;
+  users: number;
+}
+
+/** A host that is off for longer loses the disks of its lazy instances, if their image was deleted meanwhile. */
+const LIFE_MS = 7 * 86_400_000;
+/** Time between two renewals. A seeder that is new, or has lost its store, has no pin for this long. */
+const RENEW_MS = 15_000;
+/** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a removal up to `MAX_REMOVAL_PAUSE_MS`. */
+const MIN_PAUSE_MS = 500;
+const MAX_REMOVAL_PAUSE_MS = 600_000;
+/** A failed request is no answer for this long. A seeder refuses a host until the tracker has announced that host. */
+const FIRST_ANSWER_MS = 1500;
+
+/** Returns the function that pins a view. Call it again after each start of the daemon. */
+export function createLazyPins(deps: LazyPinsDeps, closing: Abortable): (record: ImageRecord) => LazyPin {
+  const views = new Map<string, PinnedView>();
+  /** A removal must not overtake a later request for the same view. */
+  const inOrder = createKeyedSemaphore(1);
+
+  const follow = async (key: string, view: PinnedView): Promise<void> => {
+    const signal = AbortSignal.any([closing.signal, view.released.signal]);
+    await inOrder(key, () => renewUntilReleased(deps, view, { signal }));
+    view.firstAnswer.resolve();
+    const remove = [nameOfPin(view.pin)];
+    for (let pauseMs = MIN_PAUSE_MS; pauseMs < MAX_REMOVAL_PAUSE_MS && !closing.signal.aborted; pauseMs *= 2) {
+      if (views.has(key)) return;
+      const removal = async (): Promise<boolean> =>
+        views.has(key) || (await requestFromSeeders(deps, (seeder) => deps.requestPins(seeder, { remove }, closing)));
+      if (await inOrder(key, removal)) return;
+      await sleepUnlessAborted(deps.clock, pauseMs, closing);
+    }
+  };
+  const begin = (key: string, record: ImageRecord): PinnedView => {
+    const view: PinnedView = {
+      pin: { owner: 'lazy', record, lifeMs: LIFE_MS },
+      released: new AbortController(),
+      firstAnswer: Promise.withResolvers(),
+      keepingSeeders: new Set(),
+      users: 0,
+    };
+    views.set(key, view);
+    follow(key, view).catch((error: unknown) => deps.logger.error('cannot pin a guest view', { error }));
+    return view;
+  };
+
+  return (record) => {
+    const key = `${record.manifest} ${record.ref}`;
+    const view = views.get(key) ?? begin(key, record);
+    view.users += 1;
+    let isReleased = false;
+    return {
+      async isKept(options = {}) {
+        await unlessAborted(view.firstAnswer.promise, options);
+        return view.keepingSeeders.size > 0;
+      },
+      release() {
+        if (isReleased) return;
+        isReleased = true;
+        view.users -= 1;
+        if (view.users > 0) return;
+        views.delete(key);
+        view.released.abort(new Error('the lazy file is complete'));
+      },
+    };
+  };
+}
+
+async function renewUntilReleased(deps: LazyPinsDeps, view: PinnedView, { signal }: Abortable): Promise<void> {
+  const { clock } = deps;
+  const { pin, keepingSeeders, firstAnswer } = view;
+  const answerByMs = clock.now() + FIRST_ANSWER_MS;
+  // The request is not aborted by a release, because the removal could then overtake it.
+  const renew = async (seeder: PeerId): Promise<void> => {
+    const answer = await deps.requestPins(seeder, { add: [pin], waitMs: MAX_WAIT_MS }, {});
+    if (findStatus(answer, pin)?.state !== 'complete') return void keepingSeeders.delete(seeder);
+    keepingSeeders.add(seeder);
+    firstAnswer.resolve();
+  };
+  for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
+    const isAnswered = await requestFromSeeders(deps, renew);
+    const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
+    // A seeder with another manifest of the view can keep this one only after it has copied the chunks.
+    if (!isKept && !signal.aborted) deps.reportNoSource(pin.record);
+    if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
+    const isDone = isAnswered && isKept;
+    await sleepUnlessAborted(clock, isDone ? RENEW_MS : pauseMs, { signal });
+    pauseMs = isDone ? MIN_PAUSE_MS : Math.min(RENEW_MS, 2 * pauseMs);
+  }
+}
+
+/** Resolves to whether there are seeders, and all of them have answered. */
+async function requestFromSeeders(deps: LazyPinsDeps, request: (seeder: PeerId) => Promise<unknown>): Promise<boolean> {
+  const seeders = deps.seeders();
+  const results = await Promise.allSettled(seeders.map(request));
+  const failures = results.filter((result) => result.status === 'rejected');
+  for (const { reason } of failures)
+    deps.logger.debug('a seeder did not answer about the pin of a guest view', { code: errorCode(reason) });
+  return seeders.length > 0 && failures.length === 0;
+}

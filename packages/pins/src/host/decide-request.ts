@@ -1,0 +1,35 @@
+/** Decides whether a host accepts the request for a new pin. Pure. `decide-space.ts` decides about its size later. */
+import { isGuestView, publicDomain } from '@quarry/content';
+import type { ImageRecord } from '@quarry/content';
+import { ownerRules } from '../pin.ts';
+import type { WantedPin } from '../pin.ts';
+import type { Requester } from '../pin-calls.ts';
+
+export interface HostFacts {
+  readonly isSeeder: boolean;
+  readonly isDraining: boolean;
+  /** Number of pins of this owner that count for `OwnerRules.maxPins`. */
+  readonly pinCount: number;
+  /** Whether the record has the valid signature of a trusted seeder. */
+  readonly isSigned: (record: ImageRecord) => boolean;
+  readonly hasTombstone: (record: ImageRecord) => boolean;
+}
+
+/** Returns the reason for a refusal. Undefined: the host accepts. */
+export function findObstacle({ owner, record }: WantedPin, from: Requester, host: HostFacts): string | undefined {
+  const { requester, maxPins } = ownerRules[owner];
+  if (requester === 'none') return 'only a command on this host makes such a pin';
+  if (requester === 'member' && !host.isSeeder) return 'only a seeder takes such a pin';
+  if (requester === 'trusted' && !from.isTrusted)
+    return `this host does not trust ${from.peer} (trust.publishers). Run the command on a seeder`;
+  if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
+  // The seeder has this view already, so the signature and the state of the image do not matter.
+  if (owner === 'lazy') return undefined;
+  // A host that is being emptied still pins what it shelves, so that another host gets a copy.
+  if (host.isDraining && !from.isLocal) return 'this host takes no new images';
+  if (isGuestView(record.ref)) return 'only a lazy file pins a guest view';
+  if (!from.isTrusted && record.domain === publicDomain) return 'a node need not save a public image: Glance has it';
+  if (!host.isSigned(record)) return 'no seeder that this host trusts has signed the image';
+  if (host.hasTombstone(record)) return 'the image was deleted';
+  return undefined;
+}

@@ -1,0 +1,98 @@
+/** Decides whether a host has space for one more weak pin. Pure. */
+import { addPackSets, addRun, chunksOf, chunksPerSegment, countChunks, createChunkSet } from '@quarry/content';
+import { minusPackSets, segmentChunks } from '@quarry/content';
+import type { ChunkSet, PackId } from '@quarry/content';
+import { formatBytes } from '@quarry/runtime';
+import type { PinProgress } from '../pin.ts';
+
+/** The chunks that a pin wants. It keeps their mean size, because the descriptors of a large image take megabytes. */
+export interface PinNeeds {
+  readonly chunks: ReadonlyMap<PackId, ChunkSet>;
+  readonly meanChunkBytes: ReadonlyMap<PackId, number>;
+}
+
+export interface Reservation {
+  readonly needs: PinNeeds;
+  /** Whether the pin counts for `Space.maxPinnedBytes`. A rehearsal does not, because it takes only free space. */
+  readonly isLasting: boolean;
+  /** The machine that has requested the pin, if this host does not trust it. */
+  readonly stranger: string | undefined;
+}
+
+export interface Space {
+  /** Maximum size of all lasting pins. */
+  readonly maxPinnedBytes: number;
+  /** Bytes that the store can take without evicting anything. */
+  readonly freeBytes: number;
+}
+
+export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
+
+/** The part of `maxPinnedBytes` that one machine may take, if this host does not trust it. */
+const STRANGER_SHARE = 0.25;
+
+/** Returns why the host refuses the new reservation. Undefined: it fits. Chunks that pins share count once. */
+export function findLackOfSpace(
+  added: Reservation,
+  others: readonly Reservation[],
+  { maxPinnedBytes, freeBytes }: Space,
+  present: PresentChunks,
+): string | undefined {
+  const exceeds = (limitBytes: number, counted: readonly Reservation[], bytesOf: (all: PinNeeds) => number) => {
+    const bytes = bytesOf(unionOf([added, ...counted]));
+    return bytes > limitBytes && bytes > bytesOf(unionOf(counted));
+  };
+  const lasting = others.filter(({ isLasting }) => isLasting);
+  if (added.isLasting && exceeds(maxPinnedBytes, lasting, totalBytesOf))
+    return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and store.maxBytes, or free disk space`;
+  const own = lasting.filter(({ stranger }) => stranger === added.stranger);
+  if (added.stranger !== undefined && exceeds(STRANGER_SHARE * maxPinnedBytes, own, totalBytesOf))
+    return 'the pins of one node may take a quarter of pins.maxBytes on this seeder';
+  const mayEvict = added.isLasting && added.stranger === undefined;
+  if (!mayEvict && exceeds(freeBytes, others, (needs) => arrivingBytesOf(needs, present)))
+    return `its store has only ${formatBytes(Math.max(0, freeBytes))} of free space, and this pin evicts nothing. Run "quarry gc" there, or raise store.maxBytes`;
+  return undefined;
+}
+
+export function progressOf(needs: PinNeeds, present: PresentChunks): PinProgress {
+  const wantedBytes = totalBytesOf(needs);
+  const missingBytes = totalBytesOf({ ...needs, chunks: missingChunksOf(needs.chunks, present) });
+  return { wantedBytes, presentBytes: wantedBytes - missingBytes };
+}
+
+export function missingChunksOf(chunks: PinNeeds['chunks'], present: PresentChunks): Map<PackId, ChunkSet> {
+  const here = Array.from(
+    chunks,
+    ([pack, { chunkCount }]) => [pack, present(pack) ?? createChunkSet(chunkCount)] as const,
+  );
+  return minusPackSets(chunks, new Map(here));
+}
+
+export function unionOf(reservations: readonly Pick<Reservation, 'needs'>[]): PinNeeds {
+  const chunks = new Map<PackId, ChunkSet>();
+  const meanChunkBytes = new Map<PackId, number>();
+  for (const { needs } of reservations) {
+    addPackSets(chunks, needs.chunks);
+    for (const [pack, bytes] of needs.meanChunkBytes) meanChunkBytes.set(pack, bytes);
+  }
+  return { chunks, meanChunkBytes };
+}
+
+export function totalBytesOf({ chunks, meanChunkBytes }: PinNeeds): number {
+  let bytes = 0;
+  for (const [pack, set] of chunks) bytes += countChunks(set) * (meanChunkBytes.get(pack) ?? 0);
+  return Math.round(bytes);
+}
+
+/** Counts whole segments, because the tracker may assign them. */
+function arrivingBytesOf(needs: PinNeeds, present: PresentChunks): number {
+  const missing = missingChunksOf(needs.chunks, present);
+  for (const set of missing.values()) {
+    const perSegment = chunksPerSegment(set.chunkCount);
+    for (const segment of new Set(chunksOf(set).map((chunk) => Math.floor(chunk / perSegment)))) {
+      const { first, count } = segmentChunks(set.chunkCount, segment);
+      addRun(set, first, count);
+    }
+  }
+  return totalBytesOf({ ...needs, chunks: missingChunksOf(missing, present) });
+}

@@ -1,0 +1,86 @@
+/**
+ * The work of a seeder for the lazy file of a host: it keeps the guest view, also after the image is deleted. The
+ * record goes with the image, so only hosts that have the manifest already can still read the chunks.
+ */
+import { countChunks, isGuestView, isOfImage, limits } from '@quarry/content';
+import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
+import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
+import { createSemaphore } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { refusal } from '../pin-error.ts';
+import type { Pin, SavedPin } from './pin-table.ts';
+import { findListed } from './pin-work.ts';
+import type { PinJob, PinWork } from './pin-work.ts';
+
+export interface LazyDeps {
+  readonly store: PackStore;
+  readonly catalog: ImageCatalog;
+  /** Signed manifests that are not in the catalog, and into whose packs this seeder has copied its own chunks. */
+  readonly restored: () => readonly FoundManifest[];
+  /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
+  readonly hasLostRecords: () => boolean;
+  /** Bytes that the store can take without evicting anything. */
+  readonly freeBytes: () => Promise<number>;
+}
+
+export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
+  const { store, catalog } = deps;
+  const copying = createSemaphore(1);
+  return {
+    async complete(job) {
+      // A host may also join after the deletion, because it can have a new identity.
+      const packs = findSameView(job.savedPins(), job.pin)?.packs ?? (await findWholeView(deps, job));
+      const bytes = bytesOf(store, packs);
+      job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(store, packs)) }));
+      if (!job.record) return undefined;
+      const isForeign = packs.some((pack) => store.isInForeignFile?.(pack));
+      // The copy also serves later hosts, so it goes on if this pin ends.
+      if (isForeign) await copying.run(() => copyForeignPacks(deps, packs, closing), job);
+      await job.save(packs);
+      if (packs.some((pack) => !store.present(pack))) throw refusal('the image was deleted');
+      return undefined;
+    },
+    async cleanUp({ pin, packs }, others) {
+      if (packs.length === 0 || findSameView(others(), pin) || deps.hasLostRecords()) return;
+      if (!(await findListed(catalog, pin))) await removeUnnamedPacks(deps);
+    },
+  };
+}
+
+function findSameView(saved: Iterable<SavedPin>, { image, manifest }: Pin): SavedPin | undefined {
+  for (const other of saved) {
+    const { pin } = other;
+    if (pin.owner === 'lazy' && pin.manifest === manifest && pin.image === image) return other;
+  }
+  return undefined;
+}
+
+/** Only a host that has read the view knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
+async function findWholeView(
+  { store, catalog, restored }: LazyDeps,
+  { pin, record }: PinJob,
+): Promise<readonly PackId[]> {
+  const found = (await findListed(catalog, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
+  const isProven = found && record && isGuestView(record.ref) && isOfImage(found.record)(record);
+  if (isProven && isAllPresent(store, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
+  throw refusal('this seeder does not have the whole guest view');
+}
+
+/** With `origin.inPlace`, a view can have its chunks in the origin's file, which goes when the image is deleted. */
+async function copyForeignPacks({ store, freeBytes }: LazyDeps, packs: readonly PackId[], options: Abortable) {
+  const foreign = packs.filter((pack) => store.isInForeignFile?.(pack));
+  if (foreign.length > 0 && bytesOf(store, foreign) > (await freeBytes()))
+    throw refusal('this seeder has no space for a copy of the guest view. Raise store.maxBytes, or free disk space');
+  for (const pack of foreign) await store.copyFromForeignFile?.(pack, options);
+  if (foreign.some((pack) => store.isInForeignFile?.(pack))) throw refusal('this seeder cannot copy the guest view');
+}
+
+function bytesOf(store: Pick<PackStore, 'present'>, packs: readonly PackId[]): number {
+  let chunks = 0;
+  for (const pack of packs) {
+    const present = store.present(pack);
+    if (present) chunks += countChunks(present);
+  }
+  return chunks * limits.fixedChunkBytes;
+}

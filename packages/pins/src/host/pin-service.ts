@@ -1,0 +1,309 @@
+/** The pins of this host. The host is the only place at which a pin is saved. */
+import { asImage } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
+import { isTimeout, unlessAborted, within } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { nameOfPin, ownerRules } from '../pin.ts';
+import type { PinAnswer, PinName, PinOwner, PinRequest, PinStatus, WantedPin } from '../pin.ts';
+import type { Requester } from '../pin-calls.ts';
+import { refusal } from '../pin-error.ts';
+import { findObstacle } from './decide-request.ts';
+import type { HostFacts } from './decide-request.ts';
+import { findLackOfSpace, totalBytesOf, unionOf } from './decide-space.ts';
+import type { PinNeeds, Reservation, Space } from './decide-space.ts';
+import { createPinTable, keyOfPin } from './pin-table.ts';
+import type { Pin, PinTable } from './pin-table.ts';
+import type { PinWork } from './pin-work.ts';
+import { RunningPin } from './running-pin.ts';
+import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+
+export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' | 'hasTombstone'> {
+  readonly store: PackStore;
+  readonly catalog: Pick<ImageCatalog, 'findRecords'>;
+  readonly works: Readonly<Record<PinOwner, PinWork>>;
+  readonly isDraining: () => boolean;
+  /** Whether the peer is this host, or in `trust.publishers`. */
+  readonly trustsPeer: (peer: string) => boolean;
+  readonly readSpace: () => Promise<Space>;
+  /** Called every hour with the pins whose image is deleted. */
+  readonly onOutlived: (pins: readonly Pin[]) => void;
+  readonly received: () => Omit<PinAnswer, 'pins'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+const CHECK_EVERY_MS = 5000;
+/** Time for which an ended pin can still be reported to its requester. */
+const KEEP_REFUSAL_MS = 60_000;
+/** Time after a start in which hosts can renew the lazy pins that have run out while this seeder was off. */
+const RENEWAL_GRACE_MS = 3_600_000;
+const OUTLIVED_EVERY_MS = 3_600_000;
+const GAVE_WAY = 'this host needed the disk space';
+
+/**
+ * Laws:
+ * - A saved pin survives a restart, and its download continues. Only a rehearsal ends at the start.
+ * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the store
+ *   evicts one of its packs.
+ * - A host that is not trusted learns nothing about the pins of other requesters.
+ */
+export class PinService {
+  readonly #deps: PinServiceDeps;
+  readonly #table: PinTable;
+  readonly #pins = new Map<string, RunningPin>();
+  /** The removals that have not finished. A later pin with the same key may have replaced theirs. */
+  readonly #endings = new Set<Promise<void>>();
+  readonly #closing = new AbortController();
+  #stopListening = (): void => {};
+  #checking: Promise<void> = Promise.resolve();
+
+  constructor(deps: PinServiceDeps) {
+    this.#deps = deps;
+    this.#table = createPinTable(deps.store);
+  }
+
+  /** Loads the saved pins, and checks all pins regularly from now on. Never rejects. */
+  async open(): Promise<void> {
+    this.#stopListening = this.#deps.store.onAbsent((pack) => this.#onAbsent(pack));
+    await this.#check();
+    await Promise.all(this.#endings);
+    this.#checking = this.#checkRegularly();
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort(new Error('the daemon stops'));
+    this.#stopListening();
+    await this.#checking;
+    await this.#endAll(({ pin }) => pin.owner === 'rehearsal', 'the daemon of this host stops');
+    await Promise.all([...Array.from(this.#pins.values(), (running) => running.stop()), ...this.#endings]);
+  }
+
+  /** The pins that keep something, or are about to. */
+  list(): readonly PinStatus[] {
+    return this.#live().map((running) => running.status());
+  }
+
+  /** The images that one of these owners has pinned on this host. */
+  imagesOf(...owners: readonly PinOwner[]): ReadonlySet<ImageRef> {
+    return new Set(this.#live().flatMap(({ pin }) => (owners.includes(pin.owner) ? pin.image : [])));
+  }
+
+  async answer(request: PinRequest, from: Requester, { signal }: Abortable): Promise<PinAnswer> {
+    this.#closing.signal.throwIfAborted();
+    const received = this.#deps.received();
+    const removed = request.remove.flatMap((name) => this.#remove(name, from) ?? []);
+    const added: RunningPin[] = [];
+    const refused: PinStatus[] = [];
+    for (const decided of await Promise.all(request.add.map((wanted) => this.#add(wanted, from))))
+      if (decided instanceof RunningPin) added.push(decided);
+      else refused.push(decided);
+    await this.#awaitSettled([...added, ...removed], request.waitMs, { signal });
+
+    const isVisible = ({ pin }: RunningPin): boolean => from.isTrusted || pin.requester === from.peer;
+    const listed = request.isListing ? this.#live().filter(isVisible) : [];
+    const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
+    const statuses = Array.from(reported, (running) => running.status());
+    for (const running of added) running.isReported = true;
+    return { ...received, pins: [...refused, ...statuses] };
+  }
+
+  /** Pins what this host has of an image, for an operator or a rule. @throws PinError PIN_REFUSED */
+  async pinLocal(name: PinName): Promise<void> {
+    const pin = { ...name, requester: '', machine: '', untilMs: Infinity };
+    const known = this.#pins.get(keyOfPin(pin));
+    const running = known && !known.hasEnded ? known : this.#create(pin, undefined);
+    running.start(known?.settled);
+    await running.settled;
+    if (running.state === 'refused' || running.state === 'failed') throw refusal(running.status().reason);
+    const isOlder = (other: RunningPin): boolean =>
+      other !== running && other.pin.owner === name.owner && other.pin.image === name.image;
+    await this.#endAll(isOlder, 'the image has a new manifest');
+  }
+
+  /** Ends the pins of one owner on this image. Resolves to whether there was one. */
+  async unpinLocal(owner: PinOwner, image: ImageRef): Promise<boolean> {
+    return (await this.#endAll(({ pin }) => pin.owner === owner && pin.image === image, 'it was removed')) > 0;
+  }
+
+  /** Ends the pins that go with these records. Call it before the records are deleted. */
+  async endWith(records: readonly ImageRecord[], { isWholeImage }: { readonly isWholeImage: boolean }): Promise<void> {
+    await this.#load();
+    const goesWith = ({ pin }: RunningPin, record: ImageRecord): boolean => {
+      if (ownerRules[pin.owner].requester === 'none') return isWholeImage && pin.image === asImage(record).ref;
+      return !ownerRules[pin.owner].outlivesImage && pin.image === record.ref && pin.manifest === record.manifest;
+    };
+    await this.#endAll((running) => records.some((record) => goesWith(running, record)), 'the image was deleted');
+  }
+
+  /**
+   * Call it before the store evicts packs, so that it may take `allowedBytes`. The store cannot evict the packs of a
+   * running download. So rehearsals end, and other weak downloads end if the pins alone take too much.
+   */
+  async giveWay(allowedBytes: number): Promise<void> {
+    const isTooMuch = totalBytesOf(unionOf(this.#reservations())) > allowedBytes;
+    const mustEnd = ({ pin, state }: RunningPin): boolean =>
+      pin.owner === 'rehearsal' || (isTooMuch && ownerRules[pin.owner].isWeak && state === 'filling');
+    await this.#endAll(mustEnd, GAVE_WAY);
+  }
+
+  noteRequested(image: ImageRef): void {
+    for (const work of new Set(Object.values(this.#deps.works))) work.noteRequested?.(image);
+  }
+
+  /** Resolves to a status only if the request is refused at once. */
+  async #add(wanted: WantedPin, from: Requester): Promise<RunningPin | PinStatus> {
+    const { clock, isDraining } = this.#deps;
+    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs: clock.wallMs() + wanted.lifeMs };
+    const known = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
+    if (known && !known.hasEnded) {
+      if (known.state === 'failed' && known.isReported) known.start();
+      await known.renew(pin.untilMs);
+      return known;
+    }
+    if (known && !known.isReported) return known; // the requester learns once why its pin has ended
+    const pinCount = this.#live().filter(
+      (other) => other.pin.owner === pin.owner && other.pin.machine === pin.machine,
+    ).length;
+    const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
+    if (reason !== undefined) return refusedStatus(pin, reason);
+    const running = this.#create(pin, wanted.record);
+    running.start(known?.settled);
+    return running;
+  }
+
+  #remove(name: PinName, from: Requester): RunningPin | undefined {
+    const pin = ownedBy(name, from);
+    const running = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
+    if (!running) return undefined;
+    void this.#end(running, 'its owner has ended it');
+    running.isReported = true;
+    return running;
+  }
+
+  #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
+    const { works, clock, logger } = this.#deps;
+    const reserve = (running: RunningPin, needs: PinNeeds): Promise<void> => this.#reserve(running, needs);
+    const running = new RunningPin({ table: this.#table, work: works[pin.owner], reserve, clock, logger }, pin, record);
+    this.#pins.set(running.key, running);
+    return running;
+  }
+
+  async #reserve(running: RunningPin, needs: PinNeeds): Promise<void> {
+    const { store, readSpace, trustsPeer } = this.#deps;
+    const { owner, requester, machine } = running.pin;
+    const space = await readSpace();
+    // No await from here on: concurrent pins must not count the same free space.
+    const stranger = requester === '' || trustsPeer(requester) ? undefined : machine;
+    const added = { needs, isLasting: owner !== 'rehearsal', stranger };
+    const reason = findLackOfSpace(added, this.#reservations(), space, (pack) => store.present(pack));
+    if (reason !== undefined) throw refusal(reason);
+    running.reservation = added;
+  }
+
+  async #awaitSettled(pins: readonly RunningPin[], waitMs: number, { signal }: Abortable): Promise<void> {
+    if (waitMs === 0) return;
+    const settled = Promise.all(pins.map((running) => running.settled));
+    try {
+      await within(this.#deps.clock, waitMs, signal, (options) => unlessAborted(settled, options));
+    } catch (error) {
+      if (!isTimeout(error)) throw error;
+    }
+  }
+
+  #onAbsent(pack: PackId): void {
+    for (const running of this.#live()) {
+      if (!ownerRules[running.pin.owner].isWeak || !running.packs.includes(pack)) continue;
+      const isEvicted = !this.#deps.store.present(pack);
+      if (isEvicted) void this.#end(running, GAVE_WAY);
+      else if (running.state === 'complete' && running.pin.owner !== 'rehearsal') running.start();
+    }
+  }
+
+  async #checkRegularly(): Promise<void> {
+    const { signal } = this.#closing;
+    const { clock, logger } = this.#deps;
+    let outlivedAtMs = clock.now();
+    while (await sleepUnlessAborted(clock, CHECK_EVERY_MS, { signal })) {
+      await this.#check();
+      if (clock.now() - outlivedAtMs < OUTLIVED_EVERY_MS) continue;
+      outlivedAtMs = clock.now();
+      await this.#reportOutlived().catch((error: unknown) => logger.warn('cannot read the images of pins', { error }));
+    }
+  }
+
+  async #reportOutlived(): Promise<void> {
+    const outlived: Pin[] = [];
+    for (const { pin } of this.#live())
+      if (ownerRules[pin.owner].outlivesImage && (await this.#deps.catalog.findRecords(pin.image)).length === 0)
+        outlived.push(pin);
+    this.#deps.onOutlived(outlived);
+  }
+
+  async #check(): Promise<void> {
+    const { clock, logger } = this.#deps;
+    await this.#load().catch((error: unknown) => logger.warn('cannot read the pins of the store', { error }));
+    for (const running of this.#pins.values()) {
+      if (running.state === 'refused' && running.status().stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
+      else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
+      else if (running.retryAtMs <= clock.now()) running.start();
+    }
+  }
+
+  async #load(): Promise<void> {
+    const { found, lostKeys } = await this.#table.load();
+    for (const key of lostKeys) {
+      const running = this.#pins.get(key);
+      if (running) void this.#end(running, 'the store of this host has failed');
+    }
+    const graceUntilMs = this.#deps.clock.wallMs() + RENEWAL_GRACE_MS;
+    for (const { pin } of found) {
+      const known = this.#pins.get(keyOfPin(pin));
+      if (known && !known.hasEnded) continue;
+      const untilMs = pin.owner === 'lazy' ? Math.max(pin.untilMs, graceUntilMs) : pin.untilMs;
+      const running = this.#create({ ...pin, untilMs }, undefined);
+      if (pin.owner === 'rehearsal') void this.#end(running, 'the daemon of this host has restarted');
+      else running.start(known?.settled);
+    }
+  }
+
+  #end(running: RunningPin, reason: string): Promise<void> {
+    const ending = running.end(reason);
+    this.#endings.add(ending);
+    return ending.then(() => void this.#endings.delete(ending));
+  }
+
+  /** Resolves to the number of pins. */
+  async #endAll(which: (running: RunningPin) => boolean, reason: string): Promise<number> {
+    const pins = this.#live().filter(which);
+    await Promise.all(pins.map((running) => this.#end(running, reason)));
+    return pins.length;
+  }
+
+  #forget(running: RunningPin): void {
+    if (this.#pins.get(running.key) === running) this.#pins.delete(running.key);
+  }
+
+  #live(): readonly RunningPin[] {
+    return [...this.#pins.values()].filter((running) => !running.hasEnded);
+  }
+
+  #reservations(): readonly Reservation[] {
+    return this.#live().flatMap(({ reservation }) => reservation ?? []);
+  }
+}
+
+function ownedBy(name: PinName, { peer, machine }: Requester): Omit<Pin, 'untilMs'> {
+  return ownerRules[name.owner].isShared
+    ? { ...name, requester: '', machine: '' }
+    : { ...name, requester: peer, machine };
+}
+
+function mayChange({ owner }: PinName, { isTrusted }: Requester): boolean {
+  const { requester } = ownerRules[owner];
+  return requester === 'member' || (requester === 'trusted' && isTrusted);
+}
+
+function refusedStatus({ owner, image, manifest, requester }: Pin, reason: string): PinStatus {
+  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1, stateAgeMs: 0 };
+  return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
+}

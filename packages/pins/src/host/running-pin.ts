@@ -1,0 +1,175 @@
+/** One pin on its host, from the request to the removal. */
+import type { ImageRecord, PackId } from '@quarry/content';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { PinProgress, PinState, PinStatus } from '../pin.ts';
+import type { PinNeeds, Reservation } from './decide-space.ts';
+import { keyOfPin } from './pin-table.ts';
+import type { Pin, PinTable } from './pin-table.ts';
+import type { PinJob, PinWork } from './pin-work.ts';
+
+export interface RunningPinDeps {
+  readonly table: PinTable;
+  readonly work: PinWork;
+  /** Sets `reservation` of the pin, or rejects with PIN_REFUSED. */
+  readonly reserve: (pin: RunningPin, needs: PinNeeds) => Promise<void>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** The pause after a failed download doubles between these times. */
+const FIRST_RETRY_MS = 10_000;
+const MAX_RETRY_MS = 3_600_000;
+/** A renewal is saved only if it moves the end by more than this. */
+const MIN_SAVED_CHANGE_MS = 3_600_000;
+
+export class RunningPin {
+  readonly key: string;
+  pin: Pin;
+  state: PinState = 'filling';
+  reservation: Reservation | undefined;
+  /** Resolves when the pin is no longer `filling` or `ending`. Never rejects. */
+  settled: Promise<void> = Promise.resolve();
+  /** `Clock.now` at which a failed pin is due for another attempt. */
+  retryAtMs: number = Infinity;
+  /** Whether the requester knows of the failure or the end. Only then does its next request begin anew. */
+  isReported = false;
+  readonly #deps: RunningPinDeps;
+  #stopping = new AbortController();
+  #record: ImageRecord | undefined;
+  #reason = '';
+  #stateAtMs: number;
+  #failures = 0;
+  #hasEnded = false;
+  #readProgress = (): PinProgress => ({ wantedBytes: 0, presentBytes: 0 });
+
+  constructor(deps: RunningPinDeps, pin: Pin, record: ImageRecord | undefined) {
+    this.#deps = deps;
+    this.key = keyOfPin(pin);
+    this.pin = pin;
+    this.#record = record;
+    this.#stateAtMs = deps.clock.now();
+  }
+
+  /** Whether the pin was refused or removed. It keeps nothing then, and only its status remains. */
+  get hasEnded(): boolean {
+    return this.#hasEnded;
+  }
+
+  get packs(): readonly PackId[] {
+    return this.#deps.table.find(this.key)?.packs ?? [];
+  }
+
+  status(): PinStatus {
+    const { clock } = this.#deps;
+    const { owner, image, manifest, requester, untilMs } = this.pin;
+    const { wantedBytes, presentBytes } = this.#readProgress();
+    const isRehearsed = owner === 'rehearsal' && this.state === 'complete'; // some chunks were only in memory
+    return {
+      owner,
+      image,
+      manifest,
+      requester,
+      state: this.state,
+      reason: this.#reason,
+      wantedBytes,
+      presentBytes: isRehearsed ? wantedBytes : presentBytes,
+      lifeMs: Math.max(1, Math.round(untilMs - clock.wallMs())),
+      stateAgeMs: Math.round(clock.now() - this.#stateAtMs),
+    };
+  }
+
+  /** Begins a new attempt, unless the pin has ended. `after`: the removal of an earlier pin with the same key. */
+  start(after: Promise<void> = Promise.resolve()): void {
+    if (this.#hasEnded) return;
+    this.#stopping.abort(new Error('another attempt begins'));
+    this.#stopping = new AbortController();
+    const { signal } = this.#stopping;
+    this.retryAtMs = Infinity;
+    this.#setState('filling', '');
+    this.settled = Promise.all([this.settled, after]).then(() => this.#attempt(signal));
+  }
+
+  async renew(untilMs: number): Promise<void> {
+    const { table } = this.#deps;
+    this.pin = { ...this.pin, untilMs };
+    const saved = table.find(this.key);
+    const isMoved =
+      saved && saved.pin.untilMs !== untilMs && Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE_MS;
+    if (isMoved && !this.#hasEnded) await table.save(this.pin, saved.packs);
+  }
+
+  /** Stops the work, unpins the packs and cleans up. Afterwards the state is `refused`, with this reason. */
+  end(reason: string): Promise<void> {
+    if (this.#hasEnded) return this.settled;
+    this.#hasEnded = true;
+    this.#stopping.abort(new Error(reason));
+    this.#setState('ending', reason);
+    this.settled = this.settled.then(() => this.#remove(reason));
+    return this.settled;
+  }
+
+  /** Stops the work. The saved pin stays for the next start. */
+  stop(): Promise<void> {
+    this.#hasEnded = true;
+    this.#stopping.abort(new Error('the daemon stops'));
+    return this.settled;
+  }
+
+  async #attempt(signal: AbortSignal): Promise<void> {
+    const { work, clock, logger } = this.#deps;
+    const { owner, image } = this.pin;
+    try {
+      signal.throwIfAborted();
+      const remark = await work.complete(this.#jobOf(signal));
+      signal.throwIfAborted();
+      this.#failures = 0;
+      this.#setState('complete', remark ?? '');
+    } catch (error) {
+      if (signal.aborted) return;
+      if (errorCode(error) === 'PIN_REFUSED') {
+        logger.debug('refused a pin', { owner, image, reason: messageOf(error) });
+        this.#hasEnded = true;
+        this.#setState('ending', messageOf(error));
+        return await this.#remove(messageOf(error));
+      }
+      if (this.#failures === 0) logger.warn('cannot complete a pin. Quarry tries again later', { owner, image, error });
+      this.retryAtMs = clock.now() + Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures);
+      this.#failures += 1;
+      this.#setState('failed', messageOf(error));
+    }
+  }
+
+  #jobOf(signal: AbortSignal): PinJob {
+    const { table, reserve } = this.#deps;
+    return {
+      pin: this.pin,
+      record: this.#record,
+      signal,
+      savedPins: () => table.all(),
+      reserve: (needs) => reserve(this, needs),
+      save: (packs) => table.save(this.pin, packs),
+      showProgress: (read) => void (this.#readProgress = read),
+    };
+  }
+
+  async #remove(reason: string): Promise<void> {
+    const { table, work, logger } = this.#deps;
+    const ended = { pin: this.pin, packs: this.packs };
+    try {
+      await table.remove(this.key);
+      await work.cleanUp?.(ended, () => table.all());
+    } catch (error) {
+      logger.warn('cannot remove a pin', { owner: this.pin.owner, image: this.pin.image, error });
+    }
+    this.reservation = undefined;
+    this.#setState('refused', reason);
+  }
+
+  #setState(state: PinState, reason: string): void {
+    if (this.state !== 'ending') this.isReported = false;
+    this.state = state;
+    this.#reason = reason;
+    this.#stateAtMs = this.#deps.clock.now();
+  }
+}

@@ -1,0 +1,22 @@
+/**
+ * pins: which host keeps which image, for which owner, and until when. Start at `pin.ts` and `open-pins.ts`.
+ * - host/ has the pins of this host, and does the work of each owner.
+ * - cluster/ requests pins on other hosts: for a prefetch, a rehearsal, a drain and a lazy file.
+ * - shelved/ keeps shelved snapshots on two hosts, and counts those that need no store.
+ */
+export { chooseHosts, type PrefetchTargets } from './cluster/decide-hosts.ts';
+export { createEvacuation, type Evacuation } from './cluster/evacuation.ts';
+export { countCopies } from './cluster/find-uncopied.ts';
+export { createTask, followPins, isOpenTask, removePins, type PinTask } from './cluster/follow-pins.ts';
+export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
+export { rehearsePins } from './cluster/rehearse-pins.ts';
+export { findLocalManifests } from './host/local-work.ts';
+export type { PinService } from './host/pin-service.ts';
+export type { RecordDownload } from './host/pin-work.ts';
+export { openPins } from './open-pins.ts';
+export { nameOfPin, pinOwners } from './pin.ts';
+export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';
+export type { RequestPins } from './pin-calls.ts';
+export { createReadiness, type Readiness } from './shelved/readiness.ts';
+export { createShelvedCopies } from './shelved/shelved-copies.ts';
+export { isShelvedName } from './shelved/snapshots.ts';

@@ -1,0 +1,35 @@
+import type { Lifecycle } from '@quarry/runtime';
+import { createImageWork, createSnapshotWork } from './host/fill-work.ts';
+import type { FillDeps } from './host/fill-work.ts';
+import { createLazyWork } from './host/lazy-work.ts';
+import type { LazyDeps } from './host/lazy-work.ts';
+import { createLocalWork } from './host/local-work.ts';
+import { PinService } from './host/pin-service.ts';
+import type { PinServiceDeps } from './host/pin-service.ts';
+import { createRehearsalWork } from './host/rehearsal-work.ts';
+import { openPinCalls } from './pin-calls.ts';
+import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
+
+export type PinsDeps = FillDeps & LazyDeps & PinCallsDeps & Omit<PinServiceDeps, 'works'>;
+
+/** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
+export async function openPins(
+  deps: PinsDeps,
+  lifecycle: Lifecycle,
+): Promise<{ readonly pins: PinService; readonly requestPins: RequestPins }> {
+  const localWork = createLocalWork(deps);
+  const imageWork = createImageWork(deps);
+  const works: PinServiceDeps['works'] = {
+    operator: localWork,
+    rule: localWork,
+    prefetch: imageWork,
+    shelve: createSnapshotWork(deps),
+    drain: imageWork,
+    lazy: createLazyWork(deps, lifecycle),
+    rehearsal: createRehearsalWork(deps, lifecycle),
+  };
+  const pins = new PinService({ ...deps, works });
+  lifecycle.onClose('pins', () => pins.close());
+  await pins.open();
+  return { pins, requestPins: openPinCalls(deps, (request, from, options) => pins.answer(request, from, options)) };
+}

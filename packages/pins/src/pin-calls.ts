@@ -1,0 +1,94 @@
+/** Both halves of the call `pin`, with which a host makes, renews, ends and lists pins on another host. */
+import type { PeerId } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import { within } from '@quarry/runtime';
+import type { Abortable, AbortOptions, Clock } from '@quarry/runtime';
+import { machineOf } from '@quarry/tracker';
+import type { Member } from '@quarry/tracker';
+import type { PinAnswer, PinRequest, PinStatus } from './pin.ts';
+import { MAX_LISTED_PINS, MAX_NAMED_PINS, MAX_REASON_BYTES, pinAnswer, pinRequest } from './pin-messages.ts';
+
+export interface Requester {
+  readonly peer: string;
+  /** The same for all identities of one machine. */
+  readonly machine: string;
+  /** Whether it is this host, or in `trust.publishers`. */
+  readonly isTrusted: boolean;
+  readonly isLocal: boolean;
+}
+
+export type AnswerPinRequest = (request: PinRequest, from: Requester, options: Abortable) => Promise<PinAnswer>;
+
+/**
+ * Sends a request to a member, or to this host. Long lists take several calls.
+ * Rejects like `Network.call`, and with RUNTIME_STALLED if the host does not answer in time.
+ */
+export type RequestPins = (host: PeerId, request: Partial<PinRequest>, options: AbortOptions) => Promise<PinAnswer>;
+
+export interface PinCallsDeps {
+  readonly network: Pick<Network, 'peerId' | 'dial' | 'call' | 'handle'>;
+  readonly findMember: (peer: PeerId) => Member | undefined;
+  readonly trustsPeer: (peer: string) => boolean;
+  readonly clock: Clock;
+}
+
+const CALL_NAME = 'pin';
+const MAX_REQUEST_BYTES = 2 ** 20;
+const MAX_ANSWER_BYTES = 2 ** 24;
+/** Timeout of one call, in addition to its `waitMs`. */
+const ANSWER_MS = 5000;
+/** Limit on the requests and named pins of a host that is not trusted. It renews each lazy pin four times a minute. */
+const REQUEST_LIMIT = { burst: 2048, perSecond: 128 };
+
+/** Answers the calls of other hosts from now on, and returns the function that calls them. */
+export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): RequestPins {
+  const { network, findMember, clock } = deps;
+  serveCalls(deps, answer);
+
+  const call = async (host: PeerId, request: PinRequest, { signal }: Abortable): Promise<PinAnswer> => {
+    if (host === network.peerId)
+      return await answer(request, { peer: host, machine: host, isTrusted: true, isLocal: true }, { signal });
+    await network.dial(host, findMember(host)?.addresses ?? [], { signal });
+    const options = { signal, maxBytes: MAX_ANSWER_BYTES };
+    return pinAnswer.decode(await network.call(host, CALL_NAME, pinRequest.encode(request), options));
+  };
+  const requestPins: RequestPins = async (host, request, { signal }) => {
+    const { add = [], remove = [], isListing = false, waitMs = 0 } = request;
+    const rest = { add: add.slice(MAX_NAMED_PINS), remove: remove.slice(MAX_NAMED_PINS), isListing, waitMs };
+    const hasRest = rest.add.length + rest.remove.length > 0;
+    const lists = { add: add.slice(0, MAX_NAMED_PINS), remove: remove.slice(0, MAX_NAMED_PINS) };
+    const part = hasRest ? { ...lists, isListing: false, waitMs: 0 } : { ...lists, isListing, waitMs };
+    const first = await within(clock, ANSWER_MS + part.waitMs, signal, (options) => call(host, part, options));
+    if (!hasRest) return first;
+    const { pins } = await requestPins(host, rest, { signal });
+    return { ...first, pins: [...first.pins, ...pins] };
+  };
+  return requestPins;
+}
+
+function serveCalls({ network, findMember, trustsPeer, clock }: PinCallsDeps, answer: AnswerPinRequest): void {
+  const admits = createRequestLimit(clock, REQUEST_LIMIT);
+  const charge = (peer: PeerId, cost: number): void => {
+    for (let paid = 0; paid < cost; paid += 1)
+      if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+  };
+  network.handle(CALL_NAME, { maxRequestBytes: MAX_REQUEST_BYTES }, async ({ peer, bytes, signal }) => {
+    const isTrusted = trustsPeer(peer);
+    const member = findMember(peer);
+    if (!isTrusted && !member) throw new SwarmError('SWARM_REFUSED', 'only members can request pins. Try again later');
+    if (!isTrusted) charge(peer, 1);
+    const request = pinRequest.decode(bytes);
+    if (!isTrusted) charge(peer, request.add.length + request.remove.length);
+    const from = { peer, machine: member ? machineOf(member) : peer, isTrusted, isLocal: false };
+    const { pins, ...received } = await answer(request, from, { signal });
+    return pinAnswer.encode({ pins: pins.slice(0, MAX_LISTED_PINS).map(withShortReason), ...received });
+  });
+}
+
+/** Replaces control characters by spaces, and cuts the text between two characters. */
+function withShortReason(status: PinStatus): PinStatus {
+  const line = status.reason.replace(/\p{Cc}/gu, ' ').toWellFormed();
+  const { read } = new TextEncoder().encodeInto(line, new Uint8Array(MAX_REASON_BYTES));
+  return { ...status, reason: line.slice(0, read) };
+}

@@ -1,0 +1,102 @@
+/** A pin says: keep this image on this host, for this owner, until this time. */
+import type { ImageRecord, ImageRef, ManifestId } from '@quarry/content';
+
+/** The order is part of the protocol. */
+export const pinOwners = ['operator', 'rule', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const;
+export type PinOwner = (typeof pinOwners)[number];
+
+export interface OwnerRules {
+  /** Which other hosts may request the pin. `member`: any host may request it from a seeder. */
+  readonly requester: 'none' | 'trusted' | 'member';
+  /** Whether all trusted hosts share one pin. Otherwise each requester has its own. */
+  readonly isShared: boolean;
+  /** A weak pin gives way: a full store evicts its packs after all others, and the pin then ends. */
+  readonly isWeak: boolean;
+  /** Whether the pin keeps its packs when the image is deleted. */
+  readonly outlivesImage: boolean;
+  /** Maximum number of pins on one host. If the pins are not shared, it applies to each requesting machine. */
+  readonly maxPins: number;
+}
+
+const LOCAL = { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity } as const;
+
+export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
+  operator: LOCAL,
+  rule: LOCAL,
+  prefetch: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 4096 },
+  shelve: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 8192 },
+  drain: { requester: 'member', isShared: false, isWeak: true, outlivesImage: false, maxPins: 1024 },
+  lazy: { requester: 'member', isShared: false, isWeak: false, outlivesImage: true, maxPins: 1024 },
+  rehearsal: { requester: 'trusted', isShared: false, isWeak: true, outlivesImage: false, maxPins: 64 },
+};
+
+/** Identifies a pin among those of one requester. */
+export interface PinName {
+  readonly owner: PinOwner;
+  /** An image, or the guest view of one. */
+  readonly image: ImageRef;
+  readonly manifest: ManifestId;
+}
+
+/** A request to make a pin, or to renew it. The record of a private image contains the key of that image. */
+export interface WantedPin {
+  readonly owner: PinOwner;
+  readonly record: ImageRecord;
+  /** Time from now until the end of the pin. Infinity: it ends only with the image, or on request. */
+  readonly lifeMs: number;
+}
+
+/**
+ * The order is part of the protocol.
+ * - `filling`: the host looks for the image or downloads it.
+ * - `failed`: the download has failed. The host tries again later, and at the next request.
+ * - `refused`: the host has no such pin. The next request is decided again.
+ * - `ending`: the host is still removing what the pin has brought.
+ */
+export const pinStates = ['filling', 'complete', 'failed', 'refused', 'ending'] as const;
+export type PinState = (typeof pinStates)[number];
+
+/** Uncompressed bytes of chunks, without zeros. Both are 0 until the host knows the manifest. */
+export interface PinProgress {
+  readonly wantedBytes: number;
+  readonly presentBytes: number;
+}
+
+/** A pin as its host reports it. Times are relative, so that clocks need not agree. */
+export interface PinStatus extends PinName, PinProgress {
+  /** Peer id of the requester. Empty for a shared pin. */
+  readonly requester: string;
+  readonly state: PinState;
+  /** One line for operators: why the pin exists, was refused or has failed, or what its download waited for. */
+  readonly reason: string;
+  /** Time until the end of the pin. Infinity: it has none. */
+  readonly lifeMs: number;
+  /** Time since the pin got its state. */
+  readonly stateAgeMs: number;
+}
+
+/** The one call between hosts. It is idempotent. */
+export interface PinRequest {
+  readonly add: readonly WantedPin[];
+  readonly remove: readonly PinName[];
+  /** Also reports the caller's other pins. A trusted caller gets all pins of the host. */
+  readonly isListing: boolean;
+  /** Maximum time for which the host delays its answer while a named pin is `filling` or `ending`. */
+  readonly waitMs: number;
+}
+
+export interface PinAnswer {
+  /** The named pins that exist or were refused, in any order. */
+  readonly pins: readonly PinStatus[];
+  /** Uncompressed bytes that the host had received before this request: from nodes, and from seeders. */
+  readonly peerBytes: number;
+  readonly seederBytes: number;
+}
+
+export function nameOfPin({ owner, record }: Pick<WantedPin, 'owner' | 'record'>): PinName {
+  return { owner, image: record.ref, manifest: record.manifest };
+}
+
+export function isSamePin(a: PinName, b: PinName): boolean {
+  return a.owner === b.owner && a.image === b.image && a.manifest === b.manifest;
+}

@@ -1,0 +1,66 @@
+/** Decides on which hosts a shelved snapshot is pinned. Pure. */
+import type { PeerId } from '@quarry/content';
+import { rankFor } from '../cluster/decide-hosts.ts';
+
+export interface CopyHost {
+  readonly peer: PeerId;
+  /** The same for all identities of one machine. */
+  readonly machine: string;
+  readonly zone: string;
+}
+
+export interface Copy extends CopyHost {
+  readonly isComplete: boolean;
+  /** False for a host that has left a short time ago, and may come back. */
+  readonly isConnected: boolean;
+}
+
+export interface CopyFacts {
+  /** Only the readers of the snapshot know it, so no other host can predict the choice. */
+  readonly secret: string;
+  /** The hosts that have the pin. */
+  readonly copies: readonly Copy[];
+  /** The connected compute hosts. */
+  readonly hosts: readonly CopyHost[];
+  readonly hasRefused: (host: PeerId) => boolean;
+  readonly wantedCopies: number;
+}
+
+/**
+ * A host with a copy can read the snapshot. So only this many machines are candidates for each snapshot, and a host that
+ * lies about its zone cannot collect all of them.
+ */
+const MAX_CANDIDATES = 8;
+
+/** Adds at most one copy at a time, and only if a compute host can send it: no copy begins at the store. */
+export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonly remove: readonly PeerId[] } {
+  const { secret, copies, wantedCopies } = facts;
+  const sources = copies.filter(({ isComplete, isConnected }) => isComplete && isConnected);
+  const machines = new Set(copies.map(({ machine }) => machine));
+  if (machines.size < wantedCopies) {
+    const chosen = sources.length > 0 ? chooseHost(facts) : undefined;
+    return { ...(chosen && { add: chosen.peer }), remove: [] };
+  }
+  if (copies.length <= wantedCopies) return { remove: [] };
+  const kept: Copy[] = [];
+  for (let left = rankFor(secret, sources, ({ machine }) => machine); kept.length < wantedCopies; ) {
+    const next = findInOtherZone(left, kept) ?? left[0];
+    if (!next) return { remove: [] };
+    kept.push(next);
+    left = left.filter(({ machine }) => machine !== next.machine);
+  }
+  const surplus = copies.filter((copy) => copy.isConnected && !kept.includes(copy));
+  return { remove: surplus.map(({ peer }) => peer) };
+}
+
+function chooseHost({ secret, copies, hosts, hasRefused }: CopyFacts): CopyHost | undefined {
+  const others = hosts.filter((host) => !copies.some(({ machine }) => machine === host.machine));
+  const machines = rankFor(secret, [...Map.groupBy(others, ({ machine }) => machine)], ([machine]) => machine);
+  const candidates = machines.slice(0, MAX_CANDIDATES).flatMap(([, identities]) => identities);
+  const willing = candidates.filter(({ peer }) => !hasRefused(peer));
+  return findInOtherZone(willing, copies) ?? willing[0];
+}
+
+function findInOtherZone<Host extends CopyHost>(hosts: readonly Host[], taken: readonly CopyHost[]): Host | undefined {
+  return hosts.find((host) => !taken.some(({ zone }) => zone === host.zone));
+}

@@ -1,0 +1,53 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import type { PeerId } from '@quarry/content';
+import { chooseHosts, rankFor } from '../src/cluster/decide-hosts.ts';
+import type { Candidate } from '../src/cluster/decide-hosts.ts';
+
+const memberOf = (name: string, zone: string, role: Candidate['role'] = 'node'): Candidate => ({
+  peer: name as PeerId,
+  zone,
+  role,
+});
+
+const members = [
+  memberOf('a1', 'a'),
+  memberOf('a2', 'a'),
+  memberOf('b1', 'b'),
+  memberOf('b2', 'b'),
+  memberOf('c1', 'c'),
+  memberOf('s', 'b', 'seeder'),
+];
+
+test('each host comes first for about the same number of images', () => {
+  const hosts = Array.from({ length: 10 }, (_, i) => `12D3KooW${i}`);
+  const firsts = Array.from({ length: 400 }, (_, i) => rankFor(`image-${i}`, hosts, String)[0]);
+  for (const host of hosts) expect(firsts.filter((first) => first === host).length).toBeLessThan(80);
+});
+
+test('a prefetch goes to the named nodes, and to so many of each zone', () => {
+  const peers = (targets: Parameters<typeof chooseHosts>[1]): string[] =>
+    chooseHosts(members, targets, 'image-1').chosen.map(({ peer }) => peer);
+  expect(peers({ nodes: ['c1'], zones: [], percent: 100 })).toEqual(['c1']);
+  expect(peers({ nodes: [], zones: [], percent: 100 })).toEqual(['a1', 'a2', 'b1', 'b2', 'c1']);
+  expect(peers({ nodes: [], zones: ['b'], percent: 100 })).toEqual(['b1', 'b2']);
+  expect(peers({ nodes: ['a1'], zones: ['b'], percent: 50 })).toHaveLength(2);
+  expect(peers({ nodes: [], zones: [], percent: 50 })).toHaveLength(3); // one of each zone
+});
+
+test('unknown hosts and zones are reported', () => {
+  expect(chooseHosts(members, { nodes: ['x'], zones: ['z', 'b'], percent: 1 }, 'i').unknown).toEqual(['x', 'z']);
+});
+
+test('the choice is the same for the same members in any order', () => {
+  fc.assert(
+    fc.property(
+      fc.shuffledSubarray(members, { minLength: members.length }),
+      fc.integer({ min: 0, max: 100 }),
+      (all, percent) => {
+        const targets = { nodes: [], zones: [], percent };
+        expect(chooseHosts(all, targets, 'i')).toEqual(chooseHosts(members, targets, 'i'));
+      },
+    ),
+  );
+});

@@ -1,0 +1,151 @@
+// A seeder keeps a guest view exactly while a host needs it.
+import type { PeerId } from '@quarry/content';
+import { createLifecycle } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { createLazyPins } from '../src/cluster/lazy-pins.ts';
+import type { LazyPin } from '../src/cluster/lazy-pins.ts';
+import { createWorld, DAY_MS, imageOf, wanted } from './pin-world.ts';
+import type { Host } from './pin-world.ts';
+
+const view = await imageOf('guest-view:web', [4, 5]);
+const image = await imageOf('web', [6]);
+
+async function start() {
+  const world = createWorld();
+  const seeder = await world.add('seeder');
+  await seeder.download(view);
+  const counts = { reports: 0 };
+  const startDaemon = (host: Host) => {
+    const running = createLifecycle();
+    onTestFinished(() => running.close());
+    const seeders = (): PeerId[] => world.peersOf('seeder');
+    const pin = createLazyPins({ ...host, seeders, reportNoSource: () => void (counts.reports += 1) }, running);
+    return { keep: () => pin(view.record), stop: () => running.close() };
+  };
+  const isKept = async (from: Host, found = view): Promise<boolean> =>
+    (await from.request(seeder, { add: [wanted('lazy', found)] }))[0]?.state === 'complete';
+  return { ...world, seeder, counts, startDaemon, isKept, a: await world.add('a'), b: await world.add('b') };
+}
+
+test('a deleted view stays until the last lazy file is released, whatever restarts meanwhile', async () => {
+  const actions = fc.constantFrom('keep', 'release', 'restart host', 'restart seeder', 'evict', 'delete');
+  const steps = fc.array(fc.tuple(actions, fc.constantFrom('a', 'b'), fc.constantFrom(0, 1000)), { maxLength: 12 });
+  const property = fc.asyncProperty(steps, async (sequence) => {
+    const world = await start();
+    const { seeder, clock } = world;
+    const daemons = { a: world.startDaemon(world.a), b: world.startDaemon(world.b) };
+    const pins: Record<'a' | 'b', LazyPin[]> = { a: [daemons.a.keep()], b: [] };
+    const first = daemons.a.keep();
+    expect(await world.run(first.isKept())).toBe(true);
+    for (const [action, name, ms] of sequence) {
+      if (action === 'keep') pins[name].push(daemons[name].keep());
+      if (action === 'release') pins[name].pop()?.release();
+      if (action === 'restart seeder') await seeder.stop().then(() => seeder.start());
+      if (action === 'evict') await seeder.store.evict(0);
+      if (action === 'delete') await seeder.delete(view);
+      if (action === 'restart host' && name === 'b' && pins.b.length > 0) {
+        const stopped = daemons.b.stop();
+        for (const pin of pins.b) pin.release();
+        await stopped;
+        daemons.b = world.startDaemon(world.b);
+        pins.b = [daemons.b.keep()];
+      }
+      await clock.advance(ms);
+      expect(seeder.has(view)).toBe(true);
+    }
+    await seeder.delete(view);
+    await clock.advance(5000);
+    for (const pin of [first, ...pins.a]) pin.release();
+    await clock.advance(5000);
+    expect(seeder.has(view)).toBe(pins.b.length > 0);
+    for (const pin of pins.b) pin.release();
+    await clock.advance(5000);
+    expect([seeder.content(), (await seeder.store.pins()).size]).toEqual([{}, 0]);
+  });
+  await fc.assert(property, { numRuns: 40 });
+});
+
+test('the pin of a silent host runs out, but not in the first hour of a seeder, which warns of the deleted image', async () => {
+  const { seeder, a, b, clock, isKept } = await start();
+  await isKept(a);
+  await Promise.all([a.stop(), b.stop(), seeder.delete(view)]);
+  await clock.advance(3_610_000);
+  expect(seeder.state.outlived).toEqual(['a']);
+  await seeder.stop();
+  await clock.advance(DAY_MS);
+  await seeder.start();
+  await clock.advance(3_500_000);
+  expect(seeder.has(view)).toBe(true);
+  await clock.advance(200_000);
+  expect([seeder.content(), seeder.state.outlived]).toEqual([{}, []]);
+});
+
+test('a host learns soon that no seeder keeps its view, reports that, and pins it when a seeder has it again', async () => {
+  const { seeder, a, clock, counts, startDaemon } = await start();
+  await seeder.stop();
+  const pin = startDaemon(a).keep();
+  await clock.advance(2000);
+  expect(await pin.isKept()).toBe(false);
+  await seeder.store.evict(0);
+  await seeder.start();
+  await clock.advance(600_000);
+  expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
+  await seeder.download(view);
+  await clock.advance(20_000);
+  counts.reports = 0;
+  await clock.advance(60_000);
+  expect([await pin.isKept(), counts.reports]).toEqual([true, 0]);
+});
+
+test('a host that the seeder does not know yet learns within 2 s that its view is kept', async () => {
+  const { a, clock, members, startDaemon } = await start();
+  const member = members.get(a.peer);
+  members.delete(a.peer);
+  clock.after(1200, () => member && members.set(a.peer, member));
+  const answer = startDaemon(a).keep().isKept();
+  await clock.advance(2000);
+  expect(await answer).toBe(true);
+});
+
+test('a seeder keeps only whole views whose record the host has read, and a limited number for each machine', async () => {
+  const { seeder, a, add, isKept } = await start();
+  await seeder.download(image);
+  const guesses = [
+    { ...view.record, hash: image.record.hash },
+    { ...view.record, manifest: image.manifest.id },
+    image.record,
+  ];
+  for (const record of guesses) expect(await isKept(a, { ...view, record })).toBe(false);
+
+  const clones = [await add('c1', { address: '10.0.0.1' }), await add('c2', { address: '10.0.0.1' })];
+  const views = await Promise.all(Array.from({ length: 513 }, (_, n) => imageOf(`guest-view:${n}`, [4])));
+  for (const { record, manifest } of views)
+    await Promise.all([seeder.catalog.putManifest(manifest), seeder.catalog.putRecord(record)]);
+  let kept = 0;
+  for (const clone of clones) {
+    const answers = await clone.request(seeder, { add: views.map((one) => wanted('lazy', one)) });
+    kept += answers.filter(({ state }) => state !== 'refused').length;
+  }
+  expect([kept, await isKept(a)]).toEqual([1024, true]);
+});
+
+test('a view in the file of the origin is copied once if it fits, and is kept only after that', async () => {
+  const { seeder, a, b, isKept } = await start();
+  const foreign = new Set(view.manifest.packs);
+  seeder.store.isInForeignFile = (pack) => foreign.has(pack);
+  expect(await isKept(a)).toBe(false);
+  const disk = Promise.withResolvers<void>();
+  let copies = 0;
+  seeder.store.copyFromForeignFile = async (pack) => {
+    copies += 1;
+    await disk.promise;
+    foreign.delete(pack);
+  };
+  seeder.state.freeBytes = 1;
+  expect([await isKept(a), copies]).toEqual([false, 0]);
+  seeder.state.freeBytes = Infinity;
+  expect([await isKept(a), await isKept(b)]).toEqual([false, false]);
+  disk.resolve();
+  expect([await isKept(a), await isKept(b), copies]).toEqual([true, true, 2]);
+});

@@ -1,0 +1,206 @@
+// The pins of one host: who may make them, what they keep, and when they end.
+import * as fc from 'fast-check';
+import { describe, expect, test } from 'vitest';
+import { nameOfPin } from '../src/pin.ts';
+import type { PinOwner } from '../src/pin.ts';
+import { createSigner, createWorld, DAY_MS, hang, imageOf, PACK_BYTES, packId, wanted } from './pin-world.ts';
+
+const base = await imageOf('base', [0, 1]);
+const web = await imageOf('web', [0, 1, 4]);
+const mail = await imageOf('mail', [0, 5, 6]);
+const images = [base, web, mail];
+
+async function start() {
+  const world = createWorld();
+  return {
+    ...world,
+    seeder: await world.add('seeder'),
+    node: await world.add('node'),
+    other: await world.add('other'),
+  };
+}
+
+test('a host keeps exactly the images whose pins have not ended, whatever happens meanwhile', async () => {
+  const actions = fc.constantFrom('prefetch', 'shelve', 'by hand', 'remove', 'delete', 'restart', 'evict', 'wait');
+  const steps = fc.array(fc.tuple(actions, fc.constantFrom(...images)), { maxLength: 14 });
+  const property = fc.asyncProperty(steps, async (sequence) => {
+    const { seeder, node, clock } = await start();
+    const expected = new Map<string, { owner: PinOwner; image: typeof base; untilMs: number }>();
+    const drop = (which: (pin: NonNullable<ReturnType<typeof expected.get>>) => boolean): void => {
+      for (const [key, pin] of expected) if (which(pin)) expected.delete(key);
+    };
+    const packsOf = (owner: PinOwner, { manifest }: typeof base) =>
+      owner === 'shelve' ? [...manifest.secrets.keys()] : manifest.packs;
+    for (const [action, image] of sequence) {
+      const { ref, manifest } = image.record;
+      if (action === 'prefetch' || (action === 'shelve' && image !== base)) {
+        const lifeMs = action === 'prefetch' ? 120_000 : Infinity;
+        expected.set(`${action} ${ref}`, { owner: action, image, untilMs: clock.wallMs() + lifeMs });
+        expect(await seeder.request(node, { add: [wanted(action, image, lifeMs)] })).toHaveLength(1);
+        // The first answer can be the news that an earlier pin has ended.
+        expect(await seeder.request(node, { add: [wanted(action, image, lifeMs)] })).toMatchObject([
+          { state: 'complete' },
+        ]);
+      } else if (action === 'by hand') {
+        await node.download(image);
+        await node.pins().pinLocal({ owner: 'operator', image: ref, manifest });
+        expected.set(`operator ${ref}`, { owner: 'operator', image, untilMs: Infinity });
+      } else if (action === 'remove') {
+        await seeder.request(node, { remove: [nameOfPin(wanted('prefetch', image))] });
+        expected.delete(`prefetch ${ref}`);
+      } else if (action === 'delete') {
+        await node.delete(image);
+        drop((pin) => pin.image === image);
+      } else if (action === 'restart') {
+        await node.stop();
+        await node.start();
+      } else if (action === 'evict') {
+        await node.store.evict(0);
+        drop((pin) => packsOf(pin.owner, pin.image).some((pack) => !node.store.present(pack)));
+      } else if (action === 'wait') {
+        await clock.advance(130_000);
+        drop(({ untilMs }) => untilMs <= clock.wallMs());
+      }
+      await clock.advance(100);
+      const listed = await seeder.request(node, { isListing: true });
+      expect(listed.map((pin) => `${pin.owner} ${pin.image}`).sort()).toEqual([...expected.keys()].sort());
+      for (const pin of listed) expect(pin).toMatchObject({ state: 'complete', presentBytes: pin.wantedBytes });
+      expect((await node.store.pins()).size).toBe(expected.size);
+      for (const pin of expected.values()) if (pin.owner !== 'shelve') expect(node.has(pin.image)).toBe(true);
+    }
+    await Promise.all([seeder.stop(), node.stop()]);
+  });
+  await fc.assert(property, { numRuns: 30 });
+});
+
+test('the pin of a shelved snapshot copies only its private packs', async () => {
+  const { seeder, node } = await start();
+  expect(await seeder.request(node, { add: [wanted('shelve', mail)] })).toMatchObject([
+    { wantedBytes: 2 * PACK_BYTES },
+  ]);
+  expect(Object.keys(node.content())).toEqual(['5', '6']);
+});
+
+test('a download goes on after a failure and after a restart, without another request', async () => {
+  const { seeder, node, clock } = await start();
+  node.state.beforeFetch = () => Promise.reject(new Error('no\nsource'));
+  expect(await seeder.request(node, { add: [wanted('prefetch', web)] })).toMatchObject([
+    { state: 'failed', reason: 'no source' },
+  ]);
+  node.state.beforeFetch = hang;
+  await clock.advance(20_000);
+  expect(node.pins().list()).toMatchObject([{ state: 'filling', presentBytes: 0, wantedBytes: 3 * PACK_BYTES }]);
+  await node.stop();
+  node.state.beforeFetch = async () => {};
+  await node.start();
+  await clock.advance(100);
+  expect(node.has(web)).toBe(true);
+});
+
+test('a host fetches a damaged chunk of a pinned image again', async () => {
+  const { seeder, node, clock } = await start();
+  await seeder.request(node, { add: [wanted('prefetch', web)] });
+  await node.store.dropChunks(packId(4), { chunkCount: 4, bits: Uint8Array.of(2) });
+  await clock.advance(100);
+  expect(node.has(web)).toBe(true);
+});
+
+describe('a host refuses', () => {
+  test('what no trusted seeder has signed, a deleted image, a guest view, and new images during a drain', async () => {
+    const { seeder, node, tombstones } = await start();
+    tombstones.add('mail');
+    const forged = { record: { ...web.record, publishedAtMs: 5 } };
+    const refused = [forged, await imageOf('web', [4], createSigner()), mail, await imageOf('guest-view:web', [4])];
+    for (const image of refused)
+      expect(await seeder.request(node, { add: [wanted('prefetch', image)] })).toMatchObject([{ state: 'refused' }]);
+    node.state.isDraining = true;
+    expect(await seeder.request(node, { add: [wanted('prefetch', web)] })).toMatchObject([{ state: 'refused' }]);
+    expect([node.content(), await Array.fromAsync(node.catalog.listRecords())]).toEqual([{}, []]);
+    expect(await node.request(node, { add: [wanted('shelve', web)] })).toMatchObject([{ state: 'complete' }]);
+  });
+
+  test('each pin of a node, which can neither see nor end the pins of others', async () => {
+    const { seeder, node, other } = await start();
+    await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web), wanted('rehearsal', web)] });
+    await node.pins().pinLocal(nameOfPin(wanted('operator', web)));
+    const all = (['operator', 'rule', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const).map((owner) =>
+      wanted(owner, web, 1),
+    );
+    const answers = await other.request(node, { add: all, remove: all.map(nameOfPin), isListing: true });
+    expect(answers.map(({ state, wantedBytes }) => [state, wantedBytes])).toEqual(all.map(() => ['refused', 0]));
+    await seeder.request(node, { remove: [nameOfPin(wanted('operator', web))] });
+    expect(
+      node
+        .pins()
+        .list()
+        .map(({ lifeMs }) => lifeMs > 60_000),
+    ).toEqual([true, true, true, true]);
+  });
+
+  test('the requests of a node that sends too many', async () => {
+    const { seeder, node } = await start();
+    const remove = Array.from({ length: 2048 }, () => nameOfPin(wanted('drain', web)));
+    await expect(node.request(seeder, { remove })).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
+    await seeder.request(node, { remove });
+  });
+});
+
+describe('space', () => {
+  test('pins never exceed their limit, also if they come together, and shared packs count once', async () => {
+    const property = fc.asyncProperty(fc.shuffledSubarray(images), fc.nat(6), async (chosen, maxPacks) => {
+      const { seeder, node } = await start();
+      node.state.maxPinnedBytes = maxPacks * PACK_BYTES;
+      const answers = await seeder.request(node, { add: chosen.map((image) => wanted('prefetch', image)) });
+      const kept = new Set(Array.from((await node.store.pins()).values()).flat());
+      expect(kept.size).toBeLessThanOrEqual(maxPacks);
+      expect(Object.keys(node.content())).toHaveLength(kept.size);
+      for (const { image } of answers.filter(({ state }) => state !== 'complete')) {
+        const packs = chosen.find(({ record }) => record.ref === image)?.manifest.packs;
+        expect(kept.union(new Set(packs)).size).toBeGreaterThan(maxPacks);
+      }
+    });
+    await fc.assert(property, { numRuns: 30 });
+  });
+
+  test('a seeder gives a node a quarter of it, only for private images, and evicts nothing for that', async () => {
+    const { seeder, node, other } = await start();
+    const stateOf = async (from: typeof node, image: typeof base) =>
+      (await from.request(seeder, { add: [wanted('drain', image)] }))[0]?.state;
+    expect(await stateOf(node, base)).toBe('refused');
+    seeder.state.freeBytes = 2 * PACK_BYTES;
+    expect(await stateOf(node, web)).toBe('refused');
+    seeder.state.freeBytes = Infinity;
+    seeder.state.maxPinnedBytes = 16 * PACK_BYTES;
+    expect([await stateOf(node, web), await stateOf(node, mail), await stateOf(other, mail)]).toEqual([
+      'complete',
+      'refused',
+      'complete',
+    ]);
+  });
+
+  test('a full store evicts other images first, then ends weak pins, and never those of an operator', async () => {
+    const { seeder, node, clock } = await start();
+    await seeder.request(node, { add: [wanted('shelve', mail)] });
+    await node.download(base);
+    await node.pins().pinLocal(nameOfPin(wanted('operator', base)));
+    await node.download(await imageOf('recent', [2, 3]));
+    await node.store.evict(4 * PACK_BYTES);
+    expect(Object.keys(node.content())).toEqual(['0', '1', '5', '6']);
+    await node.store.evict(0);
+    await clock.advance(0);
+    expect(Object.keys(node.content())).toEqual(['0', '1']);
+    expect(node.pins().list()).toMatchObject([{ owner: 'operator' }]);
+  });
+
+  test('a running copy gives way if the pins alone take too much, and its requester learns why', async () => {
+    const { seeder, node, run } = await start();
+    node.state.beforeFetch = hang;
+    await seeder.request(node, { add: [wanted('prefetch', web)] });
+    await run(node.pins().giveWay(3 * PACK_BYTES));
+    expect(node.pins().list()).toHaveLength(1);
+    await run(node.pins().giveWay(2 * PACK_BYTES));
+    expect(await seeder.request(node, { add: [wanted('prefetch', web, DAY_MS)] })).toMatchObject([
+      { state: 'refused', reason: 'this host needed the disk space' },
+    ]);
+  });
+});

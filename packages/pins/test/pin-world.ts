@@ -1,0 +1,263 @@
+/**
+ * Hosts with real pins and real messages, on a virtual clock. Their stores are in memory, and their swarm takes each
+ * chunk from a library of all packs.
+ */
+import { generateKeyPairSync, sign } from 'node:crypto';
+import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, imageRef } from '@quarry/content';
+import { pieceMask, publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
+import type { ChunkSet, ImageRecord, Manifest, PackId, PackStore, PeerId, Signer, Swarm } from '@quarry/content';
+import { samplePack } from '@quarry/content/conformance';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { listImage } from '@quarry/download';
+import type { FoundManifest } from '@quarry/download';
+import { removeImage } from '@quarry/image';
+import type { CallHandler } from '@quarry/network';
+import { SwarmError } from '@quarry/network/messages';
+import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
+import { onTestFinished } from 'vitest';
+import { openPins } from '../src/open-pins.ts';
+import type { PinsDeps } from '../src/open-pins.ts';
+import type { PinOwner, WantedPin } from '../src/pin.ts';
+
+export const CHUNK = 65_536;
+export const PACK_CHUNKS = 4;
+export const PACK_BYTES = PACK_CHUNKS * CHUNK;
+export const DAY_MS = 86_400_000;
+const PROJECT = domain('project:a');
+const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
+
+export function createSigner(): Signer {
+  const { publicKey, privateKey } = generateKeyPairSync('ed25519');
+  return {
+    publicKey: new Uint8Array(publicKey.export({ format: 'der', type: 'spki' }).subarray(-32)),
+    sign: async (bytes) => new Uint8Array(sign(null, bytes, privateKey)),
+  };
+}
+
+const seederKey = createSigner();
+export const trust = { publishers: [seederKey.publicKey] };
+
+/** Packs 0 to 3 are public, and 4 to 11 are private. */
+const library = Array.from({ length: 12 }, (_, seed) =>
+  samplePack({ seed, chunkCount: PACK_CHUNKS, chunkBytes: () => CHUNK, domain: seed < 4 ? publicDomain : PROJECT }),
+);
+const sampleOf = (pack: PackId | number) =>
+  library.find(({ descriptor }, seed) => descriptor.id === pack || seed === pack) as (typeof library)[number];
+export const packId = (seed: number): PackId => sampleOf(seed).descriptor.id;
+
+const manifests = new Map<string, Manifest>();
+
+/** A signed image of these whole packs. */
+export async function imageOf(name: string, seeds: readonly number[], signer = seederKey): Promise<FoundManifest> {
+  const owner = seeds.some((seed) => seed >= 4) ? PROJECT : publicDomain;
+  const builder = createManifestBuilder({ domain: owner, cutter: fixed64k });
+  for (const { descriptor } of seeds.map(sampleOf)) {
+    for (let chunk = 0; chunk < PACK_CHUNKS; chunk += 1) builder.addChunk(descriptor.id, chunk, CHUNK);
+    if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
+  }
+  const hash = { algorithm: 'sha256', value: digestHex(Buffer.from(name)) } as const;
+  const manifest = builder.build(name.startsWith('guest-view:') ? {} : { hash });
+  manifests.set(manifest.id, manifest);
+  const fields = { ref: imageRef(name), domain: owner, imageBytes: manifest.imageBytes, hash, manifest: manifest.id };
+  return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, signer), manifest };
+}
+
+export function wanted(owner: PinOwner, { record }: { readonly record: ImageRecord }, lifeMs = DAY_MS): WantedPin {
+  return { owner, record, lifeMs };
+}
+
+export async function writeChunks(store: PackStore, pack: PackId | number, chunks: Iterable<number>): Promise<void> {
+  const sample = sampleOf(pack);
+  await store.addPack(sample.descriptor);
+  const { chunksPerPiece } = sample.descriptor;
+  for (const chunk of chunks)
+    await store.writePiece(sample.piece(Math.floor(chunk / chunksPerPiece), 1 << (chunk % chunksPerPiece)));
+}
+
+function isValid(record: ImageRecord): boolean {
+  try {
+    verifyImageRecord(record);
+    return Buffer.compare(record.publisher, seederKey.publicKey) === 0;
+  } catch {
+    return false;
+  }
+}
+
+export type World = ReturnType<typeof createWorld>;
+export type Host = Awaited<ReturnType<World['add']>>;
+
+/** A host whose name begins with `seeder` is a trusted seeder. */
+export function createWorld() {
+  const clock = createVirtualClock();
+  const handlers = new Map<string, CallHandler>();
+  const stores = new Map<PeerId, PackStore>();
+  const members = new Map<PeerId, Member>();
+  const tombstones = new Set<string>();
+
+  async function add(name: string, options: { zone?: string; address?: string } & Partial<PinsDeps> = {}) {
+    const peer = name as PeerId;
+    const isSeeder = name.startsWith('seeder');
+    const store = createMemoryPackStore();
+    const catalog = createMemoryImageCatalog();
+    const state = {
+      maxPinnedBytes: Infinity,
+      freeBytes: Infinity,
+      isDraining: false,
+      /** What a download does before it stores chunks. */
+      beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
+      storedChunks: 0,
+      unstoredChunks: 0,
+      outlived: [] as readonly string[],
+    };
+    const fetchChunks = async (pack: PackId, chunks: ChunkSet, options: Parameters<Swarm['fetch']>[1]) => {
+      const { descriptor } = sampleOf(pack);
+      const count = [...chunksOf(chunks)].length;
+      if (options?.onUnstored)
+        options.onUnstored(sampleOf(pack).piece(0, pieceMask(chunks, 0, descriptor.chunksPerPiece)));
+      else await writeChunks(store, pack, chunksOf(chunks));
+      state[options?.onUnstored ? 'unstoredChunks' : 'storedChunks'] += count;
+    };
+    const swarm: PinsDeps['swarm'] = {
+      findRecords: async () => [],
+      findManifest: async (id) => manifests.get(id),
+      findDescriptor: async (pack) => sampleOf(pack).descriptor,
+      reportNoSource() {},
+      async fetch(wants, options) {
+        await state.beforeFetch(options?.signal);
+        for (const { pack, chunks } of wants) await fetchChunks(pack, chunks, options);
+        const sums = { wantedBytes: 0, fetchedBytes: 0, wireBytes: 0, badChunks: 0, durationMs: 0 };
+        return { ...sums, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
+      },
+    };
+    const network: PinsDeps['network'] = {
+      peerId: peer,
+      dial: async () => {},
+      async call(to, _, bytes, { signal = new AbortController().signal }) {
+        const handler = handlers.get(to);
+        if (!handler || !handlers.has(peer)) throw new SwarmError('SWARM_UNREACHABLE', `cannot reach ${to}`);
+        return await handler({ peer, bytes, signal });
+      },
+      handle(_name, _limits, handler) {
+        handlers.set(peer, handler);
+        return () => {};
+      },
+    };
+    const deps: PinsDeps = {
+      store,
+      catalog,
+      swarm,
+      network,
+      trust,
+      clock,
+      isSeeder,
+      random: createSeededRandom(1),
+      logger: silentLogger,
+      findMember: (other) => members.get(other),
+      trustsPeer: (other) => other === peer || other.startsWith('seeder'),
+      isSigned: isValid,
+      hasTombstone: ({ ref }) => tombstones.has(ref),
+      isDraining: () => state.isDraining,
+      readSpace: async () => state,
+      freeBytes: async () => state.freeBytes,
+      received: () => ({ peerBytes: (state.storedChunks + state.unstoredChunks) * CHUNK, seederBytes: 0 }),
+      recordDownload: (_owner, _file, work) => work().then(() => 'the network'),
+      stayWithinBudget: async () => {},
+      restored: () => [],
+      hasLostRecords: () => false,
+      onOutlived: (pins) => void (state.outlived = pins.map(({ requester }) => requester)),
+      ...options,
+    };
+    const unknown = { host: name, version: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+    const place = { zone: options.zone ?? 'a', seenAt: options.address ?? '127.0.0.1' };
+    let lifecycle = createLifecycle();
+    const open = () => {
+      lifecycle = createLifecycle();
+      members.set(peer, { peer, role: isSeeder ? 'seeder' : 'node', ...place, ...unknown });
+      return openPins(deps, lifecycle);
+    };
+    let opened = await open();
+    stores.set(peer, store);
+    onTestFinished(() => lifecycle.close());
+    const leave = (): void => {
+      handlers.delete(peer);
+      members.delete(peer);
+    };
+    return {
+      peer,
+      store,
+      catalog,
+      state,
+      clock,
+      logger: silentLogger,
+      pins: () => opened.pins,
+      requestPins: ((...request) => opened.requestPins(...request)) as typeof opened.requestPins,
+      /** Sends a request, and lets time pass until it is answered. */
+      async request(to: { readonly peer: PeerId }, request: Parameters<typeof opened.requestPins>[1]) {
+        return (await run(opened.requestPins(to.peer, { waitMs: 3000, ...request }, {}))).pins;
+      },
+      async stop(): Promise<void> {
+        leave();
+        await run(lifecycle.close());
+      },
+      async start(): Promise<void> {
+        opened = await run(open());
+      },
+      /** Stores a whole image, as a download does. */
+      async download(image: FoundManifest): Promise<void> {
+        await listImage({ catalog }, image, {});
+        for (const pack of image.manifest.packs) await writeChunks(store, pack, Array(PACK_CHUNKS).keys());
+      },
+      async delete({ record }: FoundManifest): Promise<void> {
+        await run(opened.pins.endWith([record], { isWholeImage: true }));
+        await removeImage({ store, catalog }, record.ref);
+      },
+      has: ({ manifest }: FoundManifest): boolean => manifest.packs.every((pack) => isWhole(store, pack)),
+      /** The present chunks of each pack, by its number. */
+      content: (): Record<number, number[]> => contentOf(store),
+    };
+  }
+
+  /** Advances the clock until the work has ended. */
+  async function run<T>(work: Promise<T>, stepMs = 100): Promise<T> {
+    let hasEnded = false;
+    void Promise.allSettled([work]).then(() => (hasEnded = true));
+    await clock.advance(0);
+    for (let step = 0; step < 100_000; step += 1) {
+      if (hasEnded) return await work;
+      await clock.advance(stepMs);
+    }
+    throw new Error('the work does not end');
+  }
+
+  /** As the tracker reports them. Each pack is one segment. */
+  const holdings = async (packs: readonly { readonly pack: PackId }[]) => {
+    const wholeOf = (store: PackStore) =>
+      new Map(packs.flatMap(({ pack }) => (isWhole(store, pack) ? [[pack, store.present(pack) as ChunkSet]] : [])));
+    return new Map(
+      [...members.keys()].map((peer) => [peer, { whole: wholeOf(stores.get(peer) as PackStore), partial: [] }]),
+    );
+  };
+  const peersOf = (role: string): PeerId[] =>
+    [...members.values()].flatMap((one) => (one.role === role ? one.peer : []));
+  return { clock, add, run, members, peersOf, tombstones, holdings, handlers };
+}
+
+function isWhole(store: PackStore, pack: PackId): boolean {
+  const present = store.present(pack);
+  return present !== undefined && [...chunksOf(present)].length === PACK_CHUNKS;
+}
+
+function contentOf(store: PackStore): Record<number, number[]> {
+  const content: Record<number, number[]> = {};
+  for (const [seed, { descriptor }] of library.entries()) {
+    const chunks = [...chunksOf(store.present(descriptor.id) ?? { chunkCount: 0, bits: new Uint8Array() })];
+    if (chunks.length > 0) content[seed] = chunks;
+  }
+  return content;
+}
+
+/** A download that lasts until it is aborted. */
+export function hang(signal: AbortSignal | undefined): Promise<void> {
+  return new Promise((_, reject) => signal?.addEventListener('abort', () => reject(signal.reason as Error)));
+}

@@ -1,0 +1,195 @@
+// A shelved snapshot is on two hosts, and the seeder knows which snapshots need the store.
+import type { ImageRef, PeerId } from '@quarry/content';
+import type { FoundManifest } from '@quarry/download';
+import { createLifecycle } from '@quarry/runtime';
+import { machineOf } from '@quarry/tracker';
+import * as fc from 'fast-check';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { sliceRanges } from '../src/host/fill-work.ts';
+import { pinAnswer } from '../src/pin-messages.ts';
+import { decideCopies } from '../src/shelved/decide-copies.ts';
+import type { CopyHost } from '../src/shelved/decide-copies.ts';
+import { createReadiness } from '../src/shelved/readiness.ts';
+import { createShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import { createWorld, imageOf, PACK_BYTES, trust, wanted } from './pin-world.ts';
+import type { Host } from './pin-world.ts';
+
+const MINUTE_MS = 60_000;
+const web = await imageOf('web', [0, 4]);
+const snapshots = [web, await imageOf('mail', [0, 5, 6]), await imageOf('shop', [1, 7])];
+
+async function start(zones: readonly string[]) {
+  const world = createWorld();
+  const seeder = await world.add('seeder');
+  const nodes: Host[] = [];
+  for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
+  const deleted = new Set<ImageRef>();
+  const settings = { copies: 2 };
+  const running = createLifecycle();
+  onTestFinished(() => running.close());
+  const copies = createShelvedCopies({
+    ...seeder,
+    trust,
+    hosts: () =>
+      [...world.members.values()].flatMap((one) => (one.role === 'node' ? { ...one, machine: machineOf(one) } : [])),
+    isResponsible: () => true,
+    isDeleted: async (image) => deleted.has(image),
+    wantedCopies: () => settings.copies,
+  });
+  void copies.run(running);
+  const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
+    await Promise.all([host.download(image), seeder.download(image)]);
+    copies.noteOffer(host.peer);
+    await host.request(host, { add: [wanted('shelve', image, Infinity)] });
+    await world.clock.advance(10_000);
+  };
+  const hostsOf = ({ record }: FoundManifest): string[] =>
+    nodes.flatMap((node) =>
+      world.members.has(node.peer) && node.pins().imagesOf('shelve').has(record.ref) ? node.peer : [],
+    );
+  return { ...world, seeder, nodes: nodes as [Host, Host, Host, Host], deleted, settings, shelve, hostsOf };
+}
+
+describe('the seeder', () => {
+  test('has one host in another zone copy each snapshot, or in the same zone if no other has space', async () => {
+    const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
+    const [first, , far] = nodes;
+    far.state.maxPinnedBytes = 3 * PACK_BYTES;
+    for (const image of snapshots) await shelve(first, image);
+    expect(snapshots.map(hostsOf)).toEqual([
+      ['n1', 'n3'],
+      ['n1', 'n3'],
+      ['n1', 'n2'],
+    ]);
+    expect(Object.keys(far.content())).toEqual(['4', '5', '6']);
+  });
+
+  test('moves nothing for a reboot, replaces the copy of a dead host, and ends the third one when that host returns', async () => {
+    const { nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a']);
+    await shelve(nodes[0], web);
+    await nodes[0].stop();
+    await clock.advance(8 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n2']);
+    await clock.advance(4 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n2', 'n3']);
+    await nodes[0].start();
+    await clock.advance(2 * MINUTE_MS);
+    expect(hostsOf(web)).toHaveLength(2);
+    expect(hostsOf(web)).toContain('n2');
+  });
+
+  test('begins no copy if no compute host has the snapshot, and none if one copy is wanted', async () => {
+    const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
+    settings.copies = 1;
+    await shelve(nodes[0], web);
+    await nodes[0].stop();
+    settings.copies = 2;
+    await clock.advance(30 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual([]);
+  });
+
+  test('begins no copy from a host that has evicted its own since it was last asked', async () => {
+    const { nodes, shelve, hostsOf, clock } = await start(['a', 'b']);
+    await clock.advance(30_000);
+    await shelve(nodes[0], web);
+    for (const node of nodes) await node.store.evict(0);
+    await clock.advance(5 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual([]);
+  });
+
+  test('ends the pins of a host that has missed the deletion, but only if Glance confirms it', async () => {
+    const { seeder, nodes, shelve, hostsOf, clock, deleted } = await start(['a', 'b']);
+    await shelve(nodes[0], web);
+    await seeder.delete(web);
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+    deleted.add(web.record.ref);
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual([]);
+  });
+
+  test('sends no record to a host because it claims a pin, and such a claim replaces no copy', async () => {
+    const { nodes, shelve, hostsOf, handlers, clock } = await start(['a', 'b', 'a']);
+    const received: Uint8Array[] = [];
+    const claim = {
+      owner: 'shelve',
+      image: web.record.ref,
+      manifest: 'ab'.repeat(32) as never,
+      state: 'complete',
+    } as const;
+    const status = {
+      ...claim,
+      requester: '',
+      reason: '',
+      wantedBytes: 1,
+      presentBytes: 1,
+      lifeMs: Infinity,
+      stateAgeMs: 0,
+    };
+    handlers.set('n3', async ({ bytes }) => {
+      received.push(bytes);
+      return pinAnswer.encode({ pins: [status], peerBytes: 0, seederBytes: 0 });
+    });
+    await shelve(nodes[0], web);
+    await clock.advance(5 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+    expect(Math.max(...received.map(({ length }) => length))).toBeLessThan(16);
+  });
+});
+
+test('a host that lies about its zone, under any number of names, gets copies of few snapshots', () => {
+  const honest = Array.from(
+    { length: 200 },
+    (_, n): CopyHost => ({ peer: `h${n}` as PeerId, machine: `m${n}`, zone: 'a' }),
+  );
+  const liars = Array.from(
+    { length: 16 },
+    (_, n): CopyHost => ({ peer: `liar${n}` as PeerId, machine: 'liar', zone: `z${n}` }),
+  );
+  const copies = honest.slice(0, 1).map((host) => ({ ...host, isComplete: true, isConnected: true }));
+  const facts = { copies, hosts: [...honest, ...liars], hasRefused: () => false, wantedCopies: 2 };
+  const chosen = Array.from({ length: 300 }, (_, n) => decideCopies({ ...facts, secret: `${n}` }).add);
+  expect(chosen.filter((peer) => peer?.startsWith('liar')).length).toBeLessThan(0.08 * 300);
+  expect(new Set(chosen).size).toBeGreaterThan(120);
+});
+
+test('the slices of a slow copy cover each byte once, and none is too large', () => {
+  const lengths = fc.array(fc.integer({ min: 1, max: 50 }));
+  fc.assert(
+    fc.property(lengths, fc.integer({ min: 1, max: 60 }), (all, maxBytes) => {
+      const ranges = all.map((length, index) => ({ from: 100 * index, to: 100 * index + length }));
+      const bytesOf = (some: readonly { from: number; to: number }[]) =>
+        some.flatMap(({ from, to }) => Array.from({ length: to - from }, (_, at) => from + at));
+      const slices = Array.from(sliceRanges(ranges, maxBytes), bytesOf);
+      expect(slices.flat()).toEqual(bytesOf(ranges));
+      expect(slices.filter(({ length }) => length === 0 || length > maxBytes)).toEqual([]);
+    }),
+  );
+});
+
+test('a snapshot is ready if connected compute hosts have all its packs, and each missing pack counts once', async () => {
+  const unsigned = { ref: 'new' as ImageRef, imageBytes: 1234 };
+  const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
+  const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
+    const { add, holdings, peersOf, run } = createWorld();
+    const seeder = await add('seeder');
+    for (const image of snapshots) await seeder.download(image);
+    const reachable = new Set<string>();
+    for (const [index, [packs, isAlive]] of hosts.entries()) {
+      const node = await add(`n${index + 1}`);
+      const content = packs.length > 0 ? await imageOf('content', packs) : undefined;
+      if (content) await node.download(content);
+      if (!isAlive) await node.stop();
+      else for (const pack of content?.manifest.packs ?? []) reachable.add(pack);
+    }
+    const listed = () => [unsigned, ...snapshots.map(({ record }) => record)];
+    const deps = { ...seeder, trust, holdings, nodes: () => peersOf('node'), snapshots: listed };
+    const missing = snapshots.map(({ manifest }) => manifest.packs.filter((pack) => !reachable.has(pack)));
+    expect(await run(createReadiness(deps, new AbortController())())).toEqual({
+      snapshots: 4,
+      readySnapshots: missing.filter(({ length }) => length === 0).length,
+      storeBytes: new Set(missing.flat()).size * PACK_BYTES + unsigned.imageBytes,
+    });
+  });
+  await fc.assert(property, { numRuns: 30 });
+});

@@ -1,0 +1,105 @@
+// A host can finish a private guest view that was deleted. The cores of real daemons run in this process, on loopback.
+import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { imageRef, publicDomain, viewedImageKey } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
+import { findGuestView, openImageFile } from '@quarry/download';
+import { generateClusterKey } from '@quarry/network';
+import { createLifecycle, fileState, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { metricCatalogue } from '../../packages/daemon/src/catalogue.ts';
+import { createWarnings } from '../../packages/daemon/src/common/warnings.ts';
+import { loadConfig } from '../../packages/daemon/src/load-config.ts';
+import { openCluster } from '../../packages/daemon/src/node/open-cluster.ts';
+import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
+import { openImages } from '../../packages/daemon/src/node/open-images.ts';
+import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
+import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/view-host.ts';
+import { streamOf } from '../../packages/image/test/support/streams.ts';
+import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
+import { until } from './support/until.ts';
+
+async function createCores() {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-kept-'));
+  onTestFinished(() => rm(root, { recursive: true, force: true }));
+  await writeFile(join(root, 'key'), generateClusterKey(systemRandom), { mode: 0o600 });
+  const open = async (name: string, flags = {}) => {
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    const paths = { 'node.dataDirectory': join(root, name), 'network.clusterKeyFile': join(root, 'key') };
+    const config = loadConfig({ flags: { ...paths, 'network.listen': ['/ip4/127.0.0.1/tcp/0'], ...flags } });
+    const role = name === 'seeder' ? 'seeder' : 'node';
+    const system = { clock: systemClock, random: systemRandom, logger, warnings: createWarnings({ logger }) };
+    const base = { ...system, config, role } as const;
+    const disk = {
+      ...base,
+      ...(await openDisk(base, {}, lifecycle)),
+      operator: await openOperatorState(base, lifecycle),
+    };
+    const cluster = { ...disk, ...(await openCluster({ ...disk, metricSpecs: metricCatalogue }, lifecycle)) };
+    const core = { ...cluster, ...(await openImages(cluster, lifecycle)), close: () => lifecycle.close() };
+    await core.swarm.start();
+    return core;
+  };
+  return { root, open };
+}
+
+test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
+  const { open } = await createCores();
+  const openNode = (name: string) =>
+    open(name, { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
+  let seeder = await open('seeder');
+  await publish(seeder, 1, 'image');
+  const view = await publish(seeder, 1, 'view');
+  const image = { ...sourceKey(1), domain: view.record.domain };
+  let host = await openNode('host');
+  expect((await findGuestView(host, image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
+  const first = host.pinLazyView(view.record);
+  await until(() => first.isKept());
+
+  await seeder.images.publishTombstone(image);
+  await until(async () => (await Array.fromAsync(seeder.catalog.listRecords())).length === 0);
+  await Promise.all([host.close(), seeder.close()]);
+  seeder = await open('seeder');
+  await seeder.store.evict(0);
+  expect(await findGuestView(await openNode('other'), image, { searchMs: 0 })).toBeUndefined();
+
+  host = await openNode('host');
+  const second = host.pinLazyView(view.record);
+  await until(() => second.isKept());
+  const file = openImageFile(host, view, { searchMs: 60_000 });
+  const bytes = await buffer(file.read([{ from: 0, to: view.manifest.imageBytes }]));
+  await file.close();
+  expect(bytes.equals(rawBytes(1))).toBe(true);
+  second.release();
+  await until(async () => seeder.store.usage().storedBytes === 0);
+});
+
+test('a view that has the chunks of a file of the origin outlives that file, once a host has asked to keep it', async () => {
+  const { root, open } = await createCores();
+  const seeder = await open('seeder');
+  const host = await open('host', {
+    'network.bootstrap': seeder.network.addresses(),
+    'trust.publishers': [seeder.self.peer],
+  });
+  const data = systemRandom.bytes(65_536);
+  const bytes = writeQcow2({ virtualBytes: 2 ** 20, clusters: new Map([[3, data]]) });
+  const path = join(root, 'image');
+  await writeFile(path, bytes);
+  const file = { path, state: fileState(await stat(path, { bigint: true })) };
+  const image = { ref: imageRef('a'), domain: publicDomain, imageBytes: bytes.length };
+  const { record, manifest } = await ingestImage(seeder, { ...image, bytes: streamOf(bytes), file, hash: 'sha512' });
+  seeder.viewMaker?.keep(image.ref, manifest, { ...image, name: 'a', hash: record.hash, format: 'qcow2', version: '' });
+  await until(async () => !seeder.viewMaker?.isMaking(image.ref));
+  const view = await findGuestView(host, { ...viewedImageKey(record), domain: publicDomain }, { searchMs: 60_000 });
+  if (!view) throw new Error('the image has no view');
+  expect(seeder.store.usage().storedBytes).toBe(0);
+
+  const reference = host.pinLazyView(view.record);
+  await until(() => reference.isKept());
+  await rm(path);
+  await using opened = openImageFile(host, view, { searchMs: 60_000 });
+  expect((await buffer(opened.read([{ from: 3 * 65_536, to: 4 * 65_536 }]))).equals(data)).toBe(true);
+});

@@ -1,0 +1,111 @@
+// Hosts that shelved an instance and died, or are about to leave: where other hosts get the instance from.
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { describeWithGlance } from '../glance/describe-with-glance.ts';
+import { createGlanceClient } from '../glance/glance-client.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import type { Glance } from '../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { createCluster, runQuarry } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+import { until } from './support/until.ts';
+import { knows, startGatewayNode } from './support/gateway-node.ts';
+import type { GatewayNode } from './support/gateway-node.ts';
+import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+
+const IMAGE_BYTES = 4 * 2 ** 20;
+
+describeWithGlance('an instance that was shelved on a host that is gone', () => {
+  let cluster: Cluster;
+  let glance: Glance;
+  let seeder: Member;
+  let killed: GatewayNode;
+  let usual: GatewayNode;
+  let other: GatewayNode;
+  const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
+  const sentByGlance = async (id: string): Promise<number> =>
+    readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0);
+  const start = (name: string, ...flags: string[]): Promise<GatewayNode> =>
+    startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
+  const shelve = async (node: GatewayNode, name: string): Promise<{ readonly id: string; readonly bytes: Buffer }> => {
+    const bytes = makeBytes(name, IMAGE_BYTES);
+    return { ...(await createGlanceClient(node.url).createImage({ name, diskFormat: 'raw', bytes })), bytes };
+  };
+  const expectOn = async (node: GatewayNode, { id, bytes }: Awaited<ReturnType<typeof shelve>>): Promise<void> => {
+    const data = await fetch(`${node.url}/v2/images/${id}/file`);
+    expect(data.status).toBe(200);
+    expect(bytes.equals(Buffer.from(await data.arrayBuffer()))).toBe(true);
+  };
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    // Without Keystone an image has no owner, and a gateway gives it this domain.
+    const origin = ['--origin', 'glance', '--origin-url', glance.url];
+    seeder = await cluster.startSeeder([], origin);
+    [killed, usual, other] = await Promise.all([start('killed'), start('usual'), start('other')]);
+    for (const node of [killed, usual, other])
+      await until(async () => (await node.client.call(showStatus)).members === 4);
+  });
+
+  afterAll(async () => {
+    await cluster?.stop();
+    await glance?.stop();
+  });
+
+  test('comes from a host in another zone, which has copied it from the first host, until it is deleted', async () => {
+    const first = await start('first');
+    const far = await start('far', '--zone', 'far');
+    await until(async () => (await seeder.client.call(showStatus)).members === 6);
+    const pinnedOn = async (): Promise<string[]> =>
+      (await seeder.client.call(showPins)).pins.flatMap(({ host, state }) => (state === 'complete' ? host : [])).sort();
+    const readiness = async () => (await seeder.client.call(showStatus)).readiness;
+    const image = await shelve(first, 'web-shelved');
+    await until(async () => (await pinnedOn()).length === 2);
+    expect(await pinnedOn()).toEqual([first.id, far.id].sort());
+
+    await first.kill();
+    await until(async () => (await seeder.client.call(showStatus)).members === 5);
+    expect(await readiness()).toEqual({ snapshots: 1, readySnapshots: 1, storeBytes: 0 });
+    await expectOn(other, image);
+    const metrics = await seeder.client.call(showMetrics);
+    expect(metrics).toMatch(/^quarry_shelved_ready_snapshots 1$/m);
+    expect(Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(metrics)?.[1])).toBeLessThan(IMAGE_BYTES / 4);
+    expect(await sentByGlance(image.id)).toBe(0);
+
+    await other.client.call(evictPacks, { maxBytes: 0 });
+    await far.kill();
+    await until(async () => (await readiness())?.readySnapshots === 0);
+    const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
+    expect(out).toMatch(/Shelved +0 of 1 snapshot can be unshelved without the store\. The others need 4(\.0+)? MiB/);
+
+    const again = await start('far', '--zone', 'far');
+    await until(async () => (await pinnedOn()).length === 1);
+    await createGlanceClient(other.url).delete(image.id);
+    await until(async () => (await presentBytes(again)) === 0);
+    expect(await pinnedOn()).toEqual([]);
+    await again.kill();
+  });
+
+  test('comes from the seeder that has signed the offer, if no other host has a copy', async () => {
+    const image = await shelve(killed, 'copied');
+    await knows(seeder, [image.id]);
+    expect(await presentBytes(seeder)).toBe(IMAGE_BYTES);
+    expect(await presentBytes(other)).toBe(0);
+    await killed.kill();
+    await expectOn(other, image);
+    expect(await sentByGlance(image.id)).toBe(0);
+  });
+
+  test('comes from the seeder when the host was drained', async () => {
+    const image = await shelve(usual, 'evacuated');
+    await knows(usual, [image.id]);
+    const drained = await runQuarry(['drain', '--json', '--socket', join(usual.directory, 'control.sock')]);
+    expect(JSON.parse(drained.out)).toMatchObject({ isSafe: true });
+    await usual.kill();
+    await expectOn(other, image);
+    expect(await sentByGlance(image.id)).toBe(0);
+  });
+});
