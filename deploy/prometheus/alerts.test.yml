@@ -37,7 +37,7 @@ tests:
           series: 'quarry_fetch_seconds_bucket{job="quarry",instance="b",via="gateway",result="ok",le="+Inf"}',
           values: "0+2x30",
         }
-      - { series: 'quarry_fetches_active{job="quarry",instance="b"}', values: "20x30" }
+      - { series: 'quarry_fetch_missing_bytes{job="quarry",instance="b"}', values: "9000-10x30" }
       - { series: 'quarry_received_plain_bytes_total{job="quarry",instance="b"}', values: "0+6000000000x30" }
       - { series: 'quarry_unavailable_segments{job="quarry",instance="b"}', values: "5 0 8 0 7 0x25" }
       - { series: 'quarry_bad_pieces_total{job="quarry",instance="b"}', values: "0x30" }
@@ -201,9 +201,7 @@ tests:
   - name: a fetch gets no byte
     interval: 1m
     input_series:
-      - { series: 'quarry_fetches_active{job="quarry",instance="a"}', values: "1x20" }
-      - { series: 'quarry_received_plain_bytes_total{job="quarry",instance="a"}', values: "5000x20" }
-      - { series: 'quarry_origin_egress_bytes_total{job="quarry",instance="a"}', values: "0x20" }
+      - { series: 'quarry_fetch_missing_bytes{job="quarry",instance="a"}', values: "5000x20" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m

@@ -133,15 +133,12 @@ groups:
             2. Run `quarry explain` for one of the images.
 
       - alert: QuarryFetchStands
-        expr: |
-          quarry_fetches_active > 0
-            unless on (job, instance) (rate(quarry_received_plain_bytes_total[5m]) > 0)
-            unless on (job, instance) (rate(quarry_origin_egress_bytes_total[5m]) > 0)
+        expr: quarry_fetch_missing_bytes > 0 and changes(quarry_fetch_missing_bytes[5m]) == 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: A download on {{ $labels.instance }} makes no progress
-          description: "{{ $value }} downloads are running, and no data arrived for five minutes."
+          description: "{{ $value | humanize1024 }}B are missing, and no data arrived for five minutes."
           runbook: |
             1. If quarry_unavailable_segments is above 0, see QuarrySegmentsMissing.
             2. If quarry_origin_wait_seconds_total grows, the limit on reads from Glance is used up. `quarry limits` shows it.
@@ -161,7 +158,9 @@ groups:
 
       - alert: QuarryFetchesSlow
         expr: |
-          histogram_quantile(0.95, sum by (job, le) (rate(quarry_fetch_seconds_bucket{result="ok"}[15m]))) > 600
+          histogram_quantile(0.95, sum by (job, le) (
+            rate(quarry_fetch_seconds_bucket{via=~"gateway|file|base|unshelve",result="ok"}[15m])
+          )) > 600
         for: 15m
         labels: { severity: ticket }
         annotations:

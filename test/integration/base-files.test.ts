@@ -23,6 +23,7 @@ import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost } from './support/fuse-host.ts';
 import { startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
+import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -130,6 +131,9 @@ describeWithOpenStack('a base file', () => {
     expect([await count('whole'), await reads()]).toEqual([before + 1, readsBefore]);
     const listed = (await node.client.call(listImages, {})).find(({ image }) => image === images[name].id);
     expect(listed?.perDay, 'it counts as a request').toBeGreaterThan(0);
+    const downloads = (await expectSameBytesEverywhere(node)).filter(({ image }) => image === images[name].id);
+    const bytesBySource = { local: 0, peer: 0, seeder: 3 * MIB + 1536, origin: 0 };
+    expect(downloads).toMatchObject([{ via: 'base', isOk: true, bytesBySource }]);
     await expectBase(name);
     for (const disk of disks) await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
   });

@@ -55,7 +55,7 @@ test('the key of an image opens its own chunks, and none of an image with which 
 test('a host that has the first image gets the common blocks of the second from its own disk', async () => {
   const node = await world.startNode('node');
   expect([await boots(node, secret), await boots(node, shared), await originBytesOf(node)]).toEqual([true, true, 0]);
-  const local = /^quarry_gateway_served_bytes_total\{source="local"\} (\d+)/m;
+  const local = /^quarry_fetched_bytes_total\{via="gateway",source="local"\} (\d+)/m;
   await until(async () => Number(local.exec(await node.client.call(showMetrics))?.[1]) === common.length);
 });
 

@@ -10,7 +10,6 @@ import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'v
 import { makeGuestDisks } from '../../benchmarks/files.ts';
 import type { GuestDisks } from '../../benchmarks/files.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
@@ -27,6 +26,7 @@ import type { Cluster } from './support/cluster.ts';
 import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
 import { until } from './support/until.ts';
 
 const diskBytes = 64 * 2 ** 20;
@@ -111,7 +111,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   };
   /** `quarry explain` lists the download once, with the size of the snapshot. */
   const expectExplained = async (snapshot: string): Promise<void> => {
-    const downloads = (await hosts()[1].client.call(listFetches, {})).filter(({ image }) => image === snapshot);
+    const downloads = (await expectSameBytesEverywhere(hosts()[1])).filter(({ image }) => image === snapshot);
     expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
   };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');

@@ -3,6 +3,7 @@
  * image in order, and a signed image record names the manifest. FORMAT.md describes every byte. `ports/` has the
  * interfaces that the packages store, origin, tracker, transfer and download implement.
  */
+export * from './byte-counter.ts';
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 export { cdc64k, fixed64k, createCutter } from './cutter.ts';
 export type { CutterSpec, Cutter } from './cutter.ts';

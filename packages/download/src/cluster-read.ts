@@ -1,5 +1,5 @@
 /** The side of a download that has a manifest. The driver compares it with the origin. */
-import type { BytesBySource, OriginImage, PackId } from '@quarry/content';
+import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
 import { createDescriptorCache, imageSteps, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
@@ -7,7 +7,6 @@ import { missingSteps, verifiedSteps } from './direct/verified-steps.ts';
 import { isDiscarded } from './file/file-packs.ts';
 import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 import { openImageFile } from './file/image-file.ts';
-import { totalOf } from './file/run-fetch.ts';
 import type { DownloadNumbers } from './options.ts';
 import type { ClusterSource } from './resolver.ts';
 import type { FoundManifest } from './resolving/find-image.ts';
@@ -41,6 +40,7 @@ export class ClusterRead implements ClusterSource {
   #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
   #filling: Promise<void> = Promise.resolve();
   #receivedBytes = 0;
+  #storedBytes = 0;
   #hasReadOrigin = false;
 
   private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
@@ -84,12 +84,11 @@ export class ClusterRead implements ClusterSource {
     this.#file.recycle(bytes);
   }
 
-  progress(): number {
-    const storedBytes = totalOf(this.fetched());
-    return Math.max(storedBytes, Math.min(this.#receivedBytes, storedBytes + MAX_UNFINISHED_BYTES));
+  arrivedBytes(): number {
+    return Math.max(this.#storedBytes, Math.min(this.#receivedBytes, this.#storedBytes + MAX_UNFINISHED_BYTES));
   }
 
-  fetched(): BytesBySource {
+  progress(): DownloadProgress {
     return this.#file.progress();
   }
 
@@ -163,10 +162,14 @@ export class ClusterRead implements ClusterSource {
     const { range, onCounts } = this.#options;
     this.failure = undefined;
     if (this.#file.has(range)) return;
+    const earlierBytes = this.#storedBytes;
     try {
       await this.#file.fill([range], {
         signal: this.#signal,
-        onCounts,
+        onCounts: (counts) => {
+          this.#storedBytes = earlierBytes + totalOf(counts.bytesBySource);
+          onCounts?.(counts);
+        },
         onBytes: (bytes) => void (this.#receivedBytes += bytes),
         onSpread: () => void (this.spreads += 1),
         onQueued: () => void (this.waits += 1),

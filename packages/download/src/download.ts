@@ -1,5 +1,6 @@
 import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain, viewedImageKey } from '@quarry/content';
-import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage, Swarm } from '@quarry/content';
+import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
+import type { ProgressSource, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { ClusterRead } from './cluster-read.ts';
@@ -31,6 +32,8 @@ export interface OpenOptions
   readonly origin?: OriginReader | undefined;
   /** If no seeder has signed the image, ask one to read it, and wait for that. Default: read the origin at once. */
   readonly awaitsSeeder?: boolean | undefined;
+  /** Called at once with the source of the download's figures. See `ByteCounter`. */
+  readonly follow?: ((source: ProgressSource) => void) | undefined;
   /** Looks for the manifest once. Default: `findManifest`. */
   readonly find?: ((abortOptions: Abortable) => Promise<FoundManifest | undefined>) | undefined;
 }
@@ -84,7 +87,9 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
         awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
       const parts = { cluster, origin, image, clock, numbers, signal, originLimit, storeLoss, onTrouble };
-      return await openDriver(new Driver(parts, range));
+      const driver = new Driver(parts, range);
+      options.follow?.(driver);
+      return await openDriver(driver);
     },
   };
 }
@@ -102,7 +107,6 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
     bytes: await withFirstBlock(read(), () => driver.close()),
     isSigned: driver.source !== undefined,
     isFromCluster: driver.isFromCluster,
-    bytesBySource: () => driver.bytesBySource(),
     recycle: (bytes) => driver.source?.recycle(bytes),
   };
 }

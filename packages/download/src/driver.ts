@@ -1,9 +1,8 @@
-import type { BytesBySource, OriginImage } from '@quarry/content';
+import { NO_BYTES, sumSources, type DownloadProgress, type OriginImage } from '@quarry/content';
 import { ImageError, imageDefaults, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { errorCode, isCodedError, unlessAborted, type Clock } from '@quarry/runtime';
 import { DirectRead } from './direct/direct-read.ts';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
-import { addBytes, NO_BYTES, totalOf } from './file/run-fetch.ts';
 import { Meter } from './meter.ts';
 import type { DownloadNumbers } from './options.ts';
 import { Resolver, type ClusterPort, type ClusterSource } from './resolver.ts';
@@ -74,10 +73,13 @@ export class Driver {
     return this.#meter.storeBytes > 0;
   }
 
-  bytesBySource(): BytesBySource {
+  progress(): DownloadProgress {
     const direct = { ...NO_BYTES, origin: this.#meter.originBytes };
-    const fetched = { ...this.#sources.reduce((sum, source) => addBytes(sum, source.fetched()), direct), local: 0 };
-    return { ...fetched, local: Math.max(0, this.#at - this.#range.from - totalOf(fetched)) };
+    const fetched = this.#sources.map((source) => ({ ...source.progress(), local: 0 }));
+    const { peer, seeder, origin } = sumSources([direct, ...fetched]);
+    const unreadBytes = this.#range.to - this.#at;
+    const missingBytes = Math.min(unreadBytes, this.source?.progress().missingBytes ?? Infinity);
+    return { peer, seeder, origin, missingBytes };
   }
 
   /** The next bytes; undefined at the end. One call at a time. */

@@ -1,13 +1,15 @@
 /** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
-import { chunkNeeds } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import { findBadChunks, imageSteps } from '@quarry/image';
+import { asImage, chunkNeeds } from '@quarry/content';
+import type { ImageRef, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import { dataBytesOf, findBadChunks, imageSteps } from '@quarry/image';
 import type { BlockReaderDeps, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { differs, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
+import { createFileProgress } from './file/file-progress.ts';
 import { planFetch } from './file/plan-fetch.ts';
-import { runFetch, type ChunkCounts } from './file/run-fetch.ts';
+import { missingBytesOf, runFetch, type ChunkCounts } from './file/run-fetch.ts';
+import type { Downloads } from './records/download-port.ts';
 import { addPacks } from './resolving/descriptors.ts';
 
 /** A manifest with the descriptors of all its packs. The caller keeps the packs from eviction. */
@@ -21,26 +23,33 @@ interface FillDeps {
   readonly logger: Logger;
 }
 
-type FetchOptions = Abortable & Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'origin'>;
+type FetchOptions = Abortable & Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'origin' | 'label'>;
 
 /**
- * Takes the missing chunks from other packs of this host, and from other hosts. `onBytes` counts both.
+ * Takes the missing chunks from other packs of this host, and from other hosts. `onBytes` counts both. The download of
+ * `ref` gets a record.
  * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; the errors of the store
  */
 export async function fillFromSwarm(
-  deps: FillDeps & { readonly swarm: Pick<Swarm, 'fetch'> },
+  deps: FillDeps & { readonly swarm: Pick<Swarm, 'fetch'>; readonly downloads: Downloads },
   image: DescribedManifest,
-  options: FetchOptions,
+  { ref, ...options }: FetchOptions & { readonly ref: ImageRef },
 ): Promise<void> {
   const descriptorOf = descriptorsOf(image);
   const plan = await planFetch(deps, chunkNeeds(image.manifest, descriptorOf), descriptorOf, options);
   await addPacks(deps, image.descriptors.values(), options);
-  let copiedBytes = 0;
-  const onCounts = ({ bytesBySource }: ChunkCounts): void => {
-    options.onBytes?.(bytesBySource.local - copiedBytes);
-    copiedBytes = bytesBySource.local;
-  };
-  await runFetch(deps, plan, descriptorOf, { ...options, onCounts });
+  const label = asImage({ ref }).ref;
+  const start = { image: label, via: 'seed', totalBytes: dataBytesOf(image.manifest), signal: options.signal } as const;
+  await deps.downloads.run(start, async (download) => {
+    using counted = download.follow(createFileProgress()).begin();
+    let copiedBytes = 0;
+    const onCounts = (counts: ChunkCounts): void => {
+      counted.update(counts.bytesBySource, missingBytesOf(counts));
+      options.onBytes?.(counts.bytesBySource.local - copiedBytes);
+      copiedBytes = counts.bytesBySource.local;
+    };
+    await runFetch(deps, plan, descriptorOf, { ...options, label, onCounts });
+  });
 }
 
 /**

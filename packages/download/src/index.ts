@@ -5,6 +5,7 @@
  * - file/ is the `ImageFile`: a manifest as a file that is filled on demand. cluster-read.ts uses it for the driver.
  * - direct/ reads the origin within the limit.
  * - images/ exchanges records, manifests and descriptors with other hosts, and asks seeders for signatures.
+ * - records/ is the table of running and recent downloads. It has an index of its own.
  * - fill-manifest.ts stores the chunks of a manifest that a seeder adopts.
  */
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';

@@ -21,7 +21,7 @@ export class Meter {
     sources: readonly ClusterSource[],
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
   ): Omit<Observations, 'remainingBytes'> {
-    const fetchedBytes = sources.reduce((sum, each) => sum + each.progress(), 0);
+    const fetchedBytes = sources.reduce((sum, each) => sum + each.arrivedBytes(), 0);
     this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes);
     const before = this.#seen;
     const spreads = sources.at(-1)?.spreads ?? 0;

@@ -1,11 +1,11 @@
-import type { BytesBySource } from '@quarry/content';
+import type { ProgressSource } from '@quarry/content';
 import type { VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { Observations } from './states.ts';
 import type { KnownImage } from './direct/direct-read.ts';
 
 /** An image whose manifest is known. Its missing chunks arrive while it is read. */
-export interface ClusterSource extends KnownImage {
+export interface ClusterSource extends KnownImage, ProgressSource {
   /** Resolves to the block with byte `at` when it has arrived. `at` must not decrease. May reject if it is skipped. */
   read(at: number): Promise<VerifiedStep>;
   /** Whether byte `at` is known to be on this host. */
@@ -13,9 +13,7 @@ export interface ClusterSource extends KnownImage {
   /** See `ImageFile.recycle`. */
   recycle(bytes: Uint8Array): void;
   /** Bytes that have arrived, in any order, or are about to be complete. */
-  progress(): number;
-  /** Bytes that have arrived. */
-  fetched(): BytesBySource;
+  arrivedBytes(): number;
   /** How often other hosts have received parts of the image. */
   readonly spreads: number;
   /** How often the download was found waiting behind other downloads of this host. */

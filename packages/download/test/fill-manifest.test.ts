@@ -10,6 +10,7 @@ import { readImage } from '../../image/test/support/read-image.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
 import { fillFromBlocks, fillFromManifest, fillFromSwarm, type DescribedManifest } from '../src/fill-manifest.ts';
+import { createDownloadTable } from '../src/records/index.ts';
 
 const CHUNK = 65_536;
 const { signal } = new AbortController();
@@ -110,8 +111,12 @@ test('a manifest is filled from a peer without a record, and not if no peer has 
   const peer = createTestNode();
   const image = await cut(sparse, peer);
   const node = createFetchNode(createTestNode(), [peer]);
-  await fillFromSwarm(node, image, { signal });
+  const downloads = createDownloadTable(node);
+  await fillFromSwarm({ ...node, downloads }, image, { ref: anyRef, signal });
   expect((await readImage(node, image.manifest)).equals(sparse)).toBe(true);
   const alone = createFetchNode(createTestNode(), []);
-  await expect(fillFromSwarm(alone, image, { signal })).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
+  await expect(fillFromSwarm({ ...alone, downloads }, image, { ref: anyRef, signal })).rejects.toMatchObject({
+    code: 'IMAGE_CHUNKS_ABSENT',
+  });
+  expect(downloads.records()).toMatchObject([{ via: 'seed', result: 'ok' }, { result: 'failed' }]);
 });

@@ -70,7 +70,7 @@ test('a read fetches only the chunks of its ranges, in one fetch', async () => {
   await using file = openImageFile(node, found);
   await collect(file.read([chunkRange(20), chunkRange(3, 3), { from: 41 * CHUNK - 1, to: 41 * CHUNK + 1 }]));
   expect(node.fetches).toEqual([{ priority: 'normal', chunks: [3, 4, 5, 20, 40, 41] }]);
-  expect(file.progress()).toEqual({ local: 0, peer: 6 * CHUNK, seeder: 0, origin: 0 });
+  expect(file.progress()).toEqual({ peer: 6 * CHUNK, seeder: 0, origin: 0, missingBytes: 0 });
   expect([file.has(chunkRange(3, 3)), file.has(chunkRange(3, 4))]).toEqual([true, false]);
 });
 

@@ -1,5 +1,5 @@
 import type { ByteRange, BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
-import type { Origin } from '@quarry/content';
+import type { DownloadBytes, DownloadEnd, Origin, ProgressSource } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
@@ -44,6 +44,9 @@ export interface SeenImage {
   readonly hash: ImageHash;
 }
 
+/** Takes the source of a download's figures, before its first bytes are ready. */
+type Follow = (source: ProgressSource) => void;
+
 /** Glance as the caller of a download may read it. */
 export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
 
@@ -71,6 +74,7 @@ export interface ImageService {
       readonly awaitsSeeder: boolean;
       /** Called with the reason why a source failed or was left. Must not throw. */
       readonly onTrouble: (reason: string) => void;
+      readonly follow: Follow;
     },
   ): Promise<OpenedImage>;
   ingest(
@@ -106,7 +110,10 @@ export interface PublicImage {
   /** Since when the image has this version, in Unix milliseconds. No two versions have the same second. */
   readonly modifiedAtMs: number;
   /** Like `ImageService.open`, for exactly this version. The caller aborts the signal when it is done. */
-  open(range: ByteRange, options: { readonly signal: AbortSignal }): Promise<OpenedPublicImage>;
+  open(
+    range: ByteRange,
+    options: { readonly signal: AbortSignal; readonly follow: Follow },
+  ): Promise<OpenedPublicImage>;
 }
 
 /** Blocks are not recycled: that would use shared memory, and each cut download would leave some of it behind. */
@@ -195,12 +202,10 @@ export interface ServedDownload {
 export interface GatewayObserver {
   /** Once for each answered request, whatever it was. */
   answered(route: string, status: number, durationMs: number): void;
-  /** An allowed download runs until the result is disposed. `progress` gives zeros while no image is open. */
-  began?(progress: () => { readonly localBytes: number; readonly missingBytes: number }): Disposable | undefined;
-  /** Once for each request for an image's data that Glance allowed. `traceparent` is the header of the request. */
-  served(entry: ServedDownload, traceparent?: string): void;
-  /** A download failed before its body began, here or with a 5xx of Glance. Unlike after a cut, Nova may try again. */
-  failedEarly?(entry: Pick<ServedDownload, 'image' | 'durationMs' | 'reason' | 'message'>, traceparent?: string): void;
+  /** A download has begun, and runs until the result is called. A preparation has its own record instead. */
+  began?(image: string, bytes: () => DownloadBytes): (end: DownloadEnd) => void;
+  /** Once for each request for an image's data that Glance allowed. */
+  served(entry: ServedDownload): void;
   /** An upload has ended: whether Glance took it, and whether it was seeded here. */
   uploaded(entry: {
     readonly image: string;

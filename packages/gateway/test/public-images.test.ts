@@ -23,8 +23,7 @@ async function startPublic(blocks: () => Iterable<Uint8Array>, imageBytes: numbe
   const signals: AbortSignal[] = [];
   const open: PublicImage['open'] = async (_, { signal }): Promise<OpenedImage> => {
     signals.push(signal);
-    const bytesBySource = () => ({ local: 1, peer: 0, seeder: 0, origin: 0 });
-    return { bytes: ReadableStream.from(blocks()), isFromCluster: true, isSigned: true, bytesBySource, recycle() {} };
+    return { bytes: ReadableStream.from(blocks()), isFromCluster: true, isSigned: true, recycle() {} };
   };
   const find = async (name: string) => {
     names.push(name);
@@ -61,6 +60,7 @@ test('an error in the body breaks the connection', async () => {
   expect(isWhole).toBe(false);
   await gateway.close();
   expect(gateway.served).toMatchObject([{ served: 'cut', message: 'the disk failed' }]);
+  expect(gateway.downloads.records()).toMatchObject([{ result: 'failed', message: 'the disk failed' }]);
 });
 
 test('many ranges are reported as one download', async () => {
@@ -69,6 +69,8 @@ test('many ranges are reported as one download', async () => {
   await until(() => signals.every(({ aborted }) => aborted));
   await gateway.close();
   expect(gateway.served).toMatchObject([{ image: 'one', sentBytes: 3, bytesBySource: { local: 3 } }]);
+  expect(gateway.downloads.recent()).toMatchObject([{ image: 'one', bytesBySource: { local: 3 } }]);
+  expect(gateway.downloads.running()).toEqual([]);
 });
 
 test('a client that does not read loses its place to one that waits', async () => {

@@ -19,8 +19,7 @@ async function startReplaceable() {
         await new Promise(setImmediate); // the bytes leave before the connection breaks
         if (cutAfterBytes < length) throw new Error('the link broke');
       }
-      const bytesBySource = () => ({ local: 0, peer: 0, seeder: 0, origin: 0 });
-      return { bytes: read(), isFromCluster: true, isSigned: true, bytesBySource, recycle() {} };
+      return { bytes: read(), isFromCluster: true, isSigned: true, recycle() {} };
     };
     return [{ ref: imageRef('a'), imageBytes: sizeOf(version), version: `v${version}`, modifiedAtMs: 0, open }];
   };

@@ -179,8 +179,12 @@ describe('an image that Quarry knows', () => {
     const answer = await query(gateway.url, FILE);
     expect(answer.status).toBe(503);
     expect(gateway.served).toEqual([]);
-    expect(gateway.failedEarly).toMatchObject([
-      { reason: 'GATEWAY_GLANCE_UNREACHABLE', message: expect.stringContaining('connection refused') },
+    expect(gateway.downloads.records()).toMatchObject([
+      {
+        result: 'failed-early',
+        error: 'GATEWAY_GLANCE_UNREACHABLE',
+        message: expect.stringContaining('connection refused'),
+      },
     ]);
     expect(answer.headers['content-type']).toMatch(/^text\/plain/);
   });

@@ -105,9 +105,8 @@ describe('an image that no seeder has signed', () => {
     const answer = await query(gateway.url, FILE);
     expect(`${answer.status} ${answer.statusMessage} ${answer.headers['content-type']}`).toBe(`${status} ${type}`);
     expect(answer.body.toString()).toBe(body);
-    expect(gateway.failedEarly).toMatchObject(
-      answer.status < 500 ? [] : [{ message: `Glance answered HTTP ${answer.status}` }],
-    );
+    const message = `Glance answered HTTP ${answer.status}`;
+    expect(gateway.downloads.records()).toMatchObject([{ result: 'failed-early', message }]);
     expect(gateway.images.origin.held).toBe(0);
     expect(gateway.served).toEqual([]);
   });

@@ -6,6 +6,7 @@ import { domain, guestViewRef, imageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
+import { createDownloadTable } from '@quarry/download/records';
 import { createCompute, ingestImage } from '@quarry/image';
 import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
@@ -134,6 +135,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const deps: PreparerDeps = {
       ...node,
       clock: systemClock,
+      downloads: createDownloadTable({ clock: systemClock }),
       compute,
       placer,
       nova: undefined,
@@ -149,13 +151,12 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       planMs: 100_000,
     };
     const plan = { image: imageOf(snapshot), view, instance, original: isGone ? undefined : imageOf(originalId) };
-    const { peer, seeder: fromSeeder } = await placeDisk(
+    return await placeDisk(
       { ...deps, originals: createOriginals(deps) },
       { ...plan, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
       (file, newDisk) => placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() }),
       { signal },
     );
-    return peer + fromSeeder;
   }
 
   /** Nova's steps after its download, with and without Quarry. Returns the size of the disk that Nova alone makes. */

@@ -10,6 +10,7 @@ import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
+import { createDownloadTable } from '@quarry/download/records';
 import { removeImage } from '@quarry/image';
 import type { CallHandler } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
@@ -161,7 +162,7 @@ export function createWorld() {
       readSpace: async () => state,
       freeBytes: async () => state.freeBytes,
       received: () => ({ peerBytes: (state.storedChunks + state.unstoredChunks) * CHUNK, seederBytes: 0 }),
-      recordDownload: (_owner, _file, work) => work().then(() => 'the network'),
+      downloads: createDownloadTable({ clock }),
       stayWithinBudget: async () => {},
       restored: () => [],
       hasLostRecords: () => false,

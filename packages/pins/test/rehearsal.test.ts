@@ -102,7 +102,9 @@ test('the result has the time of each download, the bytes of each host, and the 
     'unreachable',
     'unreachable',
   ]);
-  expect(tasks.slice(0, 2)).toMatchObject([{ endMs: 4321, reason: 'the network' }, { endMs: 2500 + 4321 }]);
+  // This swarm has no streams, so the record blames the disk.
+  const reason = 'slow disk of this host while writing the image file';
+  expect(tasks.slice(0, 2)).toMatchObject([{ endMs: 4321, reason }, { endMs: 2500 + 4321 }]);
   expect(received.get(node.peer)?.peerBytes).toBe(node.state.storedChunks * CHUNK);
   expect(unconfirmed).toEqual([dead.peer]);
 });

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { publicDomain } from '@quarry/content';
 import type { ImageRef, Origin, PackStore, PackWant, PeerId } from '@quarry/content';
+import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -93,6 +94,7 @@ export function createTestSeeder(settings: Settings = {}) {
   const deps = {
     ...node,
     swarm,
+    downloads: createDownloadTable({ clock }),
     logger: { ...silentLogger, info: log, warn: log, error: log },
     trust: { publishers: [node.signer.publicKey] },
     compute: createCompute({ maxThreads: 0 }),

@@ -1,4 +1,4 @@
-import { addChunk, createChunkSet } from '@quarry/content';
+import { addAll, addChunk, createChunkSet, plainBytesOf } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -37,6 +37,27 @@ describe('a fetch', () => {
     expect(nodes.reduce((sum, { fetcher }) => sum + fetcher.figures().receivedBySource.seeder, 0)).toBe(
       pack.bytes.length,
     );
+  });
+
+  test('counts a chunk with its source only once, however the fetches of a host overlap', async () => {
+    const { chunkCount } = pack.descriptor;
+    const anyFetch = fc.record({ atMs: fc.nat(300), first: fc.nat(chunkCount - 1), step: fc.constantFrom(1, 2, 7) });
+    const property = fc.asyncProperty(fc.array(anyFetch, { minLength: 2, maxLength: 4 }), async (chosen) => {
+      const { first: host, settle, clock } = await startStorm();
+      const all = createChunkSet(chunkCount);
+      let seederBytes = 0;
+      const fetches = chosen.map(async ({ atMs, first, step }) => {
+        const chunks = createChunkSet(chunkCount);
+        for (let chunk = first; chunk < chunkCount; chunk += step) addChunk(chunks, chunk);
+        addAll(all, chunks);
+        await clock.sleep(atMs);
+        const { bytesBySource } = await host.fetcher.fetch([{ pack: pack.descriptor.id, chunks }]);
+        seederBytes += bytesBySource.seeder;
+      });
+      expect(await settle(fetches, 10_000)).toEqual(chosen.map(() => undefined));
+      expect(seederBytes).toBe(plainBytesOf(pack.descriptor, all));
+    });
+    await fc.assert(property, { numRuns: 8 });
   });
 
   test('reads a segment that no host has from the origin, once for the cluster', async () => {

@@ -1,5 +1,3 @@
-import type { BytesBySource } from './swarm.ts';
-
 /** An image whose bytes are read in order while its missing chunks arrive. The gateway sends it to Nova. */
 export interface OpenedImage {
   /**
@@ -11,8 +9,6 @@ export interface OpenedImage {
   readonly isFromCluster: boolean;
   /** Whether the download began with a manifest that a seeder has signed. */
   readonly isSigned: boolean;
-  /** The bytes of the image so far, by source. */
-  bytesBySource(): BytesBySource;
   /** Reuses a buffer that is not read any more. Ignores buffers of other sources. */
   recycle(bytes: Uint8Array): void;
 }

@@ -53,8 +53,9 @@ export interface Swarm {
   /**
    * Downloads the wanted chunks into the store, from peers and seeders, or from `origin` if they do not have them.
    * The tracker chooses one source for each segment, and another one if that stalls. Concurrent fetches of this node
-   * share segments. Resolves when all chunks are present. Rejects with SWARM_NO_SOURCE, which lists the missing
-   * chunks, after `giveUpMs` without progress.
+   * share segments: the most urgent one that lacks a chunk counts it with its source, and the others as `local`.
+   * Resolves when all chunks are present. Rejects with SWARM_NO_SOURCE, which lists the missing chunks, after
+   * `giveUpMs` without progress.
    */
   fetch(
     wants: readonly PackWant[],
@@ -79,7 +80,7 @@ export interface Swarm {
       readonly onQueued?: (() => void) | undefined;
       /** Called four times a second while a segment that no host had has no source yet. Not with an origin. */
       readonly onNoSource?: (() => void) | undefined;
-      /** Name of the fetch for lists of running fetches: an image. */
+      /** The image, for the log. */
       readonly label?: string | undefined;
     },
   ): Promise<FetchReport>;

@@ -1,5 +1,6 @@
 import type { MemberFigures, OwnState } from '@quarry/console';
 import type { PackStore, PeerId } from '@quarry/content';
+import type { DownloadTable } from '@quarry/download/records';
 import { createRequestLimit } from '@quarry/network/messages';
 import type { Abortable, Clock } from '@quarry/runtime';
 import type { ControlSummary } from '../common/call-types.ts';
@@ -61,11 +62,12 @@ export function createMemberFigures({
   readonly storeMaxBytes: number;
   /** The state set by an operator. */
   readonly operator: () => Pick<ControlSummary, 'isPaused' | 'isDraining'>;
-  readonly swarm: { figures(): Pick<SwarmFigures, 'fetcher' | 'leaving'> };
+  readonly swarm: { figures(): Pick<SwarmFigures, 'leaving'> };
+  readonly downloads: Pick<DownloadTable, 'running'>;
   readonly rates: Pick<RateRing<keyof SwarmCounters>, 'rate'>;
 }): () => MemberFigures {
   return () => {
-    const { fetcher, leaving } = swarm.figures();
+    const { leaving } = swarm.figures();
     const { isPaused, isDraining } = deps.operator();
     // a seeder that stops drains, too: it waits until other nodes have the chunks that only it has
     const state: OwnState = isPaused ? 'paused' : isDraining || leaving !== undefined ? 'draining' : 'ok';
@@ -78,7 +80,7 @@ export function createMemberFigures({
       sentBytesPerSecond: rates.rate('sentBytes'),
       receivedBytesPerSecond: rates.rate('receivedBytes'),
       originBytesPerSecond: rates.rate('originEgressBytes'),
-      fetches: fetcher.fetches,
+      fetches: deps.downloads.running().length,
       rssBytes: process.memoryUsage.rss(),
     };
   };

@@ -120,7 +120,6 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     reportNoSource: (record) => images.reportNoSource(record),
     awaitSignature: (image, options) => explainUnsigned(deps.warnings, images.awaitSignature(image, options)),
     fetch: (wants, options) => fetcher.fetch(wants, options),
-    fetches: () => fetcher.fetches(),
     runningStreams: () => fetcher.runningStreams(),
     originWaitMs: () => quota.originWaitMs(),
     openOriginRead: (abortOptions) => quota.openOriginRead(abortOptions),
@@ -162,11 +161,8 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     },
     services: parts.opened,
     plainCounters() {
-      const [{ sentBytes, sentPlainBytes }, { peer, seeder }] = [
-        transfer.figures(),
-        fetcher.figures().receivedBySource,
-      ];
-      return { peer, seeder, origin: quota.originBytes(), sentBytes, sentPlainBytes };
+      const { sentBytes, sentPlainBytes } = transfer.figures();
+      return { originBytes: quota.originBytes(), sentBytes, sentPlainBytes };
     },
     counters() {
       const { sentBytes, receivedBytes } = transfer.figures();

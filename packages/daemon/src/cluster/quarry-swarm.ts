@@ -14,7 +14,7 @@ export interface QuarrySwarm
     Omit<PeerCalls, 'handle'>,
     Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone'>,
     Omit<SeederCalls, keyof Swarm>,
-    Pick<Fetcher, 'fetches' | 'runningStreams'> {
+    Pick<Fetcher, 'runningStreams'> {
   /** Registers what this host does when another one calls it or reports something. Only before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;
   /** Joins the cluster and serves requests. */
@@ -57,8 +57,8 @@ export interface QuarrySwarm
   figures(): SwarmFigures;
   /** The three figures that are sampled every second. */
   counters(): SwarmCounters;
-  /** Bytes since the start: those that arrived from each source, uncompressed, and those sent to other hosts. */
-  plainCounters(): Readonly<Record<'peer' | 'seeder' | 'origin' | 'sentBytes' | 'sentPlainBytes', number>>;
+  /** Bytes since the start: those read from the origin, and those sent to other hosts. */
+  plainCounters(): Readonly<Record<'originBytes' | 'sentBytes' | 'sentPlainBytes', number>>;
   /** For a feature that adds both halves of a service. Only before `start`. */
   readonly services: Pick<OpenedTracker, 'tracker' | 'client'>;
 }

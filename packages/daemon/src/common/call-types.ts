@@ -1,6 +1,7 @@
 /** What control calls of the core send and return. */
-import type { Limits, TransferSummary } from '@quarry/console';
-import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem, SourceKind } from '@quarry/content';
+import type { Limits } from '@quarry/console';
+import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
+import type { RunningSummary, TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
 import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
@@ -79,15 +80,11 @@ export interface ImageReceiver {
 /** Limits that are missing do not change. */
 export type LimitsChange = { readonly [Name in keyof Limits]?: Limits[Name] | undefined };
 
-export interface FetchCounts {
+export interface ServedImage {
   /** Plain, without the zeros of a signed image. */
   readonly bytesBySource: BytesBySource;
   /** Bytes that crossed a link, after compression. */
   readonly wireBytesBySource: BytesBySource;
-  readonly badChunks: number;
-}
-
-export interface ServedImage extends FetchCounts {
   readonly image: string;
   readonly name: string;
   /** How many other seeders publish a different image of this name. The latest was fetched. */
@@ -127,7 +124,7 @@ export interface DaemonStatus {
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
   /** Downloads that ended today. */
-  readonly today: DownloadTotals;
+  readonly today: TotalsOfToday;
   /** What is wrong with this daemon or its host, in sentences. */
   readonly warnings: readonly string[];
   readonly addresses: readonly string[];
@@ -189,16 +186,6 @@ export interface TrackerSummary {
   readonly isFallback: boolean;
 }
 
-/** Downloads that ended since `sinceMs` (Unix milliseconds), and the sources of their bytes. */
-export interface DownloadTotals {
-  readonly sinceMs: number;
-  readonly images: number;
-  readonly failed: number;
-  readonly bytesBySource: BytesBySource;
-  /** `FetchSummary.whyNotShared` of the latest download that has one. */
-  readonly whyNotShared?: string | undefined;
-}
-
 /** An image that this host reads from the origin to serve it to other hosts. */
 export interface OriginReadProgress {
   readonly image: string;
@@ -210,7 +197,7 @@ export interface ActivitySummary {
   /**
    * Downloads of images to this host. `name` is the name of the image in Glance, or its reference if that is unknown.
    */
-  readonly downloads: readonly (TransferSummary & { readonly name: string })[];
+  readonly downloads: readonly (RunningSummary & { readonly name: string })[];
   readonly reads: readonly (OriginReadProgress & { readonly name: string })[];
   readonly sentBytesPerSecond: number;
   /** From other hosts. */
@@ -279,11 +266,6 @@ export interface DrainSummary {
 export interface ClusterReport {
   readonly taken: readonly string[];
   readonly notTaken: readonly string[];
-}
-
-export function sumSources(all: readonly BytesBySource[]): BytesBySource {
-  const sum = (source: SourceKind): number => all.reduce((total, bytes) => total + bytes[source], 0);
-  return { local: sum('local'), peer: sum('peer'), seeder: sum('seeder'), origin: sum('origin') };
 }
 
 export interface BannedPeer {

@@ -1,20 +1,14 @@
 import { join } from 'node:path';
 import process from 'node:process';
+import type { DownloadEnd } from '@quarry/content';
+import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool } from '@quarry/gateway';
-import type {
-  ServedDownload,
-  GatewayObserver,
-  ImageService,
-  PreparedDisks,
-  PublicImages,
-  Spool,
-} from '@quarry/gateway';
+import type { GatewayObserver, ImageService, PreparedDisks, PublicImages, Spool } from '@quarry/gateway';
 import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
-import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
 /** The parts of the node that the gateway uses when the node is up. */
@@ -22,7 +16,7 @@ interface GatewayParts {
   readonly images: ImageService;
   readonly publicImages: PublicImages;
   readonly metrics: Metrics;
-  readonly fetchLog: FetchLog | undefined;
+  readonly downloads: Downloads;
   readonly preparedDisks?: PreparedDisks | undefined;
 }
 
@@ -69,7 +63,7 @@ export async function openGateway(
     );
   if (!hasWork || (listen === '' && fd === undefined)) return undefined;
 
-  const node = Promise.withResolvers<GatewayParts & { readonly observer: GatewayObserver }>();
+  const node = Promise.withResolvers<GatewayParts>();
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
   const late = Promise.withResolvers<never>();
   late.promise.catch(() => {}); // no request may wait
@@ -83,9 +77,14 @@ export async function openGateway(
     isLate = !hasBegun;
     late.reject(new Error('Quarry has not started yet'));
   };
+  let observer: GatewayObserver | undefined;
+  const earlyEvents: ((observer: GatewayObserver) => void)[] = [];
   const cancelWait = clock.after(START_MS, stopWaiting);
-  const observe = (notify: (observer: GatewayObserver) => void): void =>
-    void (isLate || node.promise.then(({ observer }) => notify(observer)).catch(() => {}));
+  /** Events wait for a node that starts in time. */
+  const observe = (notify: (observer: GatewayObserver) => void): void => {
+    if (observer) notify(observer);
+    else if (!isLate) earlyEvents.push(notify);
+  };
   const ownLimit = createRateLimit(clock, config.limits.originBytesPerSecond);
   const spoolOptions = {
     directory: join(dataDirectory, 'spool'),
@@ -152,7 +151,9 @@ export async function openGateway(
       cancelWait();
       [hasBegun, isLate] = [true, false];
       lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
-      node.resolve({ ...parts, observer: createGatewayObserver({ ...parts, logger }) });
+      observer = createGatewayObserver({ ...parts, logger });
+      for (const notify of earlyEvents.splice(0)) notify(observer);
+      node.resolve(parts);
     },
     async giveUp() {
       if (hasBegun) return;
@@ -167,14 +168,14 @@ export async function openGateway(
 const MAX_REASONS = 40;
 
 /** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
-export function createGatewayObserver({
+function createGatewayObserver({
   metrics,
   logger,
-  fetchLog,
+  downloads,
 }: {
   readonly metrics: Metrics;
   readonly logger: Logger;
-  readonly fetchLog?: FetchLog | undefined;
+  readonly downloads: Downloads;
 }): GatewayObserver {
   const reasonOf = createBoundedLabel(MAX_REASONS);
   return {
@@ -182,45 +183,21 @@ export function createGatewayObserver({
       metrics.count('quarry_gateway_requests_total', 1, { route, status: String(status) });
       metrics.observe('quarry_gateway_request_seconds', durationMs / 1000, { route });
     },
-    began: (progress) => fetchLog?.fetchBegan?.({ via: 'gateway', progress }),
-    served(entry, traceparent) {
+    began: (image, bytes) => downloads.watch({ image, via: 'gateway' }, bytes),
+    served(entry) {
+      const { served, reason, firstByteMs } = entry;
       logger.info('image served', { audit: true, ...entry });
-      metrics.count('quarry_gateway_served_images_total', 1, { served: entry.served });
-      for (const [source, bytes] of Object.entries(entry.bytesBySource))
-        metrics.count('quarry_gateway_served_bytes_total', bytes, { source });
-      if (entry.firstByteMs !== undefined)
-        metrics.observe('quarry_gateway_first_byte_seconds', entry.firstByteMs / 1000, { served: entry.served });
-      const { image, durationMs, served, reason, bytesBySource, readerMs } = entry;
-      const ended = { via: 'gateway', result: resultOf(entry) };
-      metrics.count('quarry_fetches_total', 1, ended);
-      metrics.observe('quarry_fetch_seconds', durationMs / 1000, ended);
+      metrics.count('quarry_gateway_served_images_total', 1, { served });
+      if (firstByteMs !== undefined)
+        metrics.observe('quarry_gateway_first_byte_seconds', firstByteMs / 1000, { served });
       if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
-      if (served === 'prepared') return; // the preparer records this download: it knows the sources
-      fetchLog?.fetchEnded({
-        image,
-        via: 'gateway',
-        durationMs,
-        isOk: served !== 'cut',
-        reason,
-        message: entry.message,
-        bytesBySource,
-        readerMs,
-        traceparent,
-      });
     },
-    failedEarly: (entry, traceparent) => fetchLog?.fetchEnded({ ...entry, via: 'gateway', isOk: false, traceparent }),
     uploaded(entry) {
       logger.info('image uploaded', { audit: true, ...entry });
       metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });
       metrics.count('quarry_gateway_uploaded_bytes_total', entry.receivedBytes);
     },
   };
-}
-
-function resultOf({ served, reason }: ServedDownload): string {
-  if (served === 'quarry' || served === 'prepared') return 'ok';
-  if (served === 'passed') return 'passed';
-  return reason === 'GATEWAY_CLIENT_GONE' ? 'cancelled' : 'failed';
 }
 
 /** Matches error codes and the daemon's own labels. Other text comes from outside and must not become a label. */
@@ -241,19 +218,19 @@ export function createBoundedLabel(maxValues: number): (value: string) => string
 function laterObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
   return {
     answered: (...answer) => observe((observer) => observer.answered(...answer)),
-    began(progress) {
-      let running: Disposable | undefined;
-      let isOver = false;
-      observe((observer) => void (running = isOver ? undefined : observer.began?.(progress)));
-      return {
-        [Symbol.dispose]() {
-          isOver = true;
-          running?.[Symbol.dispose]();
-        },
+    began(image, bytes) {
+      let endRecord: ((end: DownloadEnd) => void) | undefined;
+      let earlyEnd: DownloadEnd | undefined;
+      observe((observer) => {
+        endRecord = observer.began?.(image, bytes);
+        if (earlyEnd) endRecord?.(earlyEnd);
+      });
+      return (end) => {
+        earlyEnd = end;
+        endRecord?.(end);
       };
     },
-    served: (entry, traceparent) => observe((observer) => observer.served(entry, traceparent)),
-    failedEarly: (entry, traceparent) => observe((observer) => observer.failedEarly?.(entry, traceparent)),
+    served: (entry) => observe((observer) => observer.served(entry)),
     uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
   };
 }

@@ -1,5 +1,5 @@
 /** Opens public images for clients without a token. They come from the cluster: this host reads no origin for them. */
-import type { ByteRange, BytesBySource, ImageRecord } from '@quarry/content';
+import type { ByteRange, ImageRecord, ProgressSource } from '@quarry/content';
 import { findImage, listImage, openImageFile, withFirstBlock } from '@quarry/download';
 import type { FoundManifest, ImageFile } from '@quarry/download';
 import type { OpenedPublicImage, PublicImage, PublicImages } from '@quarry/gateway';
@@ -13,6 +13,8 @@ const MAX_URGENT_BYTES = 4 * 2 ** 20;
 /** A file stays open between the requests of such a client, so that it can read ahead. */
 const KEEP_OPEN_MS = 5000;
 const REMOTE_SOURCES = ['peer', 'seeder'] as const;
+
+type OpenOptions = Parameters<PublicImage['open']>[1];
 
 /** All requests for one version of an image read the same file. */
 interface SharedFile {
@@ -79,20 +81,19 @@ export function createPublicImages(deps: Core, lifecycle: Lifecycle): PublicImag
     );
   };
 
-  const open = async (record: ImageRecord, range: ByteRange, { signal }: Abortable): Promise<OpenedPublicImage> => {
+  const open = async (
+    record: ImageRecord,
+    range: ByteRange,
+    { signal, follow }: OpenOptions,
+  ): Promise<OpenedPublicImage> => {
     const shared = await enter(record, { signal });
     const { file } = shared;
     const wanted = { from: range.offset, to: range.offset + range.length };
     if (!file.has(wanted)) await prepareFetch(shared, range, { signal });
     if (range.offset === 0) deps.noteRequested(record.ref);
-    const sources = countSources(shared, range.length);
+    follow(shareOfRequest(shared, range.length));
     const blocks = file.read([wanted], { isUrgent: range.length <= MAX_URGENT_BYTES, signal });
-    return {
-      bytes: await withFirstBlock(sources.counting(blocks)),
-      isFromCluster: true,
-      isSigned: true,
-      bytesBySource: sources.bytesBySource,
-    };
+    return { bytes: await withFirstBlock(blocks), isFromCluster: true, isSigned: true };
   };
 
   const imageOf = ({ record, version, modifiedAtMs }: PublicEntry): PublicImage => ({
@@ -111,23 +112,17 @@ function share(file: ImageFile): SharedFile {
 }
 
 /** A request reports bytes that were read ahead for it with their sources, and not as bytes of this host. */
-function countSources({ file, reportedBytes }: SharedFile, length: number) {
+function shareOfRequest({ file, reportedBytes }: SharedFile, length: number): ProgressSource {
   const own = { peer: 0, seeder: 0 };
-  let readBytes = 0;
   return {
-    async *counting(blocks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
-      for await (const block of blocks) {
-        readBytes += block.length;
-        yield block;
-      }
-    },
-    bytesBySource: (): BytesBySource => {
+    progress() {
+      const all = file.progress();
       for (const source of REMOTE_SOURCES) {
-        const bytes = Math.min(file.progress()[source] - reportedBytes[source], length - own.peer - own.seeder);
+        const bytes = Math.min(all[source] - reportedBytes[source], length - own.peer - own.seeder);
         own[source] += bytes;
         reportedBytes[source] += bytes;
       }
-      return { ...own, local: Math.max(0, readBytes - own.peer - own.seeder), origin: 0 };
+      return { ...all, ...own };
     },
   };
 }

@@ -1,20 +1,18 @@
-/** The control calls of `quarry fetch`: see `startFetch`. Each download is recorded for `explain` and the metrics. */
+/** The control calls of `quarry fetch`: see `startFetch`. */
 import type { ImageRef } from '@quarry/content';
+import type { Downloads } from '@quarry/download/records';
 import { codesOf, messageOf, type Abortable } from '@quarry/runtime';
-import type { FetchCounts, ServedImage } from '../common/call-types.ts';
+import type { ServedImage } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { endFetch, readFetch, startFetch } from '../control/control-api.ts';
 import { routeOf, textOf, type ControlRoute, type WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { FetchLog } from '../fetch-records/fetch-recorder.ts';
-import type { Metrics } from '../metrics/metrics.ts';
 import { explained } from './explained.ts';
 import { meetPeer, withMissingPeers, type OpenFetchDeps } from './open-fetch.ts';
 import { RunningFetch } from './running-fetch.ts';
 
 export interface FetchRoutesDeps extends OpenFetchDeps {
-  readonly metrics: Metrics;
-  readonly fetchLog: FetchLog;
+  readonly downloads: Downloads;
   readonly peerOfKey: (publicKey: Uint8Array) => string;
   /** Returns the id of the image that the user means. */
   readonly findImage: (text: string, options: Abortable) => Promise<ImageRef>;
@@ -22,8 +20,6 @@ export interface FetchRoutesDeps extends OpenFetchDeps {
   readonly isDraining: () => boolean;
   readonly stayWithinBudget: () => Promise<void>;
 }
-
-const via = 'file';
 
 export function fetchRoutes(deps: FetchRoutesDeps): readonly ControlRoute[] {
   const running = new Map<string, RunningFetch>();
@@ -71,41 +67,29 @@ async function runRecorded(
   text: string,
   options: WorkOptions,
 ): Promise<ServedImage> {
-  const { clock, fetchLog, metrics } = deps;
+  const { clock, downloads } = deps;
   const { signal } = options;
-  const startMs = clock.now();
+  const beganMs = clock.now();
   options.onProgress?.({ step: 'finding', image: text, doneBytes: 0, totalBytes: undefined });
   await meetPeer(deps, { signal });
   const image = await deps.findImage(text, { signal });
   const foundMs = clock.now();
-  using _running = fetchLog.fetchBegan?.({ via });
+  const download = downloads.begin({ image, via: 'file', beganMs });
   try {
-    const { readerMs, rivals, ...result } = await fetch.run(image, options);
-    const served = { image, name: deps.nameOf(image), ...result, fetchMs: clock.now() - foundMs };
-    const { bytesBySource } = result;
-    countEnd(metrics, 'ok', served.fetchMs);
-    countBytes(metrics, result);
-    fetchLog.fetchEnded({ image, via, durationMs: clock.now() - startMs, isOk: true, bytesBySource, readerMs });
+    const { readerMs, rivals, ...result } = await fetch.run(image, download, options);
+    const { bytesBySource } = download.end({ result: 'ok', readerMs });
+    // The origin never compresses.
+    const wireBytesBySource = { ...result.wireBytesBySource, origin: bytesBySource.origin };
+    const counts = { bytesBySource, wireBytesBySource, fetchMs: clock.now() - foundMs };
+    const served = { image, name: deps.nameOf(image), ...result, ...counts };
     deps.logger.info('image downloaded', served);
     return rivals > 0 ? { ...served, rivals } : served;
   } catch (cause) {
     const error: unknown = signal.aborted
       ? signal.reason
       : explained(withMissingPeers(deps, image, cause), deps.peerOfKey);
-    const durationMs = clock.now() - startMs;
-    countEnd(metrics, signal.aborted ? 'cancelled' : 'failed', durationMs);
-    fetchLog.fetchEnded({ image, via, durationMs, isOk: false, reason: codesOf(error)[0], message: messageOf(error) });
+    const result = signal.aborted ? 'cancelled' : 'failed';
+    download.end({ result, reason: codesOf(error)[0], message: messageOf(error) });
     throw error;
   }
-}
-
-function countEnd(metrics: Metrics, result: 'ok' | 'failed' | 'cancelled', durationMs: number): void {
-  metrics.count('quarry_fetches_total', 1, { via, result });
-  metrics.observe('quarry_fetch_seconds', durationMs / 1000, { via, result });
-}
-
-function countBytes(metrics: Metrics, { bytesBySource, badChunks }: FetchCounts): void {
-  for (const [source, bytes] of Object.entries(bytesBySource))
-    metrics.count('quarry_fetched_bytes_total', bytes, { source });
-  metrics.count('quarry_bad_chunks_total', badChunks);
 }

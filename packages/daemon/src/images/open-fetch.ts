@@ -21,7 +21,7 @@ export interface OpenFetchDeps extends DownloadDeps {
   readonly isRefused: () => boolean;
 }
 
-interface OpenFetchOptions extends Abortable, Pick<OpenOptions, 'onCounts'> {
+interface OpenFetchOptions extends Abortable, Pick<OpenOptions, 'follow' | 'onCounts'> {
   /** Called before chunks are fetched, and again if a newer version replaces the image. */
   readonly onFound: (size: ImageSize) => void;
 }
@@ -80,7 +80,7 @@ async function openVersion(
   deps: OpenFetchDeps,
   image: OriginImage,
   known: FoundManifest | undefined,
-  { signal, searchMs, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
+  { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
 ): Promise<Omit<OpenedFetch, 'image' | 'rivals'>> {
   const { origin, storeLoss } = deps;
   const { imageBytes, domain } = image;
@@ -93,7 +93,7 @@ async function openVersion(
   const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
   // An operator may pause the reads from the origin for any time.
   const downloads = createDownload(deps, { ...patience, searchMs, queueMs: Infinity });
-  const options = { signal, origin, storeLoss, find };
+  const options = { signal, origin, storeLoss, find, follow };
 
   if (known) onFound({ imageBytes, dataBytes: dataBytesOf(known.manifest) });
   const download = await downloads.open(image, {}, { ...options, onCounts, awaitsSeeder: !known });

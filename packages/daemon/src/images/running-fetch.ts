@@ -1,15 +1,18 @@
 /** One `quarry fetch` in the daemon: a download, and the file with ranges from which the command reads it. */
-import type { ImageRef, OpenedImage } from '@quarry/content';
+import { NO_BYTES, type BytesBySource, type ImageRef, type OpenedImage } from '@quarry/content';
+import type { ChunkCounts } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/records';
 import { serveRanges, type RangeExchange, type RangeFile } from '@quarry/gateway/ranges';
-import { dataBytesOf } from '@quarry/image';
 import { createSemaphore, unlessAborted, type Abortable } from '@quarry/runtime';
-import type { FetchCounts, ImageReceiver, ImageSize, Progressing } from '../common/call-types.ts';
+import type { ImageReceiver, ImageSize, Progressing } from '../common/call-types.ts';
 import { ControlError } from '../control/control-error.ts';
 import { createFetchProgress } from './fetch-progress.ts';
 import { dataRangesOf, ForwardReader } from './forward-reader.ts';
 import { openFetch, type OpenFetchDeps } from './open-fetch.ts';
 
-export interface FetchResult extends FetchCounts {
+export interface FetchResult {
+  /** Of the chunks from other hosts, after compression. */
+  readonly wireBytesBySource: BytesBySource;
   readonly imageBytes: number;
   readonly isSigned: boolean;
   readonly rivals: number;
@@ -35,28 +38,38 @@ export class RunningFetch {
    * Downloads the image until the command calls `finish`.
    * @throws as `openFetch`; the errors of the download; the reason of `stop` or of the signal
    */
-  async run(ref: ImageRef, options: Abortable & Progressing & ImageReceiver): Promise<FetchResult> {
+  async run(
+    ref: ImageRef,
+    { follow, setSize, bytes: counted }: RunningDownload,
+    options: Abortable & Progressing & ImageReceiver,
+  ): Promise<FetchResult> {
     const { clock } = this.#deps;
     const signal = AbortSignal.any([options.signal, this.#stop.signal]);
-    const progress = createFetchProgress(clock, ref, options);
-    const onFound = (size: ImageSize): void => void options.onFound?.(size);
-    const opening = { signal, onCounts: progress.onCounts, onFound };
+    const progress = createFetchProgress(clock, { image: ref, bytes: counted }, options);
+    let wireBytesBySource = NO_BYTES;
+    const onCounts = (counts: ChunkCounts): void => {
+      wireBytesBySource = counts.wireBytesBySource;
+      progress.onArrived();
+    };
+    const onFound = (size: ImageSize): void => {
+      setSize(size.dataBytes);
+      void options.onFound?.(size);
+    };
+    const opening = { signal, follow, onCounts, onFound };
     const { image, manifest, rivals, download, reopen } = await openFetch(this.#deps, ref, opening);
     const { imageBytes } = image;
     const isSigned = manifest !== undefined;
     const ranges = manifest ? dataRangesOf(manifest) : [{ offset: 0, length: imageBytes }];
     const totalBytes = ranges.reduce((sum, { length }) => sum + length, 0);
-    const downloads = [download];
     let sentBytes = 0;
     const reader = new ForwardReader(download, async (): Promise<OpenedImage> => {
       const again = await reopen();
-      downloads.push(again);
       sentBytes = 0;
       return again;
     });
     const onSent = (bytes: number): void => {
       sentBytes += bytes;
-      progress.onSent(sentBytes, totalBytes, download.bytesBySource());
+      progress.onSent(sentBytes, totalBytes);
     };
     const open: RangeFile['open'] = async (range) => {
       const { bytes, recycle } = await this.#waitFor(reader.open(range));
@@ -70,9 +83,7 @@ export class RunningFetch {
       options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned });
       await unlessAborted(this.#finished.promise, { signal });
       const readerMs = Math.max(0, clock.now() - readyMs - this.#waitedMs);
-      const fetched = downloads.map((each) => each.bytesBySource());
-      const counts = progress.countsOf(fetched, manifest ? dataBytesOf(manifest) : imageBytes);
-      return { ...counts, imageBytes, isSigned, rivals, readerMs };
+      return { wireBytesBySource, imageBytes, isSigned, rivals, readerMs };
     } finally {
       this.stop(new ControlError('CONTROL_LOST', 'the download has ended'));
       await reader.close();

@@ -73,20 +73,17 @@ export const coreMetrics = {
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',
   ),
   quarry_fetches_total: counter(
-    'Image downloads by interface (file: quarry fetch, gateway: Glance API for Nova) and result (ok, failed, cancelled, and passed if Glance sent the image directly).',
+    'Ended downloads by purpose (gateway, file, base, lazy, unshelve, prefetch, rehearsal, seed) and result (ok, passed: directly from Glance, failed, failed-early: before the first byte, cancelled).',
     'via',
     'result',
   ),
-  quarry_fetch_seconds: histogram(
-    'Duration of image downloads by interface (file, gateway) and result (ok, failed, cancelled, passed).',
-    'via',
-    'result',
-  ),
+  quarry_fetch_seconds: histogram('Duration of these downloads.', 'via', 'result'),
   quarry_fetched_bytes_total: counter(
-    'Bytes of images that were downloaded to files, by source: local, peer, seeder, origin. quarry_gateway_served_bytes_total counts those for Nova.',
+    'Bytes of downloads, by purpose and source: local, peer, seeder, origin. Local bytes count at the end.',
+    'via',
     'source',
   ),
-  quarry_bad_chunks_total: counter('Received chunks with a wrong digest, in downloads to files.'),
+  quarry_fetch_missing_bytes: gauge('Bytes that running downloads still lack.'),
   quarry_bad_pieces_total: counter('Streams that ended with a wrong digest. A sender that repeats it is banned.'),
   quarry_fetches_active: gauge('Running image downloads.'),
   quarry_unavailable_segments: gauge('Segments that running downloads need and that no host has.'),
@@ -157,10 +154,6 @@ export const coreMetrics = {
   quarry_gateway_served_images_total: counter(
     'Image reads by Nova, by source: quarry (from chunks), passed (directly from Glance), prepared (no data, because the disk of the instance was ready), cut (interrupted).',
     'served',
-  ),
-  quarry_gateway_served_bytes_total: counter(
-    'Bytes of images that were sent to Nova, by source: local, peer, seeder, origin.',
-    'source',
   ),
   quarry_gateway_first_byte_seconds: histogram('Time from a request for an image to its first byte.', 'served'),
   quarry_gateway_troubles_total: counter(

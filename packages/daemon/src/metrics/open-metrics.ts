@@ -131,7 +131,6 @@ export function setFigures(
   metrics.set('quarry_members', members.length);
   metrics.set('quarry_seeders', members.filter((member) => member.role === 'seeder').length);
   metrics.set('quarry_banned_peers', now.bannedPeers);
-  metrics.set('quarry_fetches_active', swarm.fetcher.fetches);
   metrics.set('quarry_unavailable_segments', swarm.fetcher.unavailableSegments);
   metrics.set('quarry_rate_limit_bytes_per_second', rates.uploadBytesPerSecond, { direction: 'sending' });
   metrics.set('quarry_rate_limit_bytes_per_second', rates.downloadBytesPerSecond, { direction: 'receiving' });

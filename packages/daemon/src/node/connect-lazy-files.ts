@@ -47,11 +47,8 @@ function imagesOf({ pinLazyView, swarm, images, labels }: Parts): LazyImages {
   };
 }
 
-function observerOf({ fetchLog, metrics, warnings }: Parts): LazyObserver {
+function observerOf({ metrics, warnings }: Parts): LazyObserver {
   return {
-    fillBegan: (missingBytes) =>
-      fetchLog.fetchBegan?.({ via: 'base', progress: () => ({ localBytes: 0, missingBytes: missingBytes() }) }),
-    filled: (bytesBySource) => fetchLog.lazyFileFilled?.(bytesBySource),
     readWaited: (durationMs) => metrics.count('quarry_lazy_read_wait_seconds_total', durationMs / 1000),
     resumeFailed: (error) =>
       warnings.set('lazy', `a lazy file cannot be read, so its instances get I/O errors: ${messageOf(error)}`),

@@ -4,8 +4,6 @@ import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
 import { createEvacuation, createLazyPins, openPins, pinOwners } from '@quarry/pins';
-import type { RecordDownload } from '@quarry/pins';
-import { errorCode, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -42,10 +40,9 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         return { freeBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, MAX_PINNED_PART * allowedBytes) };
       },
       received() {
-        const { peer, seeder } = swarm.plainCounters();
+        const { peer, seeder } = swarm.figures().fetcher.receivedBySource;
         return { peerBytes: peer, seederBytes: seeder };
       },
-      recordDownload: createRecordDownload(parts),
       onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, parts.hostNames())),
     },
     lifecycle,
@@ -103,32 +100,4 @@ function describeOutlived(
   const images = list(pins.map(({ image }) => imageOfGuestView(image)));
   const hosts = list(pins.map(({ requester }) => names.get(requester) ?? requester));
   return `this seeder still stores data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
-}
-
-function createRecordDownload({ history, clock }: PinParts): RecordDownload {
-  return async (owner, file, work) => {
-    const { ref: image } = file.record;
-    const via = owner === 'rehearsal' ? 'rehearsal' : 'prefetch';
-    const beganMs = clock.now();
-    using _running = history.fetchBegan?.({ via });
-    let why = '';
-    const explaining = via === 'rehearsal' && { onlyExplain: (cause: string) => (why = cause) };
-    const end = (result: { isOk: boolean; reason?: string | undefined; message?: string }): void =>
-      history.fetchEnded({
-        image,
-        via,
-        durationMs: clock.now() - beganMs,
-        bytesBySource: file.progress(),
-        ...explaining,
-        ...result,
-      });
-    try {
-      await work();
-    } catch (error) {
-      end({ isOk: false, reason: errorCode(error), message: messageOf(error) });
-      throw error;
-    }
-    end({ isOk: true });
-    return why.replaceAll(image, 'the image');
-  };
 }

@@ -79,7 +79,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         activity: activitySummary(deps),
         lazyFiles,
         readiness,
-        today: deps.history.totals.today(),
+        today: deps.dailyTotals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
         addresses: network.addresses(),
         digest: `${digestBackend.kind}, ${digestBackend.name}`,
@@ -206,16 +206,16 @@ function storeRoutes(deps: Core): readonly ControlRoute[] {
 
 function activitySummary({
   rates,
-  transfers,
+  downloads,
   originReads,
   labels,
-}: Pick<Cluster, 'rates' | 'transfers'> & Pick<Images, 'originReads' | 'labels'>): ActivitySummary {
+}: Pick<Cluster, 'rates' | 'downloads'> & Pick<Images, 'originReads' | 'labels'>): ActivitySummary {
   const named = <T extends { readonly image: string }>(item: T): T & { readonly name: string } => ({
     ...item,
     name: labels.of(imageRef(item.image)).name,
   });
   return {
-    downloads: transfers().map(named),
+    downloads: downloads.running().map(named),
     reads: [...originReads].map(named),
     sentBytesPerSecond: rates.rate('sentBytes'),
     receivedBytesPerSecond: rates.rate('receivedBytes'),

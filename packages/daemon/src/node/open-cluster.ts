@@ -1,3 +1,4 @@
+import { createPressureLog, createThreadReader } from '@quarry/download/records';
 import { parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
@@ -5,16 +6,15 @@ import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberReports } from '../cluster/member-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { createRateRing, createTransferSummaries } from '../cluster/transfer-rates.ts';
+import { createRateRing } from '../cluster/transfer-rates.ts';
 import type { TrackerSummary } from '../common/call-types.ts';
-import { openFetchHistory, openTraceExport } from '../fetch-records/open-fetch-records.ts';
-import { createPressureLog, createThreadReader } from '../fetch-records/pressure.ts';
 import type { MetricTable } from '../metrics/core-metrics.ts';
 import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { handleClones } from './handle-clones.ts';
 import { createHeapGrowth } from './heap-growth.ts';
 import type { Base, Disk } from './open-disk.ts';
+import { openDownloads } from './open-downloads.ts';
 
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
 
@@ -30,7 +30,6 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
   const { metrics, observe } = openMetrics({ ...deps, directory: deps.storeDirectory }, lifecycle);
-  const traces = await openTraceExport(config, { ...deps, metrics }, lifecycle);
   const trouble = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
@@ -39,8 +38,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const readThreads = createThreadReader();
   const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
   const host = { linkBytesPerSecond, trouble, pressure, runningStreams: () => swarm.runningStreams() };
-  const options = { ...host, directory: config.node.dataDirectory, traces };
-  const history = await openFetchHistory(deps, options, lifecycle);
+  const { downloads, dailyTotals } = await openDownloads({ ...deps, metrics }, host, lifecycle);
   const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
   // A node also signs records, but these are only offers to the seeders.
   const trust = { publishers: self.role === 'seeder' ? [...publishers, signer.publicKey] : publishers };
@@ -69,7 +67,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       trustsKey,
       savedSettings: operator.settings.all,
       observe(stream) {
-        history.observe(stream);
+        downloads.observe(stream);
         observe(stream);
         growHeap();
       },
@@ -82,7 +80,6 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   };
   const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
-  const transfers = createTransferSummaries({ clock, self, fetches: () => swarm.fetches() });
 
   const names = new Map<string, string>();
   const namesNow = (): ReadonlyMap<string, string> => {
@@ -97,6 +94,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     storeMaxBytes: config.store.maxBytes,
     swarm,
     rates,
+    downloads,
     operator: operator.summary,
   });
   swarm.handle({
@@ -114,12 +112,12 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     network,
     /** Traffic of the last seconds. */
     rates,
-    /** Running downloads of this node. */
-    transfers,
+    /** The running and the recent downloads of this host. */
+    downloads,
+    dailyTotals,
     ownFigures,
     memberReports,
     metrics,
-    history,
     /** Lets the heap grow for some seconds. */
     growHeap,
     trust,

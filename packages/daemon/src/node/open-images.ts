@@ -42,7 +42,7 @@ export async function openImages(
   deps: Base & Disk & Cluster & { readonly operator: OperatorState },
   lifecycle: Lifecycle,
 ) {
-  const { config, self, swarm, history, logger } = deps;
+  const { config, self, swarm, logger } = deps;
   const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images are public. */
   const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
@@ -120,7 +120,6 @@ export async function openImages(
     originLimit: () => swarm.originLimit(),
     hasRoom: async (imageBytes: number) => !deps.isStoreFailing() && storeBudget.hasRoom(imageBytes),
     peers: () => swarm.members().length,
-    fetchLog: history,
   };
 }
 

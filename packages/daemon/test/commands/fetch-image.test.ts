@@ -69,7 +69,7 @@ test('the file has the bytes of the image, and takes space only for its data, fr
     expect((await stat(host.destination)).blocks * 512).toBeLessThan(dataBytes + CHUNK);
     const sources = { peer: host.store.usage().presentBytes, origin: isSigned ? 0 : image.length };
     expect(report).toMatchObject({ isSigned, isHashChecked: true, bytesBySource: sources });
-    expect(host.ended).toMatchObject([{ isOk: true, bytesBySource: report.bytesBySource }]);
+    expect(host.downloads.recent()).toMatchObject([{ isOk: true, bytesBySource: report.bytesBySource }]);
   });
   const examples: [{ isData: boolean; chunks: 1 | 3 | 17 }[], boolean][] = [
     [[], true],
@@ -92,7 +92,7 @@ test('wrong bytes of the origin leave no file, and the daemon records why', asyn
   const host = await startHost([], { ...origin, open });
   await expect(host.fetch()).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
   expect(await readdir(host.directory)).toEqual(['socket']);
-  await expect.poll(() => host.ended).toMatchObject([{ isOk: false, reason: 'IMAGE_HASH_MISMATCH' }]);
+  await expect.poll(() => host.downloads.recent()).toMatchObject([{ isOk: false, error: 'IMAGE_HASH_MISMATCH' }]);
 });
 
 test('the command reports the error of a download that fails after its first bytes', async () => {

@@ -79,7 +79,15 @@ async function* inBlocks(of = bytes): AsyncGenerator<Uint8Array> {
 }
 
 const origin = { kind: 'glance', canRange: () => true, open: () => inBlocks() };
-const opening = { origin, offset: 0, length: bytes.length, signal, awaitsSeeder: true, onTrouble: () => {} };
+const opening = {
+  origin,
+  offset: 0,
+  length: bytes.length,
+  signal,
+  awaitsSeeder: true,
+  onTrouble: () => {},
+  follow() {},
+};
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
 const ingesting = { algorithm: 'sha256' as const, signal, confirm: async () => {} };

@@ -4,6 +4,7 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createDownloadTable } from '@quarry/download/records';
 import type { ImageService } from '@quarry/gateway';
 import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';
@@ -61,7 +62,6 @@ test('a gateway answers before its node is up, and serves the downloads that hav
   expect((await fetch(url)).status).toBe(200);
   const download = fetch(`${url}/file`).then((response) => response.arrayBuffer());
   await probed;
-  const bytesBySource = { local: BYTES.length, peer: 0, seeder: 0, origin: 0 };
   const images: Pick<ImageService, 'open'> = {
     open: async () => ({
       bytes: (async function* () {
@@ -69,28 +69,21 @@ test('a gateway answers before its node is up, and serves the downloads that hav
       })(),
       isFromCluster: true,
       isSigned: true,
-      bytesBySource: () => bytesBySource,
       recycle() {},
     }),
   };
   const lifecycle = createLifecycle();
-  const events: string[] = [];
-  const fetchLog = {
-    fetchBegan() {
-      events.push('began');
-      return { [Symbol.dispose]: () => void events.push('over') };
-    },
-    fetchEnded: () => void events.push('recorded'),
-  };
+  const downloads = createDownloadTable({ clock: systemClock });
   gateway.begin(
-    { images: images as ImageService, publicImages: { find: async () => [] }, metrics: createMetrics(), fetchLog },
+    { images: images as ImageService, publicImages: { find: async () => [] }, metrics: createMetrics(), downloads },
     lifecycle,
   );
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
   await gateway.giveUp(); // has no effect any more
   expect((await fetch(url)).status).toBe(200);
   await lifecycle.close();
-  expect(events).toEqual(['began', 'over', 'recorded']);
+  expect(downloads.running()).toEqual([]);
+  expect(downloads.recent()).toMatchObject([{ image: ID, isOk: true, bytesBySource: { local: BYTES.length } }]);
   await expect(fetch(url)).rejects.toThrow();
 });
 

@@ -31,7 +31,10 @@ function startHost() {
   const readChunk = async (name: keyof typeof disks, chunk: number): Promise<void> => {
     const [image] = await images.find(name, ending);
     if (!image) throw new Error('the image is public');
-    const { bytes } = await image.open({ offset: chunk * CHUNK, length: CHUNK }, ending);
+    const { bytes } = await image.open(
+      { offset: chunk * CHUNK, length: CHUNK },
+      { signal: ending.signal, follow() {} },
+    );
     expect((await collect(bytes)).equals(disks[name].subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
   };
   return { node, readChunk };

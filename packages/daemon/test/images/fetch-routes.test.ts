@@ -1,6 +1,7 @@
 import { imageRef, publicDomain } from '@quarry/content';
 import type { PackId } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createDownloadTable } from '@quarry/download/records';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -19,9 +20,10 @@ async function fetchMissing(facts: {
   readonly known?: Partial<Pick<FetchRoutesDeps, 'swarm' | 'catalog' | 'trust'>>;
 }) {
   const clock = createVirtualClock();
-  const { ended, ...deps } = createFetchDeps([]);
+  const downloads = createDownloadTable({ clock });
   const routes = fetchRoutes({
-    ...deps,
+    ...createFetchDeps([]),
+    downloads,
     clock,
     peers: () => facts.peers,
     expectsPeers: facts.expectsPeers,
@@ -35,7 +37,7 @@ async function fetchMissing(facts: {
       (error: unknown) => {
         // the record of the download has the error and the time of the command
         const { message } = error as Error;
-        expect(ended).toEqual([expect.objectContaining({ isOk: false, durationMs: clock.now(), message })]);
+        expect(downloads.records()).toMatchObject([{ result: 'failed', durationMs: clock.now(), message }]);
         return { exitCode: exitCodeFor(error), tookMs: clock.now() };
       },
     );

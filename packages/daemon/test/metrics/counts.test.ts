@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createLoopWatch, createStreamTally } from '../../src/metrics/open-metrics.ts';
 import { createBoundedLabel } from '../../src/gateway/open-gateway.ts';
-import { streamEvent } from '../support/stream-event.ts';
+import { streamEvent } from '../../../download/test/records/stream-event.ts';
 
 describe('the watch of the event loop', () => {
   test('reports the longest delay of the last 30 to 60 seconds', async () => {

@@ -86,7 +86,7 @@ export async function openRawFileHost(
         onFetch?.();
         return deps.swarm.fetch(wants, options);
       };
-      const { path } = await downloadBaseFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { directory });
+      const path = await downloadBaseFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { directory });
       await rename(path, join(base, name));
       return join(base, name);
     },

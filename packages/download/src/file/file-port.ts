@@ -1,4 +1,4 @@
-import type { BytesBySource, ImageCatalog, OriginImage, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { DownloadProgress, ImageCatalog, OriginImage, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import type { Swarm } from '@quarry/content';
 import type { BlockReaderDeps, ImageRange, StoreFileOptions } from '@quarry/image';
 import type { AbortOptions, Clock, Random } from '@quarry/runtime';
@@ -39,8 +39,8 @@ export interface ImageFile extends FoundManifest {
   describe(ranges?: readonly ImageRange[], options?: AbortOptions): Promise<(pack: PackId) => PackDescriptor>;
   /** Whether the store has the range. May be false for a part of a pack that was not described yet. */
   has(range: ImageRange): boolean;
-  /** The bytes that this file has brought into the store. `local` counts copies from other packs. */
-  progress(): BytesBySource;
+  /** The bytes that this file has received, and those that its fill or long read still lacks. See `Downloads`. */
+  progress(): DownloadProgress;
   /** Reuses a buffer from `read`, or a part of one. Ignores other buffers, and those that were recycled before. */
   recycle(bytes: Uint8Array): void;
   /** Ends all calls, and resolves when they no longer use the store. Never rejects. */

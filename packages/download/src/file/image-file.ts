@@ -1,4 +1,5 @@
 /** See `ImageFile`. The idea is that of desync's sparse file, and of the blobs of stargz-snapshotter. */
+import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults, isAllPresent, linkStoreFile, openBlockReader } from '@quarry/image';
 import { packsIn, rangeOf, type ImageRange, type VerifiedStep } from '@quarry/image';
@@ -7,6 +8,7 @@ import type { FoundManifest } from '../resolving/find-image.ts';
 import { createFileFetches, type FileFetches } from './file-fetches.ts';
 import { createFilePacks, type FilePacks } from './file-packs.ts';
 import type { FillOptions, ImageFile, ImageFileDeps, ImageFileOptions, ReadOptions } from './file-port.ts';
+import { createFileProgress } from './file-progress.ts';
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges } from './read-ranges.ts';
 import { readUnstored, untilLoss } from './read-unstored.ts';
@@ -30,6 +32,7 @@ class OpenFile implements ImageFile {
   readonly #closing = new AbortController();
   readonly #packs: FilePacks;
   readonly #fetches: FileFetches;
+  readonly #progress = createFileProgress();
   readonly #reference;
   readonly #buffers;
   /** The calls that use the store now. */
@@ -44,7 +47,7 @@ class OpenFile implements ImageFile {
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.#fetches = createFileFetches(deps, this, this.#packs, options);
+    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, options);
     this.#reference = store.reference(manifest.packs);
     this.#buffers = createBuffers(deps);
   }
@@ -86,7 +89,7 @@ class OpenFile implements ImageFile {
   }
 
   progress() {
-    return this.#fetches.progress();
+    return this.#progress.progress();
   }
 
   recycle(bytes: Uint8Array): void {
@@ -138,7 +141,9 @@ class OpenFile implements ImageFile {
         this.#deps.logger.debug('a read passes the store by', { image: this.record.ref, error });
         const known = { manifest: this.manifest, described: this.#packs.described };
         const onNoSource = (): void => this.#deps.swarm.reportNoSource(this.record);
-        const bytes = await readUnstored(this.#deps, known, { from, to: range.to }, { signal, onNoSource });
+        using counted = this.#progress.begin();
+        const onProgress = ({ bytesBySource }: FetchProgress): void => counted.update(bytesBySource);
+        const bytes = await readUnstored(this.#deps, known, { from, to: range.to }, { signal, onNoSource, onProgress });
         yield { offset: from, length: bytes.length, bytes };
       }
     }

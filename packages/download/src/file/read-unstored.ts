@@ -5,7 +5,7 @@ import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { getDescriptors } from '../resolving/descriptors.ts';
 import type { ImageFileDeps } from './file-port.ts';
 
-type FetchOptions = Abortable & Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'label' | 'onNoSource'>;
+type FetchOptions = Abortable & Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress' | 'onNoSource'>;
 
 /**
  * Reads a short range from other hosts without the store, so that a guest goes on while that is full or fails.

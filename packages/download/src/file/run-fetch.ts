@@ -1,3 +1,4 @@
+import { NO_BYTES, totalOf } from '@quarry/content';
 import type { BytesBySource, FetchProgress, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
 import { ImageError } from '@quarry/image';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
@@ -17,16 +18,9 @@ export interface ChunkCounts {
   badChunks: number;
 }
 
-export const NO_BYTES: BytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
-
-/** Returns `a` + `sign` × `b`. */
-export function addBytes(a: BytesBySource, b: Partial<BytesBySource>, sign = 1): BytesBySource {
-  const sum = (kind: keyof BytesBySource): number => a[kind] + sign * (b[kind] ?? 0);
-  return { local: sum('local'), peer: sum('peer'), seeder: sum('seeder'), origin: sum('origin') };
-}
-
-export function totalOf({ local, peer, seeder, origin }: BytesBySource): number {
-  return local + peer + seeder + origin;
+/** The bytes of a fetch that are not in the store yet. */
+export function missingBytesOf({ wantedBytes, presentBytes, bytesBySource }: ChunkCounts): number {
+  return Math.max(0, wantedBytes - presentBytes - totalOf(bytesBySource));
 }
 
 export interface RunFetchDeps {
@@ -55,7 +49,7 @@ export async function runFetch(
   let fetched = { bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES, badChunks: 0 };
   const report = (): ChunkCounts => {
     const { wireBytesBySource, badChunks } = fetched;
-    const bytesBySource = addBytes(fetched.bytesBySource, { local: copiedBytes });
+    const bytesBySource = { ...fetched.bytesBySource, local: fetched.bytesBySource.local + copiedBytes };
     const counts = { wantedBytes, presentBytes, bytesBySource, wireBytesBySource, badChunks };
     onCounts(counts);
     return counts;

@@ -22,7 +22,7 @@ export interface ManualSwarm extends StoreBackedSwarm {
 
 interface Running {
   readonly wants: readonly PackWant[];
-  readonly bytes: { peer: number };
+  readonly bytes: { local: number; peer: number };
   readonly onBytes: ((bytes: number) => void) | undefined;
   readonly onSpread: (() => void) | undefined;
   readonly onQueued: (() => void) | undefined;
@@ -50,9 +50,9 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
           signal?.removeEventListener('abort', onAbort);
           settle();
         };
-        const bytes = { peer: 0 };
+        const bytes = { local: 0, peer: 0 };
         const report = (): FetchReport => {
-          const bytesBySource = { local: 0, peer: bytes.peer, seeder: 0, origin: 0 };
+          const bytesBySource = { ...bytes, seeder: 0, origin: 0 };
           const sums = { wantedBytes: 0, fetchedBytes: bytes.peer, wireBytes: bytes.peer };
           return { ...sums, bytesBySource, wireBytesBySource: bytesBySource, badChunks: 0, durationMs: 0 };
         };
@@ -81,8 +81,8 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
       const { first, count } = pieceChunks(descriptor, piece);
       const bytes = await peer.store.readChunks(pack, first, count);
       await store.writePiece(verifyPiece(descriptor, piece, mask, bytes));
-      for (const fetch of running) {
-        fetch.bytes.peer += bytes.length;
+      for (const [index, fetch] of [...running].entries()) {
+        fetch.bytes[index === 0 ? 'peer' : 'local'] += bytes.length;
         fetch.settle();
       }
     },

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { publicDomain } from '@quarry/content';
-import type { Domain, ImageHash, ImageKey, OriginImage } from '@quarry/content';
+import { createByteCounter, publicDomain } from '@quarry/content';
+import type { BytesBySource, Domain, ImageHash, ImageKey, OriginImage } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { errorCode } from '@quarry/runtime';
 import { expect } from 'vitest';
@@ -35,13 +35,15 @@ export function targetOf(bytes: Uint8Array): OpenTarget {
   };
 }
 
-export function opened(
+export async function opened(
   node: DownloadDeps,
   target: OpenTarget,
   options: OpenImageOptions = {},
-): Promise<OpenedDownload> {
+): Promise<OpenedDownload & { readonly bytesBySource: () => BytesBySource }> {
+  const { follow, bytes } = createByteCounter(options.length ?? target.imageBytes - (options.offset ?? 0));
   const download = createDownload(node, { searchMs: 0, stallMs: STALL_MS });
-  return download.open(target, options, options);
+  const stream = await download.open(target, options, { ...options, follow });
+  return { ...stream, bytesBySource: () => bytes().bytesBySource };
 }
 
 /** Undefined if no host knows the image. */

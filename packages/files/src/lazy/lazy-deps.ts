@@ -1,11 +1,13 @@
 /** The parts of the daemon that lazy files need, besides the store and the swarm. */
 import type { RequestListener } from 'node:http';
-import type { BytesBySource, ImageRecord, ImageRef } from '@quarry/content';
+import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import type { AbortOptions } from '@quarry/runtime';
 import type { GuestView } from './lazy-port.ts';
 
 export interface LazyFilesDeps extends ImageFileDeps {
+  readonly downloads: Downloads;
   readonly host: LazyFilesHost;
   readonly images: LazyImages;
   readonly observer: LazyObserver;
@@ -39,9 +41,6 @@ export interface KeptView {
 
 /** Receives the events of lazy files. Must not throw. */
 export interface LazyObserver {
-  /** A file is being filled until the result is disposed. */
-  fillBegan(missingBytes: () => number): Disposable | undefined;
-  filled(bytesBySource: BytesBySource): void;
   /** A read has waited for chunks that were not on this host. */
   readWaited(durationMs: number): void;
   /** A file of an earlier run cannot be served. */

@@ -6,16 +6,18 @@
 import { constants } from 'node:fs';
 import { link, open, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { asImage } from '@quarry/content';
 import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
-import type { ImageRange } from '@quarry/image';
+import type { RunningDownload } from '@quarry/download/records';
+import { dataBytesOf, type ImageRange } from '@quarry/image';
 import { createSemaphore, exists, messageOf, replaceFile, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
-import { isHere, missingRangesOf, progressOf } from './lazy-progress.ts';
+import { isHere, missingRangesOf } from './lazy-progress.ts';
 import { lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 
@@ -46,8 +48,6 @@ export class LazyFile {
   /** The error of the last round. */
   problem: string | undefined;
   readonly #deps: LazyFileDeps;
-  /** Whether this run of the daemon has created the file. */
-  readonly #isNew: boolean;
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
@@ -57,6 +57,8 @@ export class LazyFile {
   #imageFile: ImageFile | undefined;
   /** Serves the few reads of an idle file. It has no file in the store, and only the descriptors that they need. */
   #idleFile: ImageFile | undefined;
+  /** Runs from the first attempt to fill the file until it is complete or closed. */
+  #download: RunningDownload | undefined;
   #hasBegun = false;
   #keptView: KeptView | undefined;
   /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
@@ -68,8 +70,7 @@ export class LazyFile {
     this.#deps = deps;
     this.state = state;
     this.#name = state.view.manifest.id;
-    this.#isNew = state.owners.size === 0;
-    this.#wasListed = !this.#isNew;
+    this.#wasListed = state.owners.size > 0;
   }
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
@@ -126,6 +127,7 @@ export class LazyFile {
     this.#stop.abort(new Error('the lazy file is closed'));
     await this.#running;
     await Promise.all([this.#imageFile?.close(), this.#idleFile?.close()]);
+    this.#download?.end({ result: 'cancelled', message: this.problem ?? 'the lazy file was closed' });
   }
 
   async remove(): Promise<void> {
@@ -173,6 +175,8 @@ export class LazyFile {
       this.isComplete = true;
       logger.info('a lazy file is complete', { image: view.record.ref, directory });
     }
+    this.#download?.end({ result: 'ok' });
+    this.#download = undefined;
     const linkService = this.#deps.linkServiceOf(directory);
     const replacing = async ([label, openedAtMs]: readonly [string, number]): Promise<void> => {
       if (this.#done.get(label) === openedAtMs) return this.#deps.onDone(this, label, openedAtMs);
@@ -235,19 +239,15 @@ export class LazyFile {
     return this.#keptView;
   }
 
-  /** Shows the file as a running download, and counts its data when it is complete. */
   async #fill({ signal }: Abortable): Promise<void> {
-    const { store, observer } = this.#deps;
-    using _running = observer.fillBegan(() => {
-      const { doneBytes, totalBytes } = progressOf(store, this.state.view.manifest);
-      return totalBytes - doneBytes;
-    });
+    const { record, manifest } = this.state.view;
+    const image = asImage(record).ref;
+    this.#download ??= this.#deps.downloads.begin({ image, via: 'lazy', totalBytes: dataBytesOf(manifest) });
+    if (this.#idleFile) this.#download.follow(this.#idleFile);
+    const file = this.#download.follow(this.#open());
     await this.#takeFromCopy({ signal });
     const onBytes = (): void => void (this.problem = undefined);
-    const counts = await this.#open().fill(undefined, { isBackground: true, onBytes, signal });
-    const { wantedBytes, presentBytes, bytesBySource } = counts;
-    if (this.#isNew || presentBytes < wantedBytes)
-      observer.filled({ ...bytesBySource, local: bytesBySource.local + presentBytes });
+    await file.fill(undefined, { isBackground: true, onBytes, signal });
   }
 
   async #takeFromCopy(options: Abortable): Promise<void> {

@@ -11,6 +11,7 @@ import { createDiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
+import { createDownloadTable } from '@quarry/download/records';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
 import { listenAt } from './listen-at.ts';
 import { readLazy } from './read-lazy.ts';
@@ -96,7 +97,8 @@ export async function createLazyHost(seeder: TestNode) {
           forget: ({ record }) => removeImage(deps, record.ref),
           nameOf: (image) => image,
         },
-        observer: { fillBegan: () => undefined, filled() {}, readWaited() {}, resumeFailed() {} },
+        downloads: createDownloadTable(deps),
+        observer: { readWaited() {}, resumeFailed() {} },
       },
       lifecycle,
     );

@@ -1,8 +1,8 @@
-import { digestHex, publicDomain, type ByteRange } from '@quarry/content';
+import { createByteCounter, digestHex, publicDomain, type ByteRange } from '@quarry/content';
 import { createSemaphore, errorCode, messageOf, setRecent, type ClientConnections } from '@quarry/runtime';
 import type { Exchange, GatewayDeps, Handler } from '../exchange.ts';
 import type { GatewayNumbers } from '../options.ts';
-import type { OpenedPublicImage, PublicImage, PublicImages, ServedDownload } from '../ports.ts';
+import type { PublicImage, PublicImages, ServedDownload } from '../ports.ts';
 import { decideAnswer, type RangeAnswer } from '../ranges/decide-answer.ts';
 import { sendAnswer, type RangeFile } from '../ranges/serve-ranges.ts';
 import { answerError } from '../ranges/write-body.ts';
@@ -14,7 +14,6 @@ import type { ClientHistory } from './resume-guard.ts';
 const MAX_CLIENTS = 16_384;
 /** The log keeps this many characters of a User-Agent. */
 const MAX_AGENT_LENGTH = 200;
-const NO_BYTES = { local: 0, peer: 0, seeder: 0, origin: 0 };
 
 /** A GET whose answer has a body. `historyKey` stands for its client and the name of the image. */
 interface PublicDownload {
@@ -42,7 +41,6 @@ export function createPublicHandler(
     const { request, response, client, caller } = exchange;
     const { range } = answer;
     const elapsedMs = (): number => clock.now() - exchange.startedAtMs;
-    let opened: OpenedPublicImage | undefined;
     let failure: Pick<ServedDownload, 'reason' | 'message'> | undefined;
     const sent = { sentBytes: 0, readerMs: 0, firstByteMs: undefined as number | undefined };
     const onSent = (bytes: number): void => {
@@ -63,17 +61,10 @@ export function createPublicHandler(
         sent.readerMs += clock.now() - beganMs;
       };
     };
-    using _running = deps.observer.began?.(() => {
-      const { local, peer, seeder } = opened?.bytesBySource() ?? NO_BYTES;
-      return { localBytes: local, missingBytes: opened ? Math.max(0, range.length - local - peer - seeder) : 0 };
-    });
-    const report = reports.begin(`${addressOf(exchange)} ${image.ref}`);
-    const open: RangeFile['open'] = async (wanted, options) => {
-      opened = await image.open(wanted, options);
-      return { bytes: opened.bytes };
-    };
+    const counter = createByteCounter(range.length);
+    const report = reports.begin(addressOf(exchange), image.ref, counter);
     try {
-      await sendAnswer(exchange, { ...fileOf(image), open }, answer, { onSent, onWait });
+      await sendAnswer(exchange, fileOf(image, counter), answer, { onSent, onWait });
     } catch (error) {
       failure = { reason: errorCode(error) ?? 'unknown', message: messageOf(error) };
       throw error;
@@ -90,7 +81,8 @@ export function createPublicHandler(
         method: 'GET',
       };
       const result = { status: response.headersSent ? response.statusCode : 503, reason: undefined, ...failure };
-      const totals = { ...sent, bytesBySource: opened?.bytesBySource() ?? NO_BYTES, durationMs: elapsedMs() };
+      counter.finish(!failure);
+      const totals = { ...sent, bytesBySource: counter.bytes().bytesBySource, durationMs: elapsedMs() };
       const entry = { ...requested, ...result, ...totals, served: failure ? 'cut' : 'quarry' } as const;
       report(entry, traceparent);
     }
@@ -134,9 +126,10 @@ function addressOf({ client }: Exchange): string {
   return client.replace(/:\d+$/, '');
 }
 
-function fileOf(image: PublicImage): RangeFile {
+function fileOf(image: PublicImage, { follow } = createByteCounter()): RangeFile {
   const { imageBytes, version, modifiedAtMs } = image;
-  return { sizeBytes: imageBytes, version, modifiedAtMs, open: (range, options) => image.open(range, options) };
+  const open: RangeFile['open'] = (range, { signal }) => image.open(range, { signal, follow });
+  return { sizeBytes: imageBytes, version, modifiedAtMs, open };
 }
 
 /**

@@ -1,5 +1,6 @@
-import type { OpenedImage } from '@quarry/content';
+import { createByteCounter, type DownloadEnd, type OpenedImage } from '@quarry/content';
 import { errorCode, messageOf } from '@quarry/runtime';
+import { downloadEndOf } from '../download-end.ts';
 import { hasBody, writeHead, writeHeadOf, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { requestFromGlance, relayAnswer, withLength } from '../forward.ts';
 import { isSameContent, probeImage, showImage, type ImageDetails } from '../glance/image-metadata.ts';
@@ -33,9 +34,10 @@ export class FileRequest {
     reason: undefined as string | undefined,
     message: undefined as string | undefined,
   };
+  readonly #counter = createByteCounter();
   #isAllowed = false;
   #imageBytes: number | undefined;
-  #opened: OpenedImage | undefined;
+  #endRecord: ((end: DownloadEnd) => void) | undefined;
 
   constructor(deps: HandlerDeps, exchange: Exchange) {
     this.#deps = deps;
@@ -86,11 +88,6 @@ export class FileRequest {
   }
 
   async #download(allowed: Allowed): Promise<void> {
-    using _running = this.#deps.observer.began?.(() => {
-      const { local, peer, seeder, origin } = this.#bytesBySource();
-      const missingBytes = Math.max(0, allowed.range.length - local - peer - seeder - origin);
-      return { localBytes: local, missingBytes: this.#opened ? missingBytes : 0 };
-    });
     const reserved = reserveAnswer(this.#deps, this.#exchange, {
       ...allowed.range,
       sentBytes: () => this.#audit.sentBytes,
@@ -132,10 +129,12 @@ export class FileRequest {
     const { signal } = this.#exchange;
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
     // A client that wants a small range must not wait until a seeder has read the whole image.
-    const options = { offset, length, signal, origin, awaitsSeeder: isWhole, onTrouble };
-    this.#opened = await this.#deps.images.open(image, options);
-    if (this.#opened.isFromCluster) this.#audit.served = 'quarry';
-    return this.#opened;
+    const options = { offset, length, signal, origin, awaitsSeeder: isWhole, onTrouble, follow: this.#counter.follow };
+    this.#counter.setSize(length);
+    this.#beginRecord();
+    const opened = await this.#deps.images.open(image, options);
+    if (opened.isFromCluster) this.#audit.served = 'quarry';
+    return opened;
   }
 
   /**
@@ -169,6 +168,12 @@ export class FileRequest {
   }
 
   async #relay(answer: UpstreamAnswer): Promise<undefined> {
+    if (hasImageData(answer.status)) {
+      const progress = () => ({ peer: 0, seeder: 0, origin: this.#audit.sentBytes, missingBytes: Infinity });
+      this.#counter.follow({ progress });
+      this.#counter.setSize(lengthOf(answer, this.#imageBytes) ?? 0);
+      this.#beginRecord();
+    }
     await relayAnswer(this.#deps, this.#exchange, answer, { onSent: this.#onSent });
   }
 
@@ -195,15 +200,21 @@ export class FileRequest {
     return this.#deps.clock.now() - this.#exchange.startedAtMs;
   }
 
-  #bytesBySource(): ReturnType<OpenedImage['bytesBySource']> {
-    return this.#opened?.bytesBySource() ?? { local: 0, peer: 0, seeder: 0, origin: this.#audit.sentBytes };
+  /** The record of this download begins with the first call. */
+  #beginRecord(): void {
+    this.#endRecord ??= this.#deps.observer.began?.(this.#exchange.route.image ?? 'unknown', this.#counter.bytes);
   }
 
-  /** Does not report downloads that Glance refused: they are in Glance's own log. */
+  #record(end: DownloadEnd): void {
+    this.#beginRecord();
+    this.#endRecord?.(end);
+  }
+
   #report(): void {
     const { response, caller, client, route } = this.#exchange;
-    if (!response.headersSent || response.statusCode >= 500) return this.#reportEarlyFailure();
-    if (response.statusCode !== 200 && response.statusCode !== 206) return;
+    const hasSentData = response.headersSent && hasImageData(response.statusCode);
+    this.#counter.finish(hasSentData && this.#audit.served !== 'cut');
+    if (!hasSentData) return this.#reportEarlyFailure();
     const entry = {
       requestId: caller.headers['x-openstack-request-id'],
       client,
@@ -212,20 +223,26 @@ export class FileRequest {
       method: 'GET',
       status: response.statusCode,
       ...this.#audit,
-      bytesBySource: this.#bytesBySource(),
+      bytesBySource: this.#counter.bytes().bytesBySource,
       durationMs: this.#elapsedMs(),
     };
-    this.#deps.observer.served(entry, caller.headers.traceparent);
+    this.#deps.observer.served(entry);
+    if (entry.served !== 'prepared') this.#record(downloadEndOf(entry, caller.headers.traceparent));
   }
 
   #reportEarlyFailure(): void {
-    const { response, caller, route, signal } = this.#exchange;
-    // Otherwise a client without a token could fill the list of downloads by closing its connections.
-    if (signal.aborted && !this.#isAllowed) return;
-    const { reason, message } = response.headersSent
-      ? { reason: 'GATEWAY_GLANCE_UNREACHABLE', message: `Glance answered HTTP ${response.statusCode}` }
-      : this.#audit;
-    const entry = { image: route.image ?? 'unknown', durationMs: this.#elapsedMs(), reason, message };
-    this.#deps.observer.failedEarly?.(entry, caller.headers.traceparent);
+    const { response, caller, signal } = this.#exchange;
+    const isGlanceFailing = response.headersSent && response.statusCode >= 500;
+    // Glance logs what it refuses. And a client without a token must not fill the list by closing its connections.
+    const isUnlisted = (response.headersSent && !isGlanceFailing) || (signal.aborted && !this.#isAllowed);
+    if (isUnlisted && !this.#endRecord) return;
+    const reason = isGlanceFailing ? 'GATEWAY_GLANCE_UNREACHABLE' : this.#audit.reason;
+    const message = response.headersSent ? `Glance answered HTTP ${response.statusCode}` : this.#audit.message;
+    const { traceparent } = caller.headers;
+    this.#record({ result: 'failed-early', durationMs: this.#elapsedMs(), reason, message, traceparent });
   }
+}
+
+function hasImageData(status: number): boolean {
+  return status === 200 || status === 206;
 }

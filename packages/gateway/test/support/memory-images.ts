@@ -68,7 +68,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
         },
       };
     },
-    open(image, { offset, length, signal, awaitsSeeder, onTrouble, ...options }) {
+    open(image, { offset, length, signal, awaitsSeeder, onTrouble, follow, ...options }) {
       const awaitSignature = async (abortOptions: Abortable): Promise<boolean> => {
         awaited.push(image);
         await memory.onAwaitSignature(image, abortOptions);
@@ -89,7 +89,9 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       const deps = { cluster, clock, signal, onTrouble, origin: limitedOrigin(options.origin, reads) };
       const described = { ...image, format: undefined, version: '' };
       const numbers = { ...downloadDefaults, ...chosen };
-      return openDriver(new Driver({ ...deps, numbers, image: described }, { from: offset, to: offset + length }));
+      const driver = new Driver({ ...deps, numbers, image: described }, { from: offset, to: offset + length });
+      follow(driver);
+      return openDriver(driver);
     },
     limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
     async ingest(image, bytes, { algorithm, confirm, signal }) {
@@ -140,11 +142,11 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Clu
   return {
     read: (at) => (last = last.then(() => read(at))),
     has: () => false,
-    progress,
+    arrivedBytes: progress,
     spreads: 0,
     waits: 0,
     failure: undefined,
-    fetched: () => ({ local: 0, peer: 0, seeder: 0, origin: 0 }),
+    progress: () => ({ peer: 0, seeder: 0, origin: 0, missingBytes: undefined }),
     async *readMissing(range, _, open) {
       yield* open(range);
     },

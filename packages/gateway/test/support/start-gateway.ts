@@ -1,6 +1,7 @@
 import http from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { systemClock, type Clock, type LogFields, type Logger } from '@quarry/runtime';
+import { createDownloadTable, type DownloadTable } from '../../../download/src/records/index.ts';
 import {
   createGateway,
   type ServedDownload,
@@ -17,7 +18,7 @@ export interface TestGateway {
   readonly url: string;
   readonly port: number;
   readonly images: MemoryImages;
-  readonly failedEarly: Partial<ServedDownload>[];
+  readonly downloads: DownloadTable;
   readonly served: ServedDownload[];
   readonly answered: { readonly route: string; readonly status: number }[];
   /** All that was logged, as text. */
@@ -41,13 +42,13 @@ export async function startGateway(
   } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
   const images = createMemoryImages(clock, download);
-  const failedEarly: Partial<ServedDownload>[] = [];
+  const downloads = createDownloadTable({ clock });
   const served: ServedDownload[] = [];
   const answered: { route: string; status: number }[] = [];
   const log: string[] = [];
   const observer: GatewayObserver = {
     answered: (route, status) => void answered.push({ route, status }),
-    failedEarly: (entry) => void failedEarly.push(entry),
+    began: (image, bytes) => downloads.watch({ image, via: 'gateway' }, bytes),
     served: (entry) => void served.push(entry),
     uploaded: () => {},
   };
@@ -66,7 +67,7 @@ export async function startGateway(
     url: `http://127.0.0.1:${port}`,
     port,
     images,
-    failedEarly,
+    downloads,
     served,
     answered,
     log,

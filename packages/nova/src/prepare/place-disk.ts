@@ -1,33 +1,54 @@
 /** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the original image. */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
-import type { BytesBySource } from '@quarry/content';
+import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/records';
 import type { Abortable } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { compareDisks, digestsOfView, rangesOf } from './compare-disks.ts';
-import type { Originals } from './originals.ts';
+import type { BackingFile, Originals } from './originals.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 import { readClusters } from './read-clusters.ts';
 
+type Unshelve = DiskPlan & { readonly lazyObstacle: string | undefined };
+type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
+
 /**
- * Gets the base file and the disk of an unshelve, and gives both to `place`. Bytes of the snapshot that were not
- * fetched count as `local`.
+ * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
+ * has fetched for the snapshot. An original image that the host lacks is a download of its own.
  * @throws as `Originals.provide`, `provideBaseFile` and `readClusters`
  */
 export async function placeDisk(
   deps: PreparerDeps & { readonly originals: Originals },
-  { image, view, instance, original, lazyObstacle }: DiskPlan & { readonly lazyObstacle: string | undefined },
-  place: (file: BaseFile, disk: NewDisk) => Promise<void>,
+  unshelve: Unshelve,
+  place: Place,
   { signal }: Abortable,
-): Promise<BytesBySource> {
-  const { clock, planMs: stallMs, originals } = deps;
-  const { manifest } = view;
+): Promise<number> {
+  const { image, view, original, lazyObstacle } = unshelve;
+  const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
-  const backing = original && (await originals.provide(original, { lazyObstacle, signal }));
-  if (backing && backing.rawBytes > manifest.imageBytes) throw new Error('it is smaller than its original image');
+  const backing = original && (await deps.originals.provide(original, { lazyObstacle, signal }));
+  if (backing && backing.rawBytes > view.manifest.imageBytes) throw new Error('it is smaller than its original image');
+  const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
+  return await deps.downloads.run(start, async (download) => {
+    download.follow(snapshot);
+    await placeChanges(deps, { ...unshelve, snapshot, backing }, place, { download, signal });
+    return receivedOf(download.bytes().bytesBySource);
+  });
+}
+
+async function placeChanges(
+  deps: PreparerDeps,
+  unshelve: Unshelve & { readonly snapshot: ImageFile; readonly backing: BackingFile | undefined },
+  place: Place,
+  { download, signal }: Abortable & { readonly download: RunningDownload },
+): Promise<void> {
+  const { clock, planMs: stallMs } = deps;
+  const { image, view, instance, original, lazyObstacle, snapshot, backing } = unshelve;
+  const { manifest } = view;
   const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
   const { data, zeroed, shared } = compareDisks(digests, backing?.digests ?? []);
   const copy = backing?.path;
@@ -46,10 +67,6 @@ export async function placeDisk(
     await fillFromCopy(deps, whole, { copy: opened, ranges: unchanged }, { signal });
   };
   const idle = { copy, isLocal: copy !== undefined || unchanged.every((range) => snapshot.has(range)) };
-  const wanted = { image: image.ref, view, lazyObstacle, idle, prefill };
-  const provided = await provideBaseFile(deps, wanted, (file) => place(file, { ...disk, bytes: bytes() }), { signal });
-
-  const peer = provided.bytesBySource.peer + snapshot.progress().peer;
-  const seeder = provided.bytesBySource.seeder + snapshot.progress().seeder;
-  return { local: Math.max(0, image.imageBytes - peer - seeder), peer, seeder, origin: 0 };
+  const wanted = { image: image.ref, view, lazyObstacle, idle, prefill, download };
+  await provideBaseFile(deps, wanted, (file) => place(file, { ...disk, bytes: bytes() }), { signal });
 }

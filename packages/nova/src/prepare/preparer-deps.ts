@@ -1,6 +1,7 @@
 /** The services of the daemon that the preparation of base files and disks uses. */
-import type { BytesBySource, ImageRef, Manifest, Swarm } from '@quarry/content';
+import type { ImageRef, Manifest, Swarm } from '@quarry/content';
 import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import type { LazyFiles } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import type { Compute } from '@quarry/image';
@@ -11,6 +12,7 @@ export type PreparerDeps = ImageFileDeps &
   ManifestDeps & {
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
     readonly compute: Pick<Compute, 'blocks' | 'digests'>;
+    readonly downloads: Downloads;
     readonly placer: Placer;
     /** Undefined: no disks are prepared. */
     readonly nova: Pick<NovaApi, 'show'> | undefined;
@@ -33,7 +35,8 @@ interface PreparerSettings {
 
 export interface Placed {
   readonly durationMs: number;
-  readonly bytesBySource: BytesBySource;
+  /** Bytes that came from other hosts before Nova got the file. */
+  readonly fetchedBytes: number;
 }
 
 /** Must not throw. */

@@ -60,8 +60,8 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
           await placer.place({ ...file, request, disk: newDisk }, placing);
         };
         if (disk) {
-          const bytesBySource = await placeDisk({ ...deps, originals }, { ...disk, lazyObstacle }, place, placing);
-          return observer.preparedDisk(image, { bytesBySource, durationMs: clock.now() - startedAtMs });
+          const fetchedBytes = await placeDisk({ ...deps, originals }, { ...disk, lazyObstacle }, place, placing);
+          return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
         const provided = await provideBaseFile(deps, { image: image.ref, view, lazyObstacle }, place, placing);
         observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });

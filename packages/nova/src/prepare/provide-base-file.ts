@@ -1,9 +1,11 @@
 import { rm, utimes } from 'node:fs/promises';
 import { basename } from 'node:path';
-import type { BytesBySource, ImageRef } from '@quarry/content';
+import { receivedOf, type ImageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/records';
 import type { IdleOptions } from '@quarry/files';
 import { novaLazyDirectory } from '@quarry/files/protocol';
+import { dataBytesOf } from '@quarry/image';
 import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import type { BaseFile } from '../placer/placer.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -16,11 +18,13 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly lazyObstacle: string | undefined;
   /** Set if no guest is expected to read the file. */
   readonly idle?: IdleOptions;
+  /** The download of which a whole file is a part. Default: it gets a record of its own, as a lazy file does. */
+  readonly download?: RunningDownload;
 }
 
 export interface ProvidedFile {
   readonly isLazy: boolean;
-  readonly bytesBySource: BytesBySource;
+  readonly fetchedBytes: number;
 }
 
 /**
@@ -34,24 +38,36 @@ export async function provideBaseFile(
   place: (file: BaseFile) => Promise<unknown>,
   { signal }: Abortable,
 ): Promise<ProvidedFile> {
-  const { clock, settings } = deps;
-  const { image, view, idle, prefill } = wanted;
-  const directory = novaLazyDirectory(settings.instancesPath);
+  const { image, view, idle } = wanted;
   const file = { image, rawBytes: view.manifest.imageBytes };
-  if (settings.isLazy || idle) {
+  if (deps.settings.isLazy || idle) {
     const isPlaced = await placeLazyFile(deps, wanted, (name) => place({ ...file, name, isLazy: true }), { signal });
-    if (isPlaced) return { isLazy: true, bytesBySource: { local: 0, peer: 0, seeder: 0, origin: 0 } };
+    if (isPlaced) return { isLazy: true, fetchedBytes: 0 };
   }
-  const { path, bytesBySource } = await downloadBaseFile(deps, view, { directory, prefill, signal });
+  const provideWhole = async ({ follow, bytes }: RunningDownload): Promise<ProvidedFile> => {
+    await placeWholeFile(deps, wanted, (name) => place({ ...file, name, isLazy: false }), { follow, signal });
+    return { isLazy: false, fetchedBytes: receivedOf(bytes().bytesBySource) };
+  };
+  if (wanted.download) return await provideWhole(wanted.download);
+  return await deps.downloads.run({ image, via: 'base', totalBytes: dataBytesOf(view.manifest), signal }, provideWhole);
+}
+
+async function placeWholeFile(
+  deps: PreparerDeps,
+  { view, prefill }: WantedFile,
+  place: (name: string) => Promise<unknown>,
+  options: Abortable & Pick<WholeFileOptions, 'follow'>,
+): Promise<void> {
+  const directory = novaLazyDirectory(deps.settings.instancesPath);
+  const path = await downloadBaseFile(deps, view, { ...options, directory, prefill });
   try {
     // The store may have had the file for days, and Nova deletes unused base files by their age.
-    const now = new Date(clock.wallMs());
+    const now = new Date(deps.clock.wallMs());
     await utimes(path, now, now);
-    await place({ ...file, name: basename(path), isLazy: false });
+    await place(basename(path));
   } finally {
     await rm(path, { force: true });
   }
-  return { isLazy: false, bytesBySource };
 }
 
 /** Resolves to false, and logs why, if the file must be whole. */

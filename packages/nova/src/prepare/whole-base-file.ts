@@ -1,4 +1,4 @@
-import { isEmpty, type BytesBySource } from '@quarry/content';
+import { isEmpty } from '@quarry/content';
 import { openImageFile, type FoundManifest, type ImageFile, type ImageFileDeps } from '@quarry/download';
 import { ImageError } from '@quarry/image';
 import { codesOf, type AbortOptions } from '@quarry/runtime';
@@ -7,20 +7,22 @@ const NO_SPACE = new Set(['STORE_DISK_FULL', 'IMAGE_NO_SPACE']);
 
 export interface WholeFileOptions extends AbortOptions {
   readonly directory: string;
+  /** Gets the file before anything is fetched. */
+  readonly follow?: ((file: ImageFile) => void) | undefined;
   /** Stores the chunks that the caller can get without the network. */
   readonly prefill?: ((file: ImageFile) => Promise<void>) | undefined;
 }
 
 /**
- * Downloads a guest view into a file in `directory`. `path` is as from `ImageFile.link`. Chunks that were here before
- * count as `local`. If the disk becomes full, the new chunks are deleted: Nova needs the space for its own download.
+ * Downloads a guest view into a file in `directory`. Resolves as `ImageFile.link`. If the disk becomes full, the new
+ * chunks are deleted: Nova needs the space for its own download.
  * @throws as `ImageFile.link`
  */
 export async function downloadBaseFile(
   deps: ImageFileDeps,
   view: FoundManifest,
-  { directory, prefill, signal }: WholeFileOptions,
-): Promise<{ readonly path: string; readonly bytesBySource: BytesBySource }> {
+  { directory, follow, prefill, signal }: WholeFileOptions,
+): Promise<string> {
   const { store } = deps;
   const newPacks = view.manifest.packs.filter((pack) => {
     const present = store.present(pack);
@@ -28,10 +30,9 @@ export async function downloadBaseFile(
   });
   try {
     await using file = openImageFile(deps, view, { storeFile: { directory } });
+    follow?.(file);
     await prefill?.(file);
-    const { bytesBySource, presentBytes } = await file.fill(undefined, { signal });
-    const path = await file.link({ signal });
-    return { path, bytesBySource: { ...bytesBySource, local: bytesBySource.local + presentBytes } };
+    return await file.link({ signal });
   } catch (error) {
     if (!codesOf(error).some((code) => NO_SPACE.has(code))) throw error;
     await store.evict(0, { only: new Set(newPacks) });

@@ -1,18 +1,19 @@
 /** The work of the pins that copy an image to this host: for a prefetch, for a drain, and for a shelved snapshot. */
-import type { Manifest, PackId } from '@quarry/content';
+import { asImage, type Manifest, type PackId } from '@quarry/content';
 import { listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import type { ImageRange } from '@quarry/image';
 import { createSemaphore, createTokenBucket } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
 import { describePinned } from './describe-pinned.ts';
 import type { DescribeDeps } from './describe-pinned.ts';
-import { rangesInPacks } from './pin-work.ts';
-import type { PinWork, RecordDownload } from './pin-work.ts';
+import { bytesInRanges, rangesInPacks } from './pin-work.ts';
+import type { PinWork } from './pin-work.ts';
 
 export interface FillDeps extends DescribeDeps {
-  readonly recordDownload: RecordDownload;
+  readonly downloads: Downloads;
   /** Evicts other images if the store is too large. Never rejects. */
   readonly stayWithinBudget: () => Promise<void>;
 }
@@ -69,10 +70,19 @@ function createFillWork(deps: FillDeps, { choosePacks, maxDownloads, fill }: Fil
       const packs = new Set(needs.chunks.keys());
       await job.save([...packs]);
       if (missingChunksOf(needs.chunks, present).size === 0) return undefined;
-      const download = async (): Promise<void> => {
-        await using file = openImageFile(deps, found);
-        await deps.recordDownload(job.pin.owner, file, () => fill(file, packs, { signal }));
+      const totalBytes = bytesInRanges(rangesInPacks(found.manifest, packs));
+      const start = { image: asImage(found.record).ref, via: 'prefetch', totalBytes, signal } as const;
+      // The file knows only the slice that it fills now.
+      const progress = () => {
+        const { wantedBytes, presentBytes } = progressOf(needs, present);
+        return { peer: 0, seeder: 0, origin: 0, missingBytes: Math.ceil(wantedBytes - presentBytes) };
       };
+      const download = (): Promise<void> =>
+        deps.downloads.run(start, async ({ follow }) => {
+          follow({ progress });
+          await using file = follow(openImageFile(deps, found));
+          await fill(file, packs, { signal });
+        });
       await downloading.run(download, { signal });
       await deps.stayWithinBudget();
       return undefined;

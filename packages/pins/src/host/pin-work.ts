@@ -1,11 +1,11 @@
 /** What a host does for one pin. Each owner has its `PinWork`, and `../open-pins.ts` lists them. */
 import { countChunks, plainBytesOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import type { FoundManifest, ImageFile } from '@quarry/download';
+import type { FoundManifest } from '@quarry/download';
 import { rangeNeeds } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
-import type { PinName, PinOwner, PinProgress } from '../pin.ts';
+import type { PinName, PinProgress } from '../pin.ts';
 import type { PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 
@@ -31,9 +31,6 @@ export interface PinWork {
   /** A guest or an operator wants this image on this host. */
   noteRequested?(image: ImageRef): void;
 }
-
-/** Shows `work` as a download of this host, and rejects like it. Resolves to the main reason for its time. */
-export type RecordDownload = (owner: PinOwner, file: ImageFile, work: () => Promise<unknown>) => Promise<string>;
 
 /** The record and the manifest of a pin, if the catalog has them. */
 export async function findListed(
@@ -67,4 +64,9 @@ export async function needsOf(manifest: Manifest, descriptors: ReadonlyMap<PackI
   const meanChunkBytes = new Map<PackId, number>();
   for (const [pack, set] of chunks) meanChunkBytes.set(pack, plainBytesOf(descriptorOf(pack), set) / countChunks(set));
   return { chunks, meanChunkBytes };
+}
+
+/** The size of the ranges together. */
+export function bytesInRanges(ranges: readonly ImageRange[]): number {
+  return ranges.reduce((sum, { from, to }) => sum + to - from, 0);
 }

@@ -7,17 +7,18 @@ import { addChunk, addPackSets, chunksOf, createChunkSet, isEmpty, minusPackSets
 import { possibleViewRef } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PackWant } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
-import { createSemaphore } from '@quarry/runtime';
+import type { Downloads, RunningDownload } from '@quarry/download/records';
+import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
 import { describePinned } from './describe-pinned.ts';
 import type { DescribeDeps, DescribedPin } from './describe-pinned.ts';
 import type { SavedPin } from './pin-table.ts';
-import { rangesInPacks } from './pin-work.ts';
-import type { PinJob, PinWork, RecordDownload } from './pin-work.ts';
+import { bytesInRanges, rangesInPacks } from './pin-work.ts';
+import type { PinJob, PinWork } from './pin-work.ts';
 
 export interface RehearsalDeps extends DescribeDeps {
-  readonly recordDownload: RecordDownload;
+  readonly downloads: Downloads;
 }
 
 /** What the pins of a rehearsal share on one host. */
@@ -46,8 +47,18 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
   const members = new Set<string>();
   const memberOf = ({ pin }: Pick<SavedPin, 'pin'>): string => `${pin.requester} ${pin.manifest} ${pin.image}`;
 
-  const fetchUnstored = async ({ descriptors }: DescribedPin, wanted: Rehearsal['unstored'], { signal }: Abortable) => {
-    const fetchOne = (want: PackWant) => deps.swarm.fetch([want], { priority: 'urgent', onUnstored() {}, signal });
+  const fetchUnstored = async (
+    { descriptors }: DescribedPin,
+    wanted: Rehearsal['unstored'],
+    { follow, signal }: Abortable & Pick<RunningDownload, 'follow'>,
+  ) => {
+    const received = { peer: 0, seeder: 0, origin: 0, missingBytes: undefined };
+    follow({ progress: () => received });
+    const fetchOne = async (want: PackWant): Promise<void> => {
+      const { bytesBySource } = await deps.swarm.fetch([want], { priority: 'urgent', onUnstored() {}, signal });
+      received.peer += bytesBySource.peer;
+      received.seeder += bytesBySource.seeder;
+    };
     const wants = [...wanted].flatMap(([pack, set]) =>
       Array.from(splitChunks(set), (chunks) => ({ pack, chunks, descriptor: descriptors.get(pack) })),
     );
@@ -69,6 +80,10 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
       addPackSets(rehearsal.unstored, fresh);
       await job.save(stored);
       await using file = openImageFile(deps, found, { isListed: false });
+      const { ref: image } = found.record;
+      const totalBytes = bytesInRanges(rangesInPacks(found.manifest, new Set(needs.chunks.keys())));
+      const { follow, end } = deps.downloads.begin({ image, via: 'rehearsal', totalBytes });
+      follow(file);
       const stopping = new AbortController();
       const options = { signal: AbortSignal.any([job.signal, stopping.signal]) };
       // The time of a download includes that of reading and verifying the chunks that this host has.
@@ -76,8 +91,15 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
         for await (const bytes of file.read(rangesInPacks(found.manifest, readPacks), options)) file.recycle(bytes);
       };
       try {
-        const download = () => Promise.all([read(), fetchUnstored(described, fresh, options)]);
-        return await deps.recordDownload('rehearsal', file, download);
+        await Promise.all([read(), fetchUnstored(described, fresh, { ...options, follow })]);
+        return end({ result: 'ok' }).cause.replaceAll(image, 'the image');
+      } catch (error) {
+        end({
+          result: job.signal.aborted ? 'cancelled' : 'failed',
+          reason: errorCode(error),
+          message: messageOf(error),
+        });
+        throw error;
       } finally {
         stopping.abort(new Error('the download has ended'));
       }

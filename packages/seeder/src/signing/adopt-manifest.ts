@@ -1,5 +1,5 @@
 /** Finds the manifests that seeders have signed for an image, and makes one of them this seeder's own. */
-import { asImage, isOfImage, signImageRecord } from '@quarry/content';
+import { isOfImage, signImageRecord } from '@quarry/content';
 import type { Domain, ImageKey, ImageRecord, Manifest } from '@quarry/content';
 import { fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
 import { isAllPresent, keepShared, nextPublishTime } from '@quarry/image';
@@ -64,7 +64,7 @@ export async function takeFromHosts(
   const signal = AbortSignal.any([options.signal, lacking.signal]);
   try {
     await withinSlack(deps.clock, slack, { ...options, signal }, (paced) =>
-      fillFromSwarm(deps, signed, { ...paced, onNoSource, label: asImage({ ref }).ref }),
+      fillFromSwarm(deps, signed, { ...paced, onNoSource, ref }),
     );
     return true;
   } catch (error) {

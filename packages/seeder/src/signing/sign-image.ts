@@ -117,7 +117,7 @@ async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<Sig
     await job.makeRoom?.(newBytes);
     if (file) await mapOntoOrigin(deps, job, offered, key.hash);
     else {
-      await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, label: image.ref }));
+      await withinSlack(clock, slack, job, (paced) => fillFromSwarm(deps, offered, { ...paced, ref: image.ref }));
       await checkImageHash(deps, manifest, { expectedHash: key.hash, onBytes: job.onBytes, signal });
     }
     await job.confirm?.();

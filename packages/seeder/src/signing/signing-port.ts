@@ -1,6 +1,7 @@
 import type { Domain, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
+import type { Downloads } from '@quarry/download/records';
 import type { Compute, IngestDeps } from '@quarry/image';
 import type { Abortable, AbortOptions, Random } from '@quarry/runtime';
 import type { ViewMaker } from '../views/view-maker.ts';
@@ -70,6 +71,7 @@ export interface SeededImages {
 
 /** The parts with which a seeder takes over a manifest from another host. */
 export interface AdoptDeps extends IngestDeps {
+  readonly downloads: Downloads;
   readonly compute: Compute;
   readonly random: Random;
   readonly trust: Trust;

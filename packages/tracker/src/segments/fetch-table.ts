@@ -2,8 +2,9 @@
 import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content';
 import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
+import { PRIORITIES } from './priority-gate.ts';
 import type { SegmentLack } from './stream-request.ts';
-import type { Provenance, RunningFetch } from './running-fetch.ts';
+import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
 import type { SegmentId } from './segment-messages.ts';
 import { chunksIn } from './segment-sets.ts';
 
@@ -101,7 +102,8 @@ export class FetchTable {
 
   /** These chunks are present now. Returns the fetches that lacked them. Unstored fetches still need the bytes. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
-    const served = [...this.all].filter((fetch) => !fetch.isUnstored && fetch.arrived(pack, want, from));
+    const served = [...this.all].filter((fetch) => !fetch.isUnstored && fetch.lacking(pack, want) !== 0);
+    creditOnce(served, pack, want, from);
     for (const fetch of served) this.#advanced(fetch);
     return served;
   }
@@ -109,9 +111,9 @@ export class FetchTable {
   /** These chunks have arrived in memory. */
   arrivedUnstored(piece: VerifiedPiece, from: Provenance): void {
     const pack = piece.descriptor.id;
-    for (const fetch of this.all) {
-      if (!fetch.isUnstored || fetch.lacking(pack, piece) === 0) continue;
-      fetch.arrived(pack, piece, from);
+    const served = [...this.all].filter((fetch) => fetch.isUnstored && fetch.lacking(pack, piece) !== 0);
+    creditOnce(served, pack, piece, from);
+    for (const fetch of served) {
       try {
         fetch.options.onUnstored?.(piece);
         this.#advanced(fetch);
@@ -148,5 +150,17 @@ export class FetchTable {
     if (!fetch.isComplete || !this.all.delete(fetch)) return;
     fetch.result.resolve();
     this.#onChange(fetch);
+  }
+}
+
+/** A chunk crosses the link once. So the most urgent fetch that lacks it counts its source, and the others don't. */
+function creditOnce(fetches: readonly RunningFetch[], pack: PackId, want: PieceWant, from: Provenance): void {
+  let uncounted = want.mask;
+  const rankOf = ({ priority }: RunningFetch): number => PRIORITIES.indexOf(priority);
+  for (const fetch of fetches.toSorted((a, b) => rankOf(a) - rankOf(b))) {
+    const lacking = fetch.lacking(pack, want);
+    fetch.arrived(pack, { piece: want.piece, mask: uncounted }, from);
+    fetch.arrived(pack, want, LOCAL);
+    uncounted &= ~lacking;
   }
 }

@@ -1,4 +1,4 @@
-import type { ChunkSet, FetchProgress, PackId, PeerId, SegmentResult, SourceKind, Swarm } from '@quarry/content';
+import type { ChunkSet, PackId, PeerId, SegmentResult, SourceKind, Swarm } from '@quarry/content';
 import type { PackStore, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -19,8 +19,6 @@ export interface FetcherDeps {
 
 /** The host's half of the segment service: it reports needs and holdings, and runs the streams that it is assigned. */
 export interface Fetcher extends Pick<Swarm, 'fetch'> {
-  /** Running fetches. */
-  fetches(): readonly FetchSnapshot[];
   /** The running streams, as if they were aborted now. */
   runningStreams(): readonly StreamEvent[];
   figures(): FetcherFigures;
@@ -41,15 +39,6 @@ export interface Fetcher extends Pick<Swarm, 'fetch'> {
   ): Promise<{ readonly segments: number; readonly needers: readonly PeerId[] }>;
   /** Ends all fetches with SWARM_CLOSED. */
   close(): Promise<void>;
-}
-
-export interface FetchSnapshot extends FetchProgress {
-  /** Grows from fetch to fetch. */
-  readonly id: number;
-  /** The label that the caller gave. Undefined for a part of another fetch. */
-  readonly label: string | undefined;
-  readonly beganAtMs: number;
-  readonly packs: number;
 }
 
 export interface FetcherFigures {

@@ -2,7 +2,7 @@
 import type { FetchReport, PackId, PackWant } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { FetchTable } from './fetch-table.ts';
-import type { Fetcher, FetcherDeps, FetcherFigures, FetchSnapshot, StreamEvent } from './fetcher-port.ts';
+import type { Fetcher, FetcherDeps, FetcherFigures, StreamEvent } from './fetcher-port.ts';
 import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
 import type { Reporter } from './reporter.ts';
@@ -18,7 +18,6 @@ export function createFetcher(deps: FetcherDeps, options: { readonly giveUpMs: n
   return {
     ...createSegmentQueries(deps),
     fetch: (wants, fetchOptions = {}) => fetcher.fetch(wants, fetchOptions),
-    fetches: () => fetcher.running(),
     runningStreams: () => fetcher.runningStreams(),
     figures: () => fetcher.figures(),
     close: () => fetcher.close(),
@@ -32,7 +31,6 @@ class SegmentFetcher {
   readonly #receiving: Receiving;
   readonly #reporter: Reporter;
   readonly #stop: readonly (() => void)[];
-  #lastId = 0;
   #tickedAtMs = -Infinity;
   #cancelTick: (() => void) | undefined;
   #closed: SwarmError | undefined;
@@ -76,7 +74,7 @@ class SegmentFetcher {
       if (this.#closed) throw this.#closed;
       signal?.throwIfAborted();
       const packs = described.map((want) => this.#wantedPackOf(want, options));
-      const fetch = new RunningFetch((this.#lastId += 1), packs, options, clock.now());
+      const fetch = new RunningFetch(packs, options, clock.now());
       if (!fetch.isComplete) {
         onAbort = () => this.#fetches.fail(fetch, signal?.reason);
         signal?.addEventListener('abort', onAbort);
@@ -89,13 +87,6 @@ class SegmentFetcher {
       signal?.removeEventListener('abort', onAbort);
       reference.release();
     }
-  }
-
-  running(): FetchSnapshot[] {
-    return [...this.#fetches.all].map((fetch) => {
-      const { id, options, beganAtMs, packs } = fetch;
-      return { id, label: options.label, beganAtMs, packs: packs.size, ...fetch.progress() };
-    });
   }
 
   runningStreams(): StreamEvent[] {

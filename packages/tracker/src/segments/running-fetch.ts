@@ -26,7 +26,6 @@ export const LOCAL: Provenance = { source: 'local', wireShare: 0 };
 
 /** One call of `Swarm.fetch`: what it still lacks, and where the rest came from. */
 export class RunningFetch {
-  readonly id: number;
   readonly options: FetchOptions;
   readonly priority: FetchPriority;
   readonly beganAtMs: number;
@@ -49,8 +48,7 @@ export class RunningFetch {
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   #wantedBytes = 0;
 
-  constructor(id: number, wants: readonly WantedPack[], options: FetchOptions, nowMs: number) {
-    this.id = id;
+  constructor(wants: readonly WantedPack[], options: FetchOptions, nowMs: number) {
     this.options = options;
     this.priority = options.priority ?? 'normal';
     this.beganAtMs = nowMs;
@@ -86,16 +84,15 @@ export class RunningFetch {
     return entry ? mask & pieceMask(entry.missing, piece, entry.descriptor.chunksPerPiece) : 0;
   }
 
-  /** These chunks of a piece have arrived. Returns whether any was new. */
-  arrived(pack: PackId, want: PieceWant, from: Provenance): boolean {
+  /** These chunks of a piece have arrived. */
+  arrived(pack: PackId, want: PieceWant, from: Provenance): void {
     const entry = this.packs.get(pack);
     const mask = this.lacking(pack, want);
-    if (!entry || mask === 0) return false;
+    if (!entry || mask === 0) return;
     const { descriptor, missing } = entry;
     const first = want.piece * descriptor.chunksPerPiece;
     for (let i = 0; mask >> i !== 0; i += 1) if ((mask >> i) & 1) removeChunk(missing, first + i);
     this.#count(maskedBytes(descriptor, want.piece, mask), from);
-    return true;
   }
 
   /**

@@ -262,7 +262,9 @@ test('any fetches of any hosts end, whichever of them are aborted, and nothing s
         });
         if (!report) return;
         expect(host.firstMissing(first)).toBeGreaterThanOrEqual(first + count);
-        expect(report.bytesBySource.peer + report.bytesBySource.seeder).toBe(report.wantedBytes);
+        // A chunk that another fetch of the host has lacked, too, may count as local.
+        const { local, peer, seeder } = report.bytesBySource;
+        expect(local + peer + seeder).toBe(report.wantedBytes);
       });
       expect(await time(Promise.all(fetches))).toBeLessThan(8000);
       await clock.advance(3000);

@@ -1,10 +1,10 @@
 /** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
 import type { FetchSummary, Overview, TransferSummary } from '@quarry/console';
+import { notableDownloads } from '@quarry/download/records';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
@@ -69,9 +69,9 @@ export function createClusterSummaries(
         ...one,
         fetch: `${one.node}/${one.fetch}`,
       }));
-      return [...node.transfers(), ...others].slice(0, MAX_TRANSFERS);
+      return [...node.downloads.running(), ...others].slice(0, MAX_TRANSFERS);
     },
-    fetches: () => notableFetches([...node.history.list(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
+    fetches: () => notableDownloads([...node.downloads.recent(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
   };
   node.memberReports.provide('console', (query) => {
     const name = tryParse(v.object({ name: v.string() }), query)?.name ?? '';

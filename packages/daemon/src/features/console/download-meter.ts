@@ -1,42 +1,37 @@
-/** Measures all downloads of this host together. Bytes come from counters, so the shortest download is not missed. */
-import type { BytesBySource, FetchSummary } from '@quarry/console';
+/** Adds up the downloads of this host for the first page of the console. */
+import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
+import { isDelivery, isFailure } from '@quarry/download/records';
+import type { DayTotals, DownloadRecord, DownloadTable, RunningSummary } from '@quarry/download/records';
 import type { Clock } from '@quarry/runtime';
-import { sumSources } from '../../common/call-types.ts';
-import { isDelivery } from '../../fetch-records/daily-totals.ts';
-import type { DayTotals } from '../../fetch-records/daily-totals.ts';
-import type { RunningDownload } from '../../fetch-records/fetch-recorder.ts';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { Progress, Traffic } from './report-messages.ts';
 
-/** Bytes since the start: those that arrived, before compression, and those that left the store because of this host. */
-type Counters = Omit<BytesBySource, 'local'> & Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>;
+type OriginBytes = Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>;
 
-export interface MeterDeps {
+interface MeterDeps {
   readonly clock: Clock;
-  /** A seeder also reads the origin to seed, which is no download. */
-  readonly isSeeder: boolean;
-  readonly counters: () => Counters;
-  readonly running: () => readonly RunningDownload[];
-  /** The running fetches of the swarm. */
-  readonly fetches: () => readonly { readonly wantedBytes: number; readonly fetchedBytes: number }[];
-  /** The main reason for the time of the streams since then. */
-  readonly causeSince: (beganMs: number, bytesBySource: BytesBySource) => string;
-  readonly onOriginBytes: (bytes: Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>) => void;
+  readonly downloads: Pick<DownloadTable, 'running' | 'causeSince' | 'onEnded'>;
+  /** The bytes that have left the store because of this host since its start. A seeder needs no download for that. */
+  readonly originBytes: () => OriginBytes;
+  /** Called with their increase. */
+  readonly onOriginBytes: (bytes: OriginBytes) => void;
 }
 
 export interface DownloadMeter {
-  fetchEnded(fetch: FetchSummary): void;
   /** Call it once a second. Returns the traffic since the last call. */
   sample(): readonly Traffic[];
   /** As of the last sample. Undefined before the first download. */
   progress(): Progress | undefined;
 }
 
+/** `endedMs` is a time of `Clock.now`. */
+type Ended = DownloadRecord & { readonly cause: string; readonly endedMs: number };
+
+/** The downloads since the last long pause. */
 interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause'> {
   readonly beganMs: number;
   readonly endedMs: number;
-  /** Without the local bytes of running downloads. */
-  readonly bytesBySource: BytesBySource;
+  readonly endedBytes: BytesBySource;
   /** The duration of the download that gave the cause. A failure outweighs any. */
   readonly causeWeight: number;
 }
@@ -45,113 +40,110 @@ const CAUSE_EVERY_MS = 5000;
 /** Weight of the last sample in the rate. */
 const SMOOTHING = 0.3;
 
-function totalOf({ local, peer, seeder, origin }: BytesBySource): number {
-  return local + peer + seeder + origin;
-}
-
-export function createDownloadMeter(deps: MeterDeps): DownloadMeter {
-  const { clock } = deps;
-  let last = { ...deps.counters(), atMs: clock.now() };
-  let ended: (FetchSummary & { readonly endedMs: number })[] = [];
+export function createDownloadMeter({ clock, downloads, originBytes, onOriginBytes }: MeterDeps): DownloadMeter {
+  let last = { ...originBytes(), atMs: clock.now() };
+  let running: readonly RunningSummary[] = [];
   let burst: Burst | undefined;
-  let [localBytes, missingBytes, bytesPerMs, explainedAtMs] = [0, 0, 0, -Infinity];
-  /** Bytes of running downloads that were reported as delivered. The rest follows when they end. */
-  let advanceBytes = 0;
+  let bytesPerMs = 0;
+  let explainedAtMs = -Infinity;
+  const unsampled: Ended[] = [];
+  downloads.onEnded((record, { summary }) => unsampled.push({ ...record, cause: summary.cause, endedMs: clock.now() }));
 
-  const delivered = (running: readonly RunningDownload[], newBytes: number) => {
-    const deliveries = ended.filter(isDelivery);
-    const isDelivering = running.some(isDelivery);
-    const liveBytes = isDelivering ? newBytes : 0;
-    const restBytes = totalOf(sumSources(deliveries.map((one) => one.bytesBySource))) - advanceBytes - liveBytes;
-    advanceBytes = isDelivering ? Math.max(0, -restBytes) : 0;
-    const ms = deliveries.reduce((most, { durationMs }) => Math.max(most, durationMs), 0);
-    return { liveBytes, rest: { ms, sentBytes: 0, deliveredBytes: Math.max(0, restBytes) } };
+  const bytesOf = ({ endedBytes }: Burst): BytesBySource =>
+    sumSources([endedBytes, ...running.map(({ bytesBySource }) => bytesBySource)]);
+  const updateBurst = (ended: readonly Ended[]): void => {
+    if (running.length + ended.length === 0) return;
+    const nowMs = clock.now();
+    const beganMs = Math.min(
+      ...running.map(({ beganAtMs }) => nowMs - Math.max(0, clock.wallMs() - beganAtMs)),
+      ...ended.map(({ endedMs, durationMs }) => endedMs - durationMs),
+    );
+    const endedMs = running.length > 0 ? nowMs : (ended.at(-1)?.endedMs ?? nowMs);
+    burst = continued(burst, { beganMs, endedMs, running: running.length }, ended);
+    if (running.length === 0 || burst.failed > 0 || nowMs - explainedAtMs < CAUSE_EVERY_MS) return;
+    const cause = downloads.causeSince(beganMs, bytesOf(burst));
+    if (cause === '') return;
+    burst = { ...burst, cause };
+    explainedAtMs = nowMs;
   };
   return {
-    fetchEnded: (fetch) => void ended.push({ ...fetch, endedMs: clock.now() }),
     sample() {
-      const [before, now] = [last, { ...deps.counters(), atMs: clock.now() }];
-      last = now;
-      const grown = (name: keyof typeof now): number => Math.max(0, now[name] - before[name]);
-      const [running, fetches] = [deps.running(), deps.fetches()];
-      const isRequested = running.length + ended.length > 0;
-      const origin = isRequested || !deps.isSeeder ? grown('origin') : 0;
-      const arrived = { local: 0, peer: grown('peer'), seeder: grown('seeder'), origin };
-      const own = running.flatMap(({ progress }) => progress?.() ?? []);
-      const localBefore = localBytes;
-      localBytes = own.reduce((sum, one) => sum + one.localBytes, 0);
-      missingBytes = Math.max(
-        own.reduce((sum, one) => sum + one.missingBytes, 0),
-        fetches.reduce((sum, one) => sum + one.wantedBytes - one.fetchedBytes, 0),
-      );
-      const newBytes = totalOf(arrived) + Math.max(0, localBytes - localBefore);
-      const rate = newBytes / Math.max(1, grown('atMs'));
+      const before = last;
+      last = { ...originBytes(), atMs: clock.now() };
+      const grown = (name: keyof typeof last): number => Math.max(0, last[name] - before[name]);
+      const ended = unsampled.splice(0);
+      const sampled = new Map(running.map(({ fetch, bytesBySource }) => [fetch, receivedOf(bytesBySource)]));
+      const newBytesOf = (some: readonly (RunningSummary | Ended)[], measure = totalOf): number =>
+        sumOf(some, ({ fetch, bytesBySource }) => Math.max(0, measure(bytesBySource) - (sampled.get(fetch) ?? 0)));
+      running = downloads.running();
+
+      const rate = newBytesOf([...running, ...ended], receivedOf) / Math.max(1, grown('atMs'));
       bytesPerMs = burst?.running ? bytesPerMs + SMOOTHING * (rate - bytesPerMs) : rate;
-      const count = running.length || fetches.length;
-      if (count + ended.length + totalOf(arrived) > 0 || burst?.running) {
-        const beganMs = Math.min(
-          isRequested ? now.atMs : before.atMs,
-          ...running.map((one) => one.beganMs),
-          ...ended.map((one) => one.endedMs - one.durationMs),
-        );
-        const endedMs = count > 0 ? now.atMs : (ended.at(-1)?.endedMs ?? now.atMs);
-        burst = continued(burst, { beganMs, endedMs, running: count, arrived, ended });
-        if (count > 0 && burst.failed === 0 && now.atMs - explainedAtMs >= CAUSE_EVERY_MS) {
-          const cause = deps.causeSince(beganMs, burst.bytesBySource);
-          if (cause !== '') [burst, explainedAtMs] = [{ ...burst, cause }, now.atMs];
-        }
-      }
+      updateBurst(ended);
+
       const sentBytes = grown('sentBytes');
-      if (sentBytes > 0) deps.onOriginBytes({ sentBytes, plainSentBytes: grown('plainSentBytes') });
-      const { liveBytes, rest } = delivered(running, newBytes);
-      ended = [];
-      const traffic = [{ ms: grown('atMs'), sentBytes, deliveredBytes: liveBytes }, rest];
+      if (sentBytes > 0) onOriginBytes({ sentBytes, plainSentBytes: grown('plainSentBytes') });
+      // Local bytes count at the end of their download, and are spread over its duration.
+      const deliveries = ended.filter(isDelivery);
+      const longestMs = Math.max(0, ...deliveries.map(({ durationMs }) => durationMs));
+      const traffic = [
+        { ms: grown('atMs'), sentBytes, deliveredBytes: newBytesOf(running.filter(isDelivery), receivedOf) },
+        { ms: longestMs, sentBytes: 0, deliveredBytes: newBytesOf(deliveries) },
+      ];
       return traffic.filter((one) => one.sentBytes + one.deliveredBytes > 0);
     },
     progress() {
       if (!burst) return undefined;
-      const { running, done, failed, cause, beganMs, endedMs } = burst;
-      const bytesBySource = { ...burst.bytesBySource, local: burst.bytesBySource.local + localBytes };
-      // A pause between two segments must not add hours. A host that has stalled gets no estimate.
-      const rate = Math.max(bytesPerMs, totalOf(burst.bytesBySource) / Math.max(1, endedMs - beganMs));
-      const etaMs = running === 0 ? 0 : missingBytes > 0 && bytesPerMs >= 1 ? missingBytes / rate : null;
-      const times = { elapsedMs: endedMs - beganMs, idleMs: clock.now() - endedMs, etaMs };
+      const { done, failed, cause, beganMs, endedMs } = burst;
+      const bytesBySource = bytesOf(burst);
+      const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => (totalBytes ?? 0) - doneBytes);
+      const elapsedMs = endedMs - beganMs;
+      const averagePerMs = receivedOf(bytesBySource) / Math.max(1, elapsedMs);
       return {
-        running,
+        running: running.length,
         done,
         failed,
         cause,
         bytesBySource,
         totalBytes: totalOf(bytesBySource) + missingBytes,
-        runningBytes: advanceBytes,
-        ...times,
+        runningBytes: sumOf(running.filter(isDelivery), (one) => receivedOf(one.bytesBySource)),
+        elapsedMs,
+        idleMs: clock.now() - endedMs,
+        etaMs: running.length === 0 ? 0 : estimateMs(missingBytes, bytesPerMs, averagePerMs),
       };
     },
   };
 }
 
+/** A pause between two segments must not add hours. A host that has stalled gets no estimate. */
+function estimateMs(missingBytes: number, bytesPerMs: number, averagePerMs: number): number | null {
+  if (missingBytes === 0 || bytesPerMs < 1) return null;
+  return missingBytes / Math.max(bytesPerMs, averagePerMs);
+}
+
 /** Adds a sample to the burst, or begins a new one after a long pause. */
 function continued(
   before: Burst | undefined,
-  sample: Pick<Burst, 'beganMs' | 'endedMs' | 'running'> & { arrived: BytesBySource; ended: readonly FetchSummary[] },
+  { beganMs, endedMs, running }: Pick<Burst, 'beganMs' | 'endedMs' | 'running'>,
+  ended: readonly Ended[],
 ): Burst {
-  const { beganMs, endedMs, running, arrived, ended } = sample;
   const earlier = before && (before.running > 0 || beganMs - before.endedMs < STORM_GAP_MS) ? before : undefined;
-  let { cause, causeWeight } = earlier ?? { cause: '', causeWeight: 0 };
-  for (const fetch of ended) {
-    const weight = fetch.isOk ? fetch.durationMs : Infinity;
-    if (weight >= causeWeight) [cause, causeWeight] = [fetch.cause, weight];
+  let heaviest = { cause: earlier?.cause ?? '', causeWeight: earlier?.causeWeight ?? 0 };
+  for (const download of ended) {
+    const causeWeight = isFailure(download) ? Infinity : download.durationMs;
+    if (causeWeight >= heaviest.causeWeight) heaviest = { cause: download.cause, causeWeight };
   }
-  const local = ended.reduce((sum, { bytesBySource }) => sum + bytesBySource.local, 0);
-  const done = ended.filter(({ isOk }) => isOk).length;
   return {
+    ...heaviest,
     beganMs: Math.min(beganMs, earlier?.beganMs ?? beganMs),
     endedMs,
     running,
-    done: (earlier?.done ?? 0) + done,
-    failed: (earlier?.failed ?? 0) + ended.length - done,
-    bytesBySource: sumSources([{ ...arrived, local }, ...(earlier ? [earlier.bytesBySource] : [])]),
-    cause,
-    causeWeight,
+    done: (earlier?.done ?? 0) + ended.filter(isSuccess).length,
+    failed: (earlier?.failed ?? 0) + ended.filter(isFailure).length,
+    endedBytes: sumSources([...(earlier ? [earlier.endedBytes] : []), ...ended.map((one) => one.bytesBySource)]),
   };
+}
+
+function sumOf<T>(items: readonly T[], amountOf: (item: T) => number): number {
+  return items.reduce((sum, item) => sum + amountOf(item), 0);
 }

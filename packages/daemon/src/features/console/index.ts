@@ -18,7 +18,7 @@ export const webConsole: Feature = { name: 'console', addCommands, open };
 
 async function open(node: Node): Promise<void> {
   const { clock, self, swarm, operator } = node;
-  const { summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
+  const { summaryWithHosts } = await import('@quarry/download/records');
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
   const { createClusterSummary, loadPage, pageRoutes, rightsOf } = await import('./summaries.ts');

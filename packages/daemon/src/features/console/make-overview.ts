@@ -1,8 +1,7 @@
 /** Makes the first page of the console from the reports of the hosts. Pure. */
 import type { Finding, HostProgress, Overview, Savings } from '@quarry/console';
+import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/records';
 import { counted } from '@quarry/runtime';
-import { dayOf, sumDays, WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
-import { named } from '../../fetch-records/explain-fetch.ts';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
@@ -69,7 +68,7 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
     if (storm.length > 0 && endedMs < stormBeganMs - STORM_GAP_MS) break;
     stormBeganMs = Math.min(stormBeganMs, beganMs);
     const { running, done, failed, totalBytes, bytesBySource, etaMs, cause } = progress;
-    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: named(cause, names) };
+    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: withHostNames(cause, names) };
     storm.push({ host, zone, downloads: { running, done, failed }, totalBytes, bytesBySource, ...times });
   }
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));

@@ -1,9 +1,9 @@
 /** Connects the reports of this host, and the table in which a tracker keeps those of all hosts. */
 import { join } from 'node:path';
+import { notableDownloads } from '@quarry/download/records';
 import { readSaved } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { createSaver } from '../../common/state-file.ts';
-import { notableFetches } from '../../fetch-records/open-fetch-records.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base, Disk } from '../../node/open-disk.ts';
 import { createDownloadMeter } from './download-meter.ts';
@@ -22,14 +22,14 @@ export async function openReports(
   node: Base & Disk & Omit<Cluster, 'metrics'>,
   lifecycle: Lifecycle,
 ): Promise<ReportTable> {
-  const { clock, logger, self, swarm, history, config } = node;
+  const { clock, logger, self, swarm, downloads, dailyTotals, config } = node;
   const path = join(config.node.dataDirectory, 'cluster-totals.json');
   const saved = await readSaved(path, parseSavedHosts, (details) =>
     logger.warn('the totals of absent hosts are lost', details),
   );
   const table = createReportTable(clock, saved ?? []);
   const save = createSaver(node, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
-  const days = () => history.totals.days();
+  const { days } = dailyTotals;
   const reportTotals = mayShowCluster(node)
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
@@ -39,23 +39,17 @@ export async function openReports(
   const isBesideOrigin = isSeeder && ['directory', 'glance-store'].includes(config.origin.kind);
   const meter = createDownloadMeter({
     clock,
-    isSeeder,
-    counters() {
-      const { sentBytes, sentPlainBytes, ...arrived } = swarm.plainCounters();
-      const read = isBesideOrigin ? 0 : arrived.origin;
-      const sent = Number(isSeeder);
-      return { ...arrived, sentBytes: read + sent * sentBytes, plainSentBytes: read + sent * sentPlainBytes };
+    downloads,
+    originBytes() {
+      const { originBytes, sentBytes, sentPlainBytes } = swarm.plainCounters();
+      const read = isBesideOrigin ? 0 : originBytes;
+      if (!isSeeder) return { sentBytes: read, plainSentBytes: read };
+      return { sentBytes: read + sentBytes, plainSentBytes: read + sentPlainBytes };
     },
-    running: history.running,
-    fetches: () => swarm.fetches().filter(({ label }) => label !== undefined),
-    causeSince: history.causeSince,
-    onOriginBytes: (bytes) => history.totals.add(bytes),
+    onOriginBytes: dailyTotals.addSent,
   });
   let endedCount = 0;
-  history.onEnded((fetch) => {
-    endedCount += 1;
-    meter.fetchEnded(fetch);
-  });
+  downloads.onEnded(() => void (endedCount += 1));
   let wasTracker: boolean | undefined;
   const stop = startReporter({
     clock,
@@ -71,9 +65,9 @@ export async function openReports(
     state() {
       const { version: _, atMs: __, ...figures } = node.ownFigures();
       const linkBytesPerSecond = node.linkBytesPerSecond ?? 0;
-      return { figures, linkBytesPerSecond, warnings: node.warnings.all, transfers: node.transfers() };
+      return { figures, linkBytesPerSecond, warnings: node.warnings.all, transfers: node.downloads.running() };
     },
-    ended: () => notableFetches(history.list(), MAX_ENDED),
+    ended: () => notableDownloads(downloads.recent(), MAX_ENDED),
     onReport(report) {
       const tracker = swarm.tracker()?.peer;
       const isTracker = tracker === undefined ? wasTracker : tracker === self.peer;

@@ -1,11 +1,11 @@
 /** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
 import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferSummary } from '@quarry/console';
+import { WEEK_DAYS } from '@quarry/download/records';
+import type { DayTotals } from '@quarry/download/records';
 import { pb } from '@quarry/network/messages';
 import type { FieldType } from '@quarry/network/messages';
 import { channelNumbers } from '@quarry/tracker';
 import type { Channel } from '@quarry/tracker';
-import { WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
-import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 
 export const MAX_TRANSFERS = 20;
 export const MAX_ENDED = 12;

@@ -3,11 +3,11 @@
  * totals at once, and the false figures of a host disappear when it is banned.
  */
 import type { MemberSummary, OriginTraffic } from '@quarry/console';
+import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/records';
+import type { DayTotals } from '@quarry/download/records';
 import type { Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { dayOf, daySchema, WEEK_DAYS } from '../../fetch-records/daily-totals.ts';
-import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 import type { HostReport, Progress, Traffic } from './report-messages.ts';
 
 export type Reporter = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;

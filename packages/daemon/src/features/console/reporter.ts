@@ -1,7 +1,7 @@
 /** Reports this host to the tracker: at most once a second, and only if something has changed. */
+import type { DayTotals } from '@quarry/download/records';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Member, TrackerClient } from '@quarry/tracker';
-import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 import type { DownloadMeter } from './download-meter.ts';
 import { MAX_TRANSFERS, MAX_WARNINGS, reportChannel } from './report-messages.ts';
 import type { HostReport } from './report-messages.ts';

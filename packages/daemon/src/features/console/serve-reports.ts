@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
+import type { DayTotals } from '@quarry/download/records';
 import type { Session, Tracker } from '@quarry/tracker';
-import type { DayTotals } from '../../fetch-records/daily-totals.ts';
 import { reportChannel } from './report-messages.ts';
 import type { ReportTable } from './report-table.ts';
 

@@ -1,4 +1,4 @@
-/** `quarry explain`: why a download took as long as it did. The core records the downloads, in `fetch-records/`. */
+/** `quarry explain`: why a download took as long as it did. It reads the table of downloads. */
 import { summaryPaths } from '@quarry/console';
 import type { FetchExplanation, FetchSummary } from '@quarry/console';
 import type { PeerId } from '@quarry/content';
@@ -22,22 +22,20 @@ export const explain: Feature = { name: 'explain', addCommands, open };
 
 /** Serves the downloads of this node, and those of other nodes that trust it. */
 async function open(node: Node): Promise<void> {
-  const { history, labels, memberReports, self, swarm, network, hostNames } = node;
+  const { downloads, labels, memberReports, self, swarm, network, hostNames } = node;
   const { imageRef } = await import('@quarry/content');
-  const { explanationWithHosts, summaryWithHosts } = await import('../../fetch-records/explain-fetch.ts');
-  const { notableFetches, parseRemoteFetch, parseRemoteFetches } = await import(
-    '../../fetch-records/open-fetch-records.ts'
-  );
+  const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/records');
+  const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
   /** `what`: id of a download, or an image by its name, id or the first characters of the id. */
   const find = (what: string): FetchExplanation | undefined => {
-    const known = history.list().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
+    const known = downloads.recent().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
     const [named] = matchImages(what, known);
-    return history.find(what) ?? (named && history.find(named.fetch));
+    return downloads.explain(what) ?? (named && downloads.explain(named.fetch));
   };
   memberReports.provide('fetches', (query) => {
     const most = tryParse(v.object({ most: v.number() }), query)?.most;
-    return most === undefined ? history.list() : notableFetches(history.list(), most);
+    return most === undefined ? downloads.recent() : notableDownloads(downloads.recent(), most);
   });
   memberReports.provide('fetch', (query) => {
     const what = tryParse(v.object({ fetch: v.string() }), query)?.fetch;
@@ -71,14 +69,15 @@ async function open(node: Node): Promise<void> {
   node.serve(listFetches, async ({ args, signal }) => {
     const peer = hostOf(args);
     const fetches =
-      peer === undefined ? history.list() : parseRemoteFetches(await request(peer, 'fetches', {}, signal));
+      peer === undefined ? downloads.recent() : parseRemoteDownloads(await request(peer, 'fetches', {}, signal));
     const names = hostNames();
     return fetches.map((fetch) => summaryWithHosts(fetch, names));
   });
   node.serve(explainFetch, async ({ args, signal }) => {
     const fetch = textOf(args, 'rest');
     const peer = hostOf(args);
-    const found = peer === undefined ? find(fetch) : parseRemoteFetch(await request(peer, 'fetch', { fetch }, signal));
+    const found =
+      peer === undefined ? find(fetch) : parseRemoteDownload(await request(peer, 'fetch', { fetch }, signal));
     if (found) return explanationWithHosts(found, hostNames());
     throw new DaemonError(
       'DAEMON_IMAGE_NOT_FOUND',

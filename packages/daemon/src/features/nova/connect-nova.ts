@@ -58,23 +58,19 @@ async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifes
   return pins.imagesOf('operator', 'rule', 'prefetch').has(ref);
 }
 
-function observerOf({ labels, noteRequested, fetchLog, metrics, logger }: NovaNode): PreparerObserver {
+function observerOf({ labels, noteRequested, metrics, logger }: NovaNode): PreparerObserver {
   return {
-    placedBase(described, { isLazy, durationMs, bytesBySource }) {
+    placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;
       const kind = isLazy ? 'lazy' : 'whole';
-      const fetchedBytes = bytesBySource.peer + bytesBySource.seeder;
       labels.note(image, described);
       noteRequested(image); // otherwise the view of a private image could expire at once
       logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });
-      fetchLog.fetchEnded({ image, via: 'base', durationMs, isOk: true, bytesBySource });
       metrics.count('quarry_base_files_total', 1, { result: kind });
       metrics.observe('quarry_base_file_seconds', durationMs / 1000, { result: kind });
     },
-    preparedDisk({ ref: image, instance }, { durationMs, bytesBySource }) {
-      const fetchedBytes = bytesBySource.peer + bytesBySource.seeder;
+    preparedDisk({ ref: image, instance }, { durationMs, fetchedBytes }) {
       logger.info('prepared the disk of an instance', { audit: true, image, instance, fetchedBytes, durationMs });
-      fetchLog.fetchEnded({ image, via: 'unshelve', durationMs, isOk: true, bytesBySource });
       metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
       metrics.observe('quarry_unshelve_seconds', durationMs / 1000);
     },

@@ -1,5 +1,6 @@
 /** The rehearsals that this daemon coordinates, one at a time. The package `pins` does the work. */
 import type { ImageRecord, PeerId } from '@quarry/content';
+import { withHostNames } from '@quarry/download/records';
 import { rehearsePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
 import { createSemaphore, messageOf } from '@quarry/runtime';
@@ -10,7 +11,6 @@ import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import { named } from '../../fetch-records/explain-fetch.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
 import type { DownloadResult, metrics, Rehearsed, RehearsedUnshelve } from './api.ts';
 
@@ -111,7 +111,7 @@ async function rehearse(
         image,
         peer,
         state,
-        reason: named(reason, names),
+        reason: withHostNames(reason, names),
         endSeconds: endMs === undefined ? null : Math.round(endMs) / 1000,
       };
     if (signal.aborted) return { ...unfinished, state: 'cancelled', reason: undefined };

@@ -1,11 +1,10 @@
 // Real meters, reporters, trackers and tables on a virtual clock. Only the downloads are made up.
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import type { FetchSummary, Overview } from '@quarry/console';
-import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { Overview } from '@quarry/console';
+import type { DownloadEnd } from '@quarry/content';
+import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/records';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { createLocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
 import type { HostOptions, LocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
 import { createDownloadMeter } from '../../../src/features/console/download-meter.ts';
@@ -16,41 +15,10 @@ import { createReportTable } from '../../../src/features/console/report-table.ts
 import type { ReportTable } from '../../../src/features/console/report-table.ts';
 import { startReporter } from '../../../src/features/console/reporter.ts';
 import { serveReports } from '../../../src/features/console/serve-reports.ts';
-import { dayOf, openDailyTotals, sumDays } from '../../../src/fetch-records/daily-totals.ts';
-import type { RunningDownload } from '../../../src/fetch-records/fetch-recorder.ts';
 
-const DAY_MS = 86_400_000;
 const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
 const quiet = reportChannel.update.decode(new Uint8Array());
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
-const ended = (clock: Clock, more: Partial<FetchSummary>): FetchSummary => ({
-  fetch: 'f',
-  image: 'secret',
-  node: '',
-  zone: '',
-  via: 'gateway',
-  durationMs: 0,
-  isOk: true,
-  error: null,
-  imageBytes: 0,
-  bytesBySource: NONE,
-  cause: '',
-  beganAtMs: clock.wallMs() - (more.durationMs ?? 0),
-  ...more,
-});
-
-async function scratch(): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-overview-'));
-  onTestFinished(() => rm(directory, { recursive: true, force: true }));
-  return directory;
-}
-
-async function openTotals(clock: Clock, path: string, known: readonly FetchSummary[] = []) {
-  const lifecycle = createLifecycle();
-  onTestFinished(() => lifecycle.close());
-  const totals = await openDailyTotals({ clock, logger: silentLogger }, { path, ended: () => known }, lifecycle);
-  return { ...totals, close: () => lifecycle.close() };
-}
 
 function overviewOf(clock: Clock, table: ReportTable): Overview {
   const hosts = table.hosts();
@@ -59,18 +27,18 @@ function overviewOf(clock: Clock, table: ReportTable): Overview {
   return makeOverview({ ...times, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
 }
 
-async function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
-  const totals = await openTotals(clock, join(await scratch(), 'totals.json'));
+function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
+  const downloads = createDownloadTable({ clock });
+  const totals = createDailyTotals({ clock, records: () => downloads.records(), onChange() {} });
+  downloads.onEnded(totals.addDownload);
   const host = add(name, options);
   const table = createReportTable(clock, []);
   const received: HostReport[] = [];
   const handle: ReportTable['handle'] = (from, report) => void (received.push(report) && table.handle(from, report));
   const reportTotals = serveReports(host.tracker, { table: { ...table, handle }, ownDays: totals.days, onChange() {} });
-  const counters = { peer: 0, seeder: 0, origin: 0, sentBytes: 0, plainSentBytes: 0 };
-  const running = new Set<RunningDownload>();
-  const history: FetchSummary[] = [];
-  const sources = { counters: () => counters, running: () => [...running], fetches: () => [], causeSince: () => '' };
-  const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onOriginBytes: totals.add });
+  let sentBytes = 0;
+  const originBytes = () => ({ sentBytes, plainSentBytes: sentBytes });
+  const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes: totals.addSent });
   const stop = startReporter({
     clock,
     logger: silentLogger,
@@ -80,24 +48,23 @@ async function addHost({ clock, add }: LocalCluster, name: string, options: Host
     onTracker: (tracker, days) => table.note(tracker, days),
     onReport: ({ days }) => void (days.length > 0 && reportTotals()),
     state: () => ({ ...quiet, warnings: ['secret is kept'], figures: { ...quiet.figures, rssBytes: clock.now() } }),
-    ended: () => history.slice(-12),
-    endedCount: () => history.length,
+    ended: () => downloads.recent().slice(0, 12),
+    endedCount: () => downloads.records().length,
   });
   host.start();
   /** In each of ten steps, 100 kB come from the disk, 200 from a peer and 300 from Glance. */
-  const download = async (durationMs: number, more: Partial<FetchSummary> = {}): Promise<void> => {
-    const entry = { via: more.via ?? 'gateway', beganMs: clock.now() } as RunningDownload;
-    running.add(entry);
+  const download = async (durationMs: number, via: DownloadVia = 'gateway', end: DownloadEnd = { result: 'ok' }) => {
+    const progress = { peer: 0, seeder: 0, origin: 0, missingBytes: 6e6 };
+    const running = downloads.begin({ image: 'secret', via, totalBytes: 6e6 });
+    running.follow({ progress: () => progress });
     for (let step = 0; step < 10; step += 1) {
       await clock.sleep(durationMs / 10);
-      counters.peer += 2e5;
-      for (const counter of ['origin', 'sentBytes', 'plainSentBytes'] as const) counters[counter] += 3e5;
+      progress.peer += 2e5;
+      progress.origin += 3e5;
+      progress.missingBytes -= 6e5;
+      sentBytes += 3e5;
     }
-    running.delete(entry);
-    const fetch = ended(clock, { durationMs, bytesBySource: { ...NONE, local: 1e6, peer: 2e6, origin: 3e6 }, ...more });
-    history.push(fetch);
-    totals.addFetch(fetch);
-    meter.fetchEnded(fetch);
+    running.end(end);
   };
   const kill = (): void => {
     host.kill();
@@ -110,9 +77,9 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   const cluster = createLocalCluster();
   const { clock, random } = cluster;
   const trusted = { trusted: ['A', 'B'] as never[] };
-  const first = await addHost(cluster, 'A', { role: 'seeder', ...trusted });
-  const second = await addHost(cluster, 'B', { role: 'seeder', ...trusted });
-  const nodes = [await addHost(cluster, 'c'), await addHost(cluster, 'd')];
+  const first = addHost(cluster, 'A', { role: 'seeder', ...trusted });
+  const second = addHost(cluster, 'B', { role: 'seeder', ...trusted });
+  const nodes = [addHost(cluster, 'c'), addHost(cluster, 'd')];
   await clock.advance(5000);
   for (const node of nodes)
     for (let count = 0; count < 3; count += 1) clock.after(random.next() * 3000, () => void node.download(ms));
@@ -127,7 +94,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
-  first.totals.add({ sentBytes: 5 });
+  first.totals.addSent({ sentBytes: 5, plainSentBytes: 0 });
   await clock.advance(2000);
   first.kill();
   await clock.advance(10_000);
@@ -143,10 +110,10 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
 
 test('prefetches and rehearsals take bytes from the store and deliver none; a later storm replaces them', async () => {
   const cluster = createLocalCluster();
-  const seeder = await addHost(cluster, 'A', { role: 'seeder' });
-  const [early, late] = [await addHost(cluster, 'c'), await addHost(cluster, 'd')];
+  const seeder = addHost(cluster, 'A', { role: 'seeder' });
+  const [early, late] = [addHost(cluster, 'c'), addHost(cluster, 'd')];
   await cluster.clock.advance(5000);
-  for (const via of ['prefetch', 'rehearsal']) void early.download(3000, { via });
+  for (const via of ['prefetch', 'rehearsal'] as const) void early.download(3000, via);
   await cluster.clock.advance(70_000);
   const { store, saved, hosts } = seeder.overview();
   expect([sum(store.deliveredBytes), saved?.week.bytesBySource, saved?.week.sentBytes]).toEqual([0, NONE, 6e6]);
@@ -166,9 +133,9 @@ test('prefetches and rehearsals take bytes from the store and deliver none; a la
 
 test.each([true, false])('a tracker learns names of images only if it is trusted (%s)', async (isTrusted) => {
   const cluster = createLocalCluster();
-  const tracker = await addHost(cluster, 'A', { role: 'seeder' });
-  const node = await addHost(cluster, 'c', isTrusted ? {} : { trusted: [], bootstrap: ['A'] as never[] });
-  void node.download(100, { isOk: false, cause: `no host has secret\n${'€'.repeat(999)}` });
+  const tracker = addHost(cluster, 'A', { role: 'seeder' });
+  const node = addHost(cluster, 'c', isTrusted ? {} : { trusted: [], bootstrap: ['A'] as never[] });
+  void node.download(100, 'gateway', { result: 'failed', message: `no host has secret\n${'€'.repeat(999)}` });
   await cluster.clock.advance(8000);
   expect(tracker.overview().attention).toContainEqual(
     expect.objectContaining({ message: 'c: 1 download failed today' }),
@@ -191,35 +158,19 @@ test('impossible figures of a host change nothing, and its possible ones can be 
   expect(overviewOf(clock, table).saved?.week.sentBytes).toBe(5);
 });
 
-test('the totals of a host survive a crash, and cover seven days', async () => {
-  const [clock, path] = [createVirtualClock(), join(await scratch(), 'totals.json')];
-  const history: FetchSummary[] = [];
-  for (let day = 1; day <= 9; day += 1) {
-    await clock.advance(DAY_MS);
-    const totals = await openTotals(clock, path, history);
-    history.unshift(ended(clock, { bytesBySource: { ...NONE, peer: day } }));
-    totals.addFetch(history[0] as FetchSummary);
-    await totals.close();
-  }
-  await clock.advance(1);
-  history.unshift(ended(clock, { bytesBySource: { ...NONE, peer: 100 } })); // the crash came before the file was saved
-  const totals = await openTotals(clock, path, history);
-  expect(totals.today()).toMatchObject({ images: 2, bytesBySource: { peer: 109 } });
-  expect(sumDays(totals.days()).bytesBySource.peer).toBe(3 + 4 + 5 + 6 + 7 + 8 + 109);
-});
-
 test.each([1, 5, 15])(
   'a pause of %i s does not make the remaining time longer than the average says',
   async (pause) => {
     const clock = createVirtualClock();
-    const counters = { peer: 0, seeder: 0, origin: 0, sentBytes: 0, plainSentBytes: 0 };
-    const progress = () => ({ localBytes: 0, missingBytes: 40e6 - counters.peer });
-    const running = [{ via: 'gateway', beganMs: clock.now(), progress } as RunningDownload];
-    const sources = { counters: () => counters, running: () => running, fetches: () => [], causeSince: () => '' };
-    const meter = createDownloadMeter({ ...sources, clock, isSeeder: false, onOriginBytes() {} });
+    let peer = 0;
+    const downloads = createDownloadTable({ clock });
+    const progress = () => ({ peer, seeder: 0, origin: 0, missingBytes: 40e6 - peer });
+    downloads.begin({ image: 'one', via: 'gateway', totalBytes: 40e6 }).follow({ progress });
+    const originBytes = () => ({ sentBytes: 0, plainSentBytes: 0 });
+    const meter = createDownloadMeter({ clock, downloads, originBytes, onOriginBytes() {} });
     for (let second = 0; second < 20 + pause; second += 1) {
       await clock.advance(1000);
-      if (second < 20) counters.peer += 1e6;
+      if (second < 20) peer += 1e6;
       meter.sample();
     }
     expect(meter.progress()?.etaMs).toBeCloseTo((20 + pause) * 1000);

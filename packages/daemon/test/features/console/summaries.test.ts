@@ -1,8 +1,6 @@
 import type { MemberFigures } from '@quarry/console';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
-import { createTransferSummaries } from '../../../src/cluster/transfer-rates.ts';
-import type { TransferSummariesDeps } from '../../../src/cluster/transfer-rates.ts';
 import { createClusterSummary, rightsOf } from '../../../src/features/console/summaries.ts';
 
 const self = { peer: 'me', host: 'storage-1', zone: 'z', role: 'seeder' } as const;
@@ -59,37 +57,6 @@ describe('the cluster', () => {
     await clock.advance(1_000_000);
     expect(states()).toEqual({ me: 'ok', a: 'banned' });
     expect(summary().members[1]).toMatchObject({ host: '10.0.0.7', zone: 'z' });
-  });
-});
-
-describe('fetches', () => {
-  test('a fetch under way has the rate of its last seconds, and what is left', async () => {
-    const clock = createVirtualClock();
-    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0 };
-    const fetch = {
-      id: 1,
-      label: 'image',
-      beganAtMs: clock.now(),
-      packs: 1,
-      wantedBytes: 1000,
-      fetchedBytes: 0,
-      bytesBySource,
-      wireBytes: 0,
-      wireBytesBySource: bytesBySource,
-    };
-    let fetches: ReturnType<TransferSummariesDeps['fetches']> = [fetch, { ...fetch, id: 2, label: undefined }];
-    const summaries = createTransferSummaries({ clock, self, fetches: () => fetches });
-    expect(summaries()).toMatchObject([{ image: 'image', bytesPerSecond: 0, etaMs: null }]);
-    for (let second = 1; second <= 8; second += 1) {
-      await clock.advance(1000);
-      fetches = [{ ...fetch, fetchedBytes: second <= 4 ? second * 10 : 40 + (second - 4) * 100 }];
-      summaries();
-    }
-    const [summary] = summaries();
-    expect(summary?.bytesPerSecond).toBeGreaterThan(80);
-    expect(summary?.etaMs).toBeCloseTo((560 * 1000) / (summary?.bytesPerSecond ?? 1), 0);
-    fetches = [];
-    expect(summaries()).toEqual([]);
   });
 });
 

@@ -10,14 +10,14 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
-import type { FetchRecord } from './record-file.ts';
+import type { DownloadRecord } from '@quarry/download/records';
 
 export interface TraceExport {
   /**
    * Exports one trace: a span for the download, and below it one for each of its parts, named by the cause that took
    * most of the time. With `traceparent` (W3C Trace Context) it continues the trace of the caller.
    */
-  add(record: FetchRecord, traceparent: string | undefined): void;
+  add(record: DownloadRecord, traceparent: string | undefined): void;
   /** Sends what is left. */
   close(): Promise<void>;
 }
@@ -55,7 +55,7 @@ export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceEx
       const { image, via, beganAtMs, durationMs, error, bytesBySource, parts } = record;
       const bytes = Object.entries(bytesBySource).map(([source, sum]) => [`quarry.bytes.${source}`, sum] as const);
       const attributes = { 'quarry.image': image, 'quarry.via': via, ...Object.fromEntries(bytes) };
-      const kind = via === 'file' ? SpanKind.INTERNAL : SpanKind.SERVER;
+      const kind = via === 'gateway' ? SpanKind.SERVER : SpanKind.INTERNAL;
       const caller = propagator.extract(ROOT_CONTEXT, { traceparent }, defaultTextMapGetter);
       const root = tracer.startSpan('download', { kind, startTime: beganAtMs, attributes }, caller);
       const inside = trace.setSpan(caller, root);

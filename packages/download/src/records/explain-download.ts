@@ -1,9 +1,11 @@
-import type { FetchExplanation, FetchSummary } from '@quarry/console';
+/** Puts the record of a download into words. Pure. */
+import { isSuccess, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { Cause } from './attribute-time.ts';
-import type { FetchRecord, PeerUse } from './record-file.ts';
+import type { DownloadExplanation, DownloadSummary } from './download-port.ts';
+import type { DownloadRecord, PeerUse } from './download-record.ts';
 
-export interface FetchPlace {
+export interface DownloadPlace {
   readonly node: string;
   readonly zone: string;
 }
@@ -16,7 +18,7 @@ const SLOW_DISK_BYTES_PER_SECOND = 50e6;
 /** A peer that causes at least this part of the waiting for peers is named as the slow one. */
 const ONE_PEER = 0.6;
 
-export function summarizeFetch(record: FetchRecord, place: FetchPlace): FetchSummary {
+export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
   return {
     fetch: record.fetch,
     image: record.image,
@@ -24,11 +26,11 @@ export function summarizeFetch(record: FetchRecord, place: FetchPlace): FetchSum
     via: record.via,
     beganAtMs: record.beganAtMs,
     durationMs: record.durationMs,
-    isOk: record.isOk,
+    isOk: isSuccess(record),
     error: record.error,
     imageBytes: bytesOf(record),
     bytesBySource: record.bytesBySource,
-    cause: record.isOk ? mainCause(record) : (failureText(record).split('. ')[0] ?? ''),
+    cause: isSuccess(record) ? mainCause(record) : (failureText(record).split('. ')[0] ?? ''),
     whyNotShared: whyNotShared(record),
   };
 }
@@ -46,9 +48,11 @@ const TROUBLE_TEXTS: ReadonlyMap<string, string> = new Map([
   ['no-hash', 'Glance has no hash of the image'],
 ]);
 
-function whyNotShared({ isOk, bytesBySource, trouble, peers }: FetchRecord): string | undefined {
+/** Why all data came from the origin or a seeder. Undefined if it did not. */
+export function whyNotShared(record: DownloadRecord): string | undefined {
+  const { bytesBySource, trouble, peers } = record;
   const { local, peer, seeder, origin } = bytesBySource;
-  if (!isOk || local + peer > 0 || seeder + origin === 0) return undefined;
+  if (!isSuccess(record) || local + peer > 0 || seeder + origin === 0) return undefined;
   // A seeder can finish the image while this host waits for it.
   if (trouble !== undefined && (trouble !== 'unknown-image' || origin > 0))
     return TROUBLE_TEXTS.get(trouble) ?? `Quarry could not use its cache or other hosts (${trouble})`;
@@ -56,12 +60,12 @@ function whyNotShared({ isOk, bytesBySource, trouble, peers }: FetchRecord): str
   return origin > 0 ? 'no other host had the image' : 'no other node had the image';
 }
 
-export function explainFetch(record: FetchRecord, place: FetchPlace): FetchExplanation {
+export function explainDownload(record: DownloadRecord, place: DownloadPlace): DownloadExplanation {
   const waits = Object.entries(record.waits)
     .map(([cause, ms]) => ({ cause: causeText(record, cause as Cause), ms }))
     .sort((a, b) => b.ms - a.ms);
   return {
-    ...summarizeFetch(record, place),
+    ...summarizeDownload(record, place),
     words: wordsFor(record, place),
     waits,
     timeline: record.parts.map(({ fromMs, toMs, cause, bytes }) => ({
@@ -75,29 +79,32 @@ export function explainFetch(record: FetchRecord, place: FetchPlace): FetchExpla
 }
 
 /** Replaces the peer ids in a text for people with the names of the hosts. */
-export function named(text: string, hosts: ReadonlyMap<string, string>): string {
+export function withHostNames(text: string, hosts: ReadonlyMap<string, string>): string {
   return text.replaceAll(/12D3KooW\w{44}/g, (peer) => hosts.get(peer) || peer);
 }
 
-export function summaryWithHosts<T extends FetchSummary>(fetch: T, hosts: ReadonlyMap<string, string>): T {
-  return { ...fetch, cause: named(fetch.cause, hosts) };
+export function summaryWithHosts<T extends DownloadSummary>(fetch: T, hosts: ReadonlyMap<string, string>): T {
+  return { ...fetch, cause: withHostNames(fetch.cause, hosts) };
 }
 
-export function explanationWithHosts(fetch: FetchExplanation, hosts: ReadonlyMap<string, string>): FetchExplanation {
+export function explanationWithHosts(
+  fetch: DownloadExplanation,
+  hosts: ReadonlyMap<string, string>,
+): DownloadExplanation {
   return {
     ...summaryWithHosts(fetch, hosts),
-    words: fetch.words.map((text) => named(text, hosts)),
-    waits: fetch.waits.map((wait) => ({ ...wait, cause: named(wait.cause, hosts) })),
-    timeline: fetch.timeline.map((step) => ({ ...step, what: named(step.what, hosts) })),
+    words: fetch.words.map((text) => withHostNames(text, hosts)),
+    waits: fetch.waits.map((wait) => ({ ...wait, cause: withHostNames(wait.cause, hosts) })),
+    timeline: fetch.timeline.map((step) => ({ ...step, what: withHostNames(step.what, hosts) })),
   };
 }
 
-function bytesOf({ bytesBySource: { local, peer, seeder, origin } }: FetchRecord): number {
-  return local + peer + seeder + origin;
+function bytesOf({ bytesBySource }: DownloadRecord): number {
+  return totalOf(bytesBySource);
 }
 
 /** The reason of a failed download, as the command reported it. */
-function failureText({ error, message, via }: FetchRecord): string {
+function failureText({ error, message, via }: DownloadRecord): string {
   if (error === 'CONTROL_LOST' && via === 'file') return 'the command was stopped';
   if (error === 'GATEWAY_CLIENT_GONE') return 'Nova closed the connection';
   return message ?? `error ${error ?? 'unknown'}`;
@@ -107,7 +114,7 @@ function failureText({ error, message, via }: FetchRecord): string {
  * Wrong data is reported even if it cost little time, unless something else took most of it: the peer will send it
  * again.
  */
-function mainCause(record: FetchRecord): string {
+function mainCause(record: DownloadRecord): string {
   const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);
   const liar = liarOf(record);
   const isOther =
@@ -123,28 +130,28 @@ function mainCause(record: FetchRecord): string {
 }
 
 /** The main cause of a download that still runs. Empty: it has just begun. */
-export function runningCause(record: FetchRecord): string {
+export function runningCause(record: DownloadRecord): string {
   if (record.durationMs < QUICK_MS) return '';
   // It is not writing its file yet: without a stream it waits for one.
   const { assembling = 0, nobody = 0, ...waits } = record.waits;
   return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
 }
 
-function liarOf({ peers }: FetchRecord): PeerUse | undefined {
+function liarOf({ peers }: DownloadRecord): PeerUse | undefined {
   return peers.find(({ isCorrupt }) => isCorrupt);
 }
 
 /** The peer that caused most of the waiting, if there is one. */
-function slowPeerOf({ peers }: FetchRecord): PeerUse | undefined {
+function slowPeerOf({ peers }: DownloadRecord): PeerUse | undefined {
   const total = peers.reduce((sum, { ms }) => sum + ms, 0);
   return peers.find(({ ms }) => ms > ONE_PEER * total);
 }
 
-function causeText(record: FetchRecord, cause: Cause): string {
+function causeText(record: DownloadRecord, cause: Cause): string {
   const seconds = (record.waits.assembling ?? 0) / 1000;
   switch (cause) {
     case 'connecting':
-      return record.isOk || record.streams > 0 ? 'connecting and finding the image' : 'no data arrived';
+      return isSuccess(record) || record.streams > 0 ? 'connecting and finding the image' : 'no data arrived';
     case 'seeder':
       return 'waiting for the seeder';
     case 'budget':
@@ -168,27 +175,28 @@ function causeText(record: FetchRecord, cause: Cause): string {
     case 'cpu':
       return 'busy processors of this host';
     case 'assembling':
-      if (!record.isOk) return 'no data arrived';
+      if (!isSuccess(record)) return 'no data arrived';
       return seconds > 1 && bytesOf(record) / seconds < SLOW_DISK_BYTES_PER_SECOND
         ? 'slow disk of this host while writing the image file'
         : 'writing the image file';
   }
 }
 
-function wordsFor(record: FetchRecord, { node }: FetchPlace): string[] {
-  const { durationMs, isOk, image, streams, beside, waits } = record;
+function wordsFor(record: DownloadRecord, { node }: DownloadPlace): string[] {
+  const { durationMs, image, streams, beside, waits } = record;
+  const isOk = isSuccess(record);
   const time = timeText(durationMs);
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
     .filter(([, ms]) => ms >= durationMs / 20)
     .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))} % ${causeText(record, name as Cause)}`);
   const { local, peer, seeder, origin } = record.bytesBySource;
-  const [liar, why] = [liarOf(record), whyNotShared(record)];
+  const liar = liarOf(record);
+  const why = whyNotShared(record);
   return [
     isOk
       ? `${image} (${formatBytes(bytesOf(record))}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`
       : `The download of ${image} to ${node} failed after ${time}: ${failureText(record).replace(/\.$/, '')}.`,
-    // the sources of most failed downloads are unknown
     ...(isOk || bytesOf(record) > 0
       ? [
           `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,

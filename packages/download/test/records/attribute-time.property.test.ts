@@ -1,10 +1,10 @@
 import type { StreamEvent } from '@quarry/tracker';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { attributeTime, causes } from '../../src/fetch-records/attribute-time.ts';
-import type { AttributionFacts, Cause } from '../../src/fetch-records/attribute-time.ts';
-import type { Pressure } from '../../src/fetch-records/pressure.ts';
-import { streamEvent } from '../support/stream-event.ts';
+import { attributeTime, causes } from '../../src/records/attribute-time.ts';
+import type { AttributionFacts, Cause } from '../../src/records/attribute-time.ts';
+import type { Pressure } from '../../src/records/pressure.ts';
+import { streamEvent } from './stream-event.ts';
 
 const DURATION_MS = 10_000;
 /** Streams of other downloads may have begun earlier, and the parts of a stream may exceed its duration. */

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
-import { createPressureLog, createThreadReader, pressureBetween } from '../../src/fetch-records/pressure.ts';
-import type { PressureSample, ThreadTime } from '../../src/fetch-records/pressure.ts';
+import { createPressureLog, createThreadReader, pressureBetween } from '../../src/records/pressure.ts';
+import type { PressureSample, ThreadTime } from '../../src/records/pressure.ts';
 
 const idle: ThreadTime = { role: 'transfer', runMs: 0, queuedMs: 0, sleeps: 0 };
 const sampleOf = (...threads: Partial<ThreadTime>[]): PressureSample => ({

@@ -1,7 +1,6 @@
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { summarizeFetch } from '../../src/fetch-records/explain-fetch.ts';
-import { createFetchRecorder } from '../../src/fetch-records/fetch-recorder.ts';
+import { createDownloadTable } from '../../src/records/index.ts';
 
 test.each([
   ['origin', 'unknown-image', undefined, 'no seeder had signed the image'],
@@ -16,12 +15,8 @@ test.each([
   ['seeder', undefined, 'reaches-no-node', 'could not connect to other nodes'],
   ['peer', 'IMAGE_STALLED', undefined, undefined],
 ])('a download from %s with the trouble %s on a host that is %s names its reason', (source, reason, state, text) => {
-  const reasons: unknown[] = [];
-  const recorder = createFetchRecorder(
-    { clock: createVirtualClock(), linkBytesPerSecond: undefined, trouble: () => state },
-    (record) => reasons.push(summarizeFetch(record, { node: 'a', zone: 'z' }).whyNotShared),
-  );
-  const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: 0, [source]: 1000 };
-  recorder.fetchEnded({ image: 'one', via: 'gateway', durationMs: 10, isOk: true, reason, bytesBySource });
-  expect(reasons).toEqual([text && expect.stringContaining(text)]);
+  const downloads = createDownloadTable({ clock: createVirtualClock(), trouble: () => state });
+  const download = downloads.begin({ image: 'one', via: 'gateway' });
+  download.follow({ progress: () => ({ peer: 0, seeder: 0, origin: 0, missingBytes: 0, [source]: 1000 }) });
+  expect(download.end({ result: 'ok', reason }).whyNotShared).toEqual(text && expect.stringContaining(text));
 });

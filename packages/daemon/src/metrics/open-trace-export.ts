@@ -1,0 +1,51 @@
+import { trustHostAuthorities } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import type { Config } from '../config/config.ts';
+import { version } from '../version.ts';
+import type { Metrics } from './metrics.ts';
+import type { TraceExport } from './trace-export.ts';
+
+const WARN_EVERY_MS = 5 * 60_000;
+/** A slow collector must not delay the end of a daemon for longer. */
+const CLOSE_WITHIN_MS = 1000;
+
+/** Undefined without a collector. Then nothing of OpenTelemetry is loaded. */
+export async function openTraceExport(
+  { tracing }: Config,
+  {
+    clock,
+    logger,
+    metrics,
+    self,
+  }: {
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly metrics: Metrics;
+    readonly self: { readonly peer: string; readonly role: string; readonly zone: string };
+  },
+  lifecycle: Lifecycle,
+): Promise<TraceExport | undefined> {
+  if (tracing.endpoint === '') return undefined;
+  const { createTraceExport } = await import('./trace-export.ts');
+  if (tracing.endpoint.startsWith('https:')) trustHostAuthorities();
+  let warnedMs = -Infinity;
+  const traces = createTraceExport({
+    ...tracing,
+    resource: {
+      'service.name': 'quarry',
+      'service.version': version,
+      'service.instance.id': self.peer,
+      'quarry.role': self.role,
+      'quarry.zone': self.zone,
+    },
+    onLost(count, error) {
+      metrics.count('quarry_trace_spans_lost_total', count);
+      if (clock.now() - warnedMs < WARN_EVERY_MS) return;
+      warnedMs = clock.now();
+      const collector = URL.parse(tracing.endpoint)?.host;
+      logger.warn('the trace collector does not accept data', { collector, error: error?.message });
+    },
+  });
+  lifecycle.onClose('traces', () => Promise.race([traces.close().catch(() => {}), clock.sleep(CLOSE_WITHIN_MS)]));
+  return traces;
+}

@@ -1,0 +1,113 @@
+/** The bytes that this host has downloaded and taken from the image store on each of the last seven days. */
+import { isSuccess, sumSources, type BytesBySource } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import type { Schema } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import { endOf, isDelivery, isFailure, sourcesSchema, type DownloadRecord } from './download-record.ts';
+import { whyNotShared } from './explain-download.ts';
+
+export interface DayTotals {
+  /** See `dayOf`. */
+  readonly day: number;
+  /** Deliveries that succeeded, and all downloads that failed. */
+  readonly images: number;
+  readonly failed: number;
+  /** Of deliveries. */
+  readonly bytesBySource: BytesBySource;
+  /** Bytes that left the store because of this host, after and before compression. */
+  readonly sentBytes: number;
+  readonly plainSentBytes: number;
+}
+
+export const WEEK_DAYS = 7;
+
+export const daySchema: Schema<DayTotals> = v.looseObject({
+  ...v.entriesFromList(['day', 'images', 'failed', 'sentBytes', 'plainSentBytes'], v.number()),
+  bytesBySource: sourcesSchema,
+});
+
+/** The date in the time zone of this host, as days since 1970. */
+export function dayOf(wallMs: number): number {
+  return Math.floor((wallMs - new Date(wallMs).getTimezoneOffset() * 60_000) / 86_400_000);
+}
+
+export function sumDays(days: readonly Partial<DayTotals>[]): Omit<DayTotals, 'day'> {
+  const sum = (name: Exclude<keyof DayTotals, 'bytesBySource'>): number =>
+    days.reduce((total, day) => total + (day[name] ?? 0), 0);
+  return {
+    images: sum('images'),
+    failed: sum('failed'),
+    bytesBySource: sumSources(days.flatMap((day) => day.bytesBySource ?? [])),
+    sentBytes: sum('sentBytes'),
+    plainSentBytes: sum('plainSentBytes'),
+  };
+}
+
+/** The downloads that ended since `sinceMs` (Unix milliseconds). */
+export interface TotalsOfToday extends Pick<DayTotals, 'images' | 'failed' | 'bytesBySource'> {
+  readonly sinceMs: number;
+  /** `DownloadSummary.whyNotShared` of the latest download that has one. */
+  readonly whyNotShared?: string | undefined;
+}
+
+interface SavedTotals {
+  readonly days: readonly DayTotals[];
+  /** The end of the last download that is counted. */
+  readonly untilMs: number;
+}
+
+export interface DailyTotals {
+  /** A day is a new object after each change. */
+  readonly days: () => readonly DayTotals[];
+  /** Adds to today. */
+  readonly addSent: (bytes: Pick<DayTotals, 'sentBytes' | 'plainSentBytes'>) => void;
+  readonly addDownload: (record: DownloadRecord) => void;
+  readonly today: () => TotalsOfToday;
+  readonly saved: () => SavedTotals;
+}
+
+interface DailyTotalsDeps {
+  readonly clock: Clock;
+  /** The downloads that this host remembers, oldest first. */
+  readonly records: () => readonly DownloadRecord[];
+  readonly onChange: () => void;
+}
+
+/** Adds the records that a crash has kept out of `saved`. */
+export function createDailyTotals({ clock, records, onChange }: DailyTotalsDeps, saved?: SavedTotals): DailyTotals {
+  const midnightMs = (): number => new Date(clock.wallMs()).setHours(0, 0, 0, 0);
+  let days = saved?.days ?? [];
+  let untilMs = saved?.untilMs ?? midnightMs();
+  const add = (more: Partial<DayTotals>, day: number): void => {
+    const others = days.filter((one) => one.day !== day && Math.abs(one.day - day) < WEEK_DAYS);
+    days = [...others, { day, ...sumDays([...days.filter((one) => one.day === day), more]) }].slice(-WEEK_DAYS);
+    onChange();
+  };
+  const addDownload = (record: DownloadRecord): void => {
+    const delivered = { images: Number(isSuccess(record)), bytesBySource: record.bytesBySource };
+    untilMs = endOf(record);
+    add({ failed: Number(isFailure(record)), ...(isDelivery(record) && delivered) }, dayOf(untilMs));
+  };
+  const uncounted = records().filter((record) => endOf(record) > untilMs);
+  for (const record of uncounted) addDownload(record);
+  return {
+    days: () => days,
+    addSent: (bytes) => add(bytes, dayOf(clock.wallMs())),
+    addDownload,
+    today() {
+      const sinceMs = midnightMs();
+      const { images, failed, bytesBySource } = sumDays(days.filter(({ day }) => day === dayOf(sinceMs)));
+      const reasons = records()
+        .filter((record) => endOf(record) >= sinceMs)
+        .map(whyNotShared);
+      return { sinceMs, images, failed, bytesBySource, whyNotShared: reasons.findLast(Boolean) };
+    },
+    saved: () => ({ days, untilMs }),
+  };
+}
+
+/** @throws if the text is not what `DailyTotals.saved` gave */
+export const parseSavedTotals: (text: string) => SavedTotals = fromJson(
+  v.object({ days: v.array(daySchema), untilMs: v.number() }),
+);

@@ -1,0 +1,147 @@
+/** The running and the recent downloads of this host. */
+import { createByteCounter, isSuccess, NO_BYTES, sumSources } from '@quarry/content';
+import type { BytesBySource, DownloadBytes, DownloadEnd } from '@quarry/content';
+import { errorCode, messageOf, type Clock } from '@quarry/runtime';
+import type { StreamEvent } from '@quarry/tracker';
+import type { DownloadExplanation, Downloads, DownloadSummary, DownloadVia, RunningSummary } from './download-port.ts';
+import { isKept, MAX_RECORDS, type DownloadRecord } from './download-record.ts';
+import { createSpeedometer, type Speedometer } from './speedometer.ts';
+import { explainDownload, runningCause, summarizeDownload, type DownloadPlace } from './explain-download.ts';
+import { createRecordMaker, type HostFacts } from './make-record.ts';
+
+export interface DownloadTable extends Downloads {
+  /** Takes each stream of this host that has ended. */
+  readonly observe: (stream: StreamEvent) => void;
+  /** Oldest first. */
+  running(): readonly RunningSummary[];
+  /** Latest first. */
+  recent(): readonly DownloadSummary[];
+  /** The records behind `recent`, oldest first. */
+  records(): readonly DownloadRecord[];
+  /** Finds a recent download by its id, or the latest one of an image. */
+  explain(idOrImage: string): DownloadExplanation | undefined;
+  /** The bytes of all downloads since the start. They only grow, so local bytes count when a download has ended. */
+  bytesByVia(): ReadonlyMap<DownloadVia, BytesBySource>;
+  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Empty: unknown. */
+  causeSince(beganMs: number, bytesBySource: BytesBySource): string;
+  /** Adds a listener for each download that ends. It must not throw. */
+  onEnded(listener: EndListener): void;
+}
+
+type EndListener = (
+  record: DownloadRecord,
+  more: { summary: DownloadSummary; traceparent?: string | undefined },
+) => void;
+
+interface DownloadTableDeps extends HostFacts {
+  readonly clock: Clock;
+  readonly place?: DownloadPlace;
+}
+
+interface Running extends Pick<DownloadRecord, 'fetch' | 'image' | 'via' | 'beganAtMs'> {
+  readonly bytes: () => DownloadBytes;
+  readonly speedometer: Speedometer;
+}
+
+const ID_RADIX = 36;
+/** Digits that tell apart the downloads of one millisecond. */
+const COUNT_DIGITS = 2;
+
+/** `saved`: the records of an earlier run, oldest first. */
+export function createDownloadTable(deps: DownloadTableDeps, saved: readonly DownloadRecord[] = []): DownloadTable {
+  const { clock, place = { node: '', zone: '' } } = deps;
+  const maker = createRecordMaker(clock, deps);
+  const running = new Set<Running>();
+  const endedBytes = new Map<DownloadVia, BytesBySource>();
+  const listeners: EndListener[] = [];
+  let records = saved;
+  let begunCount = 0;
+
+  const record = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
+    const made = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
+    maker.noteEnd();
+    addBytes(endedBytes, via, made.bytesBySource);
+    if (isKept(made)) records = [...records, made].slice(-MAX_RECORDS);
+    const summary = summarizeDownload(made, place);
+    for (const listener of listeners) listener(made, { summary, traceparent: end.traceparent });
+    return summary;
+  };
+  const watch: Downloads['watch'] = ({ image, via, beganMs = clock.now() }, bytes) => {
+    const beganAtMs = clock.wallMs() - (clock.now() - beganMs);
+    begunCount += 1;
+    const fetch = idOf(beganAtMs, begunCount);
+    const download = { fetch, image, via, beganAtMs, bytes, speedometer: createSpeedometer(clock) };
+    running.add(download);
+    let summary: DownloadSummary | undefined;
+    return (end) => {
+      running.delete(download);
+      summary ??= record(download, { ...end, durationMs: end.durationMs ?? clock.now() - beganMs });
+      return summary;
+    };
+  };
+  return {
+    ...downloadsOf(watch),
+    observe: maker.observe,
+    running: () =>
+      Array.from(running, ({ bytes, speedometer, ...download }) => ({
+        ...download,
+        ...place,
+        ...speedometer.measure(bytes()),
+      })),
+    recent: () => records.map((one) => summarizeDownload(one, place)).toReversed(),
+    records: () => records,
+    explain(what) {
+      const found = records.find(({ fetch }) => fetch === what) ?? records.findLast(({ image }) => image === what);
+      return found && explainDownload(found, place);
+    },
+    bytesByVia() {
+      const all = new Map(endedBytes);
+      for (const { via, bytes } of running) addBytes(all, via, { ...bytes().bytesBySource, local: 0 });
+      return all;
+    },
+    causeSince(beganMs, bytesBySource) {
+      const anyDownload = { fetch: '', image: '', via: 'gateway', result: 'ok' } as const;
+      return runningCause(maker.recordOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }));
+    },
+    onEnded: (listener) => void listeners.push(listener),
+  };
+}
+
+function downloadsOf(watch: Downloads['watch']): Downloads {
+  const begin: Downloads['begin'] = (start) => {
+    const { finish, ...counter } = createByteCounter(start.totalBytes);
+    const endWatch = watch(start, counter.bytes);
+    return {
+      ...counter,
+      end(end) {
+        finish(isSuccess(end));
+        return endWatch(end);
+      },
+    };
+  };
+  return {
+    watch,
+    begin,
+    async run(start, work) {
+      const download = begin(start);
+      try {
+        const result = await work(download);
+        download.end({ result: 'ok' });
+        return result;
+      } catch (error) {
+        const result = start.signal?.aborted ? 'cancelled' : 'failed';
+        download.end({ result, reason: errorCode(error), message: messageOf(error) });
+        throw error;
+      }
+    },
+  };
+}
+
+function addBytes(sums: Map<DownloadVia, BytesBySource>, via: DownloadVia, bytes: BytesBySource): void {
+  sums.set(via, sumSources([sums.get(via) ?? NO_BYTES, bytes]));
+}
+
+function idOf(beganAtMs: number, count: number): string {
+  const digits = count.toString(ID_RADIX).padStart(COUNT_DIGITS, '0').slice(-COUNT_DIGITS);
+  return `${Math.floor(beganAtMs).toString(ID_RADIX)}${digits}`;
+}

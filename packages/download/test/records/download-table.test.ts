@@ -1,0 +1,191 @@
+import { appendFile, mkdtemp, rm, stat } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { NO_BYTES, type PeerId } from '@quarry/content';
+import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import type { StreamEvent } from '@quarry/tracker';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { explainDownload } from '../../src/records/explain-download.ts';
+import { createDailyTotals, createDownloadTable, createRecordWriter, readRecords } from '../../src/records/index.ts';
+import { parseSavedTotals, sumDays, type DownloadRecord } from '../../src/records/index.ts';
+import { streamEvent } from './stream-event.ts';
+
+const MIB = 2 ** 20;
+const DAY_MS = 86_400_000;
+const NOTHING = { peer: 0, seeder: 0, origin: 0, missingBytes: 0 };
+let directory: string;
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'quarry-records-'));
+});
+afterEach(() => rm(directory, { recursive: true, force: true }));
+
+const place = { node: '12D3KooWme', zone: 'z' };
+const received = (from: string, beganAtMs: number, endedAtMs: number, more: Partial<StreamEvent> = {}): StreamEvent =>
+  streamEvent(beganAtMs, endedAtMs, { from: from as PeerId, ...more });
+
+async function recordOf(
+  events: readonly StreamEvent[],
+  durationMs: number,
+  failure?: { readonly reason: string; readonly message?: string },
+): Promise<DownloadRecord> {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  downloads.observe(received('earlier', 0, 0));
+  const download = downloads.begin({ image: 'image', via: 'file' });
+  download.follow({ progress: () => ({ ...NOTHING, peer: events.length * MIB }) });
+  await clock.advance(durationMs);
+  for (const event of events) downloads.observe(event);
+  download.end(failure ? { result: 'failed', ...failure } : { result: 'ok' });
+  const [record] = downloads.records();
+  if (!record) throw new TypeError('a fetch that ended makes a record');
+  return record;
+}
+
+test('of several peers the slow one is named', async () => {
+  const slow = Array.from({ length: 9 }, (_, i) => received('12D3slow', i * 1000, i * 1000 + 1000));
+  const quick = Array.from({ length: 90 }, (_, i) => received('12D3quick', i * 100, i * 100 + 2));
+  const notified = explainDownload(await recordOf([...slow, ...quick], 9000), place);
+  expect(notified.cause).toBe('slow host 12D3slow');
+  expect(notified.waits.reduce((sum, { ms }) => sum + ms, 0)).toBeCloseTo(9000, 0);
+  expect(notified.timeline.at(-1)?.toMs).toBe(9000);
+});
+
+test('a running download has a cause before any of its streams has ended', async () => {
+  const clock = createVirtualClock();
+  await clock.advance(9000);
+  const causeOf = (streams: readonly StreamEvent[], streamCpu: number): string => {
+    const pressure = { since: () => [{ fromMs: 0, toMs: 9000, streamCpu, anyCpu: streamCpu, budget: 0 }] };
+    return createDownloadTable({ clock, pressure, runningStreams: () => streams }).causeSince(0, NO_BYTES);
+  };
+  const stream = received('12D3slow', 0, 9000, { outcome: 'aborted' });
+  expect(causeOf([stream], 0)).toBe('slow host 12D3slow');
+  expect(causeOf([stream], 1)).toBe('busy processors of this host');
+  expect(causeOf([], 0)).toBe('waiting for a host that can send the data');
+});
+
+test('a liar is named although it cost little', async () => {
+  const lie = received('12D3liar', 10, 30, { outcome: 'corrupt' });
+  const notified = explainDownload(await recordOf([lie, received('12D3good', 40, 4900)], 5000), place);
+  expect(notified.cause).toBe('wrong data from 12D3liar');
+  expect(notified.words.join(' ')).toContain('12D3liar sent wrong data');
+});
+
+test('a failed download has the reason that the command reported, and no reason for its duration', async () => {
+  const message = 'no host has image image. "quarry images" lists the images';
+  const notified = explainDownload(await recordOf([], 5000, { reason: 'IMAGE_NOT_FOUND', message }), place);
+  expect(notified).toMatchObject({ error: 'IMAGE_NOT_FOUND', cause: 'no host has image image' });
+  expect(notified.words.slice(0, 2)).toEqual([
+    `The download of image to ${place.node} failed after 5.00 s: ${message}.`,
+    'Time: 100 % no data arrived.',
+  ]);
+  expect(notified.words.join(' ')).not.toContain('already had');
+  const lost = { reason: 'CONTROL_LOST', message: 'the client closed the connection' };
+  expect(explainDownload(await recordOf([], 5000, lost), place).cause).toBe('the command was stopped');
+  expect(explainDownload(await recordOf([], 5000, { reason: 'GATEWAY_STALLED' }), place).cause).toContain(
+    'GATEWAY_STALLED',
+  );
+});
+
+async function openSaved(path: string) {
+  const downloads = createDownloadTable({ clock: createVirtualClock() }, await readRecords(path, silentLogger));
+  const writer = createRecordWriter(path, () => downloads.records(), silentLogger);
+  downloads.onEnded(writer.add);
+  const download = (image: string) => downloads.begin({ image, via: 'file' }).end({ result: 'ok' });
+  return { downloads, download, close: writer.close };
+}
+
+test('records survive a restart and an incomplete line, and the size of the file is limited', async () => {
+  const path = join(directory, 'fetches.jsonl');
+  const first = await openSaved(path);
+  const summary = first.download('first');
+  await first.close();
+  const lineBytes = (await stat(path)).size;
+  await appendFile(path, '{"fetch":"torn');
+  const second = await openSaved(path);
+  expect(second.downloads.recent()).toEqual([summary]);
+  for (let i = 0; i < 30; i += 1) {
+    for (let j = 0; j < 30; j += 1) second.download(`${i} ${j}`);
+    await second.close();
+  }
+  expect(second.downloads.recent()).toHaveLength(256);
+  expect(second.downloads.recent()[0]?.image).toBe('29 29');
+  expect((await stat(path)).size).toBeLessThanOrEqual(512 * lineBytes);
+  expect((await stat(path)).mode & 0o77).toBe(0);
+  expect((await openSaved(path)).downloads.recent()).toEqual(second.downloads.recent());
+});
+
+test('a disk that takes no records costs only them', async () => {
+  const { downloads, download, close } = await openSaved(join(directory, 'missing', 'fetches.jsonl'));
+  const summary = download('one');
+  await close();
+  expect(downloads.explain(summary.fetch)).toMatchObject(summary);
+});
+
+test('wrong data from before a download is not its cause', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  downloads.observe(received('liar', 0, 10, { outcome: 'corrupt' }));
+  await clock.advance(62_000);
+  downloads.begin({ image: 'image', via: 'gateway', beganMs: 60_000 }).end({ result: 'ok' });
+  expect(downloads.records()).toMatchObject([{ peers: [], durationMs: 2000 }]);
+});
+
+test('a running download has the rate of its last seconds, and keeps its id when it ends', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  const download = downloads.begin({ image: 'image', via: 'gateway', totalBytes: 1500 });
+  expect(downloads.running()).toMatchObject([{ doneBytes: 0, totalBytes: 1500, bytesPerSecond: 0, etaMs: null }]);
+  let peer = 0;
+  download.follow({ progress: () => ({ ...NOTHING, peer, missingBytes: 1000 - peer }) });
+  for (let second = 1; second <= 9; second += 1) {
+    await clock.advance(1000);
+    peer += second <= 4 ? 10 : 100;
+    downloads.running();
+  }
+  const [running] = downloads.running();
+  expect(running).toMatchObject({ bytesBySource: { local: 500, peer: 540 }, bytesPerSecond: 100, etaMs: 4600 });
+  expect(download.end({ result: 'ok' }).fetch).toBe(running?.fetch);
+  expect(downloads.running()).toEqual([]);
+});
+
+test('a download that fails or is cancelled keeps the bytes that it has received, and has saved none', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  const totals = createDailyTotals({ clock, records: () => downloads.records(), onChange() {} });
+  downloads.onEnded(totals.addDownload);
+  for (const signal of [undefined, AbortSignal.abort()]) {
+    const running = downloads.run({ image: 'image', via: 'lazy', totalBytes: 1000, signal }, async (download) => {
+      download.follow({ progress: () => ({ ...NOTHING, seeder: 300, missingBytes: 200 }) });
+      throw new Error('no space');
+    });
+    await expect(running).rejects.toThrow('no space');
+  }
+  expect(downloads.records()).toMatchObject([{ result: 'failed', message: 'no space' }, { result: 'cancelled' }]);
+  expect(totals.today()).toMatchObject({ images: 0, failed: 1, bytesBySource: { ...NO_BYTES, seeder: 600 } });
+  expect(downloads.bytesByVia().get('lazy')).toEqual(totals.today().bytesBySource);
+});
+
+test('the totals of a host survive a crash, and cover seven days', async () => {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  const download = (totalBytes: number) =>
+    downloads.begin({ image: '', via: 'file', totalBytes }).end({ result: 'ok' });
+  let saved: string | undefined;
+  const restart = () =>
+    createDailyTotals(
+      { clock, records: () => downloads.records(), onChange() {} },
+      saved === undefined ? undefined : parseSavedTotals(saved),
+    );
+  for (let day = 1; day <= 9; day += 1) {
+    await clock.advance(DAY_MS + 1);
+    const totals = restart();
+    download(day);
+    for (const record of downloads.records().slice(-1)) totals.addDownload(record);
+    saved = JSON.stringify(totals.saved());
+  }
+  await clock.advance(1);
+  download(100); // the crash came before the totals were saved
+  const totals = restart();
+  expect(totals.today()).toMatchObject({ images: 2, bytesBySource: { local: 109 } });
+  expect(sumDays(totals.days()).bytesBySource.local).toBe(3 + 4 + 5 + 6 + 7 + 8 + 109);
+});

@@ -1,0 +1,52 @@
+// What a daemon reports of its downloads, in each of the places where an operator can look.
+import { summaryPaths } from '@quarry/console';
+import type { FetchSummary, Overview } from '@quarry/console';
+import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
+import { isDelivery } from '@quarry/download/records';
+import { expect } from 'vitest';
+import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
+import { query } from '../../../packages/daemon/src/control/control-call.ts';
+import { listFetches } from '../../../packages/daemon/src/features/explain/index.ts';
+import type { Member } from './cluster.ts';
+
+const LONG_POLL = { timeout: 60_000, interval: 100 };
+const FETCHED_BYTES = /^quarry_fetched_bytes_total\{via="(\w+)",source="(\w+)"\} (\d+)$/gm;
+
+type Counted = Pick<FetchSummary, 'via' | 'bytesBySource'>;
+
+export const bytesOf = (all: readonly Pick<Counted, 'bytesBySource'>[]): BytesBySource =>
+  sumSources(all.map(({ bytesBySource }) => bytesBySource));
+
+const bytesByVia = (all: readonly Counted[]) =>
+  new Map(
+    Array.from(
+      Map.groupBy(all, ({ via }) => via),
+      ([via, some]) => [via, bytesOf(some)],
+    ),
+  );
+
+/**
+ * Waits until no download runs, and compares `explain` with `status`, the metrics and the console. Resolves to the
+ * downloads. The daemon must have begun with an empty directory, and today.
+ */
+export async function expectSameBytesEverywhere({ client }: Member): Promise<readonly FetchSummary[]> {
+  await expect.poll(async () => (await client.call(showStatus)).activity.downloads, LONG_POLL).toEqual([]);
+  const explained = await client.call(listFetches, {});
+  const delivered = bytesOf(explained.filter(isDelivery));
+  expect((await client.call(showStatus)).today.bytesBySource, 'status').toEqual(delivered);
+
+  const measured = Array.from(
+    (await client.call(showMetrics)).matchAll(FETCHED_BYTES),
+    ([, via = '', source = '', bytes]) => ({
+      via,
+      bytesBySource: { ...NO_BYTES, [source]: Number(bytes) },
+    }),
+  );
+  expect(bytesByVia(measured), 'metrics').toEqual(bytesByVia(explained));
+
+  const listed = await client.call(query<readonly FetchSummary[]>(summaryPaths.clusterFetches));
+  expect(bytesByVia(listed), 'the list of the console').toEqual(bytesByVia(explained));
+  const overview = () => client.call(query<Overview>(summaryPaths.overview));
+  await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(delivered);
+  return explained;
+}
