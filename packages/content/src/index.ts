@@ -14,6 +14,7 @@ export type { ContentErrorCode } from './limits.ts';
 export { digestBackend, digestEquals, digestHex, digestOf, loadNativeDigest, loadPortableDigest } from './digest.ts';
 export type { DigestBackend } from './digest.ts';
 export { chunkNeeds, packMisuse } from './chunk-needs.ts';
+export * from './glance-record.ts';
 export * from './ids.ts';
 export * from './image-key.ts';
 export {

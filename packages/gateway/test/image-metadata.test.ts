@@ -61,6 +61,12 @@ describe("Glance's record of an image", () => {
     expect(parse({ base_image_ref: '../../etc/passwd' }).baseImage).toBeUndefined();
   });
 
+  test('shows a signature and an instance, however many properties a user adds', () => {
+    const others = Object.fromEntries(Array.from({ length: 2000 }, (_, index) => [`p${index}`, 'short']));
+    const record = parse({ ...others, img_signature: 'x'.repeat(500), instance_uuid: BASE, base_image_ref: BASE });
+    expect(record).toMatchObject({ isSigned: true, instance: BASE, baseImage: BASE });
+  });
+
   test.for([
     ['no JSON', '<html>'],
     ['another image', JSON.stringify({ id: BASE, status: 'active' })],

@@ -1,11 +1,10 @@
 import type { Dirent } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { extname } from 'node:path';
-import { imageRef } from '@quarry/content';
+import { imageRef, isGlanceId } from '@quarry/content';
 import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
-import { isGlanceId } from './glance-record.ts';
 import { foreignFile, openImageFile, rangeOf, readImageFile } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 

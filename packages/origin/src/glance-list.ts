@@ -1,6 +1,5 @@
-import type { ListOptions } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
-import { notARecord, parseGlanceRecord, type GlanceRecord } from './glance-record.ts';
+import { parseGlanceRecord, type GlanceRecord, type ListOptions } from '@quarry/content';
+import { notARecord } from './glance-image.ts';
 import { originDefaults, OriginError } from './options.ts';
 
 /** Returns the JSON of `/v2/images` with this query, which begins with `?`. */
@@ -80,11 +79,9 @@ async function* listPages(
     }
     const { images, next } = parsePage(json);
     for (const image of images) {
-      let record: GlanceRecord;
-      try {
-        record = parseGlanceRecord(image);
-      } catch (error) {
-        onSkipped?.({ name: 'an image has no id', reason: messageOf(error) });
+      const record = parseGlanceRecord(image);
+      if (!record) {
+        onSkipped?.({ name: 'an image has no id', reason: notARecord('the record has no id').message });
         continue;
       }
       spare.push(record.ref);

@@ -1,8 +1,9 @@
-import type { ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
+import { isGlanceId } from '@quarry/content';
+import type { GlanceRecord, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { listGlanceRecords, listPublicRecords } from './glance-list.ts';
-import { checksumIn, imageOf, isGlanceId, notARecord, parseGlanceRecord, type GlanceRecord } from './glance-record.ts';
+import { checksumIn, imageOf, recordOf } from './glance-image.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
 import { rangeOf } from './image-file.ts';
@@ -96,9 +97,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   };
   const show = async (ref: ImageRef, call: Call): Promise<GlanceRecord> => {
     checkId(ref);
-    const record = parseGlanceRecord(await getJson(`/${ref}`, `image ${ref} of Glance`, call));
-    if (record.ref !== ref) throw notARecord(`asked for ${ref}, it is that of ${record.ref}`);
-    return record;
+    return recordOf(await getJson(`/${ref}`, `image ${ref} of Glance`, call), ref);
   };
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => imageOf(await show(ref, call));
   const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>

@@ -9,9 +9,9 @@
  *
  * An image that only the policy `get_image` hides is a valid marker too. Its 404 has another text.
  */
-import { publicDomain } from '@quarry/content';
+import { isGlanceId, publicDomain } from '@quarry/content';
 import type { ImageHash, ImageRef } from '@quarry/content';
-import { isGlanceId, notARecord, parseGlanceRecord } from './glance-record.ts';
+import { recordOf } from './glance-image.ts';
 import { httpStatus, type HttpResponse } from './http-client.ts';
 import { failed, readJson } from './read-body.ts';
 
@@ -47,8 +47,7 @@ export async function findPresence(
 
   const details = await get(`/${ref}`, what);
   if (details.status === ok) {
-    const { ref: id, status, hash, domain } = parseGlanceRecord(await readJson(details, what, 'Glance'));
-    if (id !== ref) throw notARecord(`asked for ${ref}, it is that of ${id}`);
+    const { status, hash, domain } = recordOf(await readJson(details, what, 'Glance'), ref);
     if (status === 'deactivated' && domain !== publicDomain) return { kind: 'locked' };
     return status === 'deleted' || status === 'pending_delete' ? { kind: 'deleted' } : { kind: 'present', hash };
   }

@@ -11,4 +11,3 @@ export { createHttpOrigin, type HttpOriginOptions } from './http-origin.ts';
 export { authorityFileOf, readCredentials, type KeystoneCredentials } from './keystone/keystone-credentials.ts';
 export { createKeystoneTokens, type KeystoneTokens } from './keystone/keystone-tokens.ts';
 export { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
-export { isGlanceId } from './glance-record.ts';

@@ -2,7 +2,7 @@
  * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
  */
 import { join } from 'node:path';
-import { asImage, imageRef, publicDomain, refuseViewName } from '@quarry/content';
+import { asImage, imageRef, isGlanceId, publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
@@ -114,7 +114,6 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   return ways.find((found) => found.length > 0) ?? [];
 }
 
-export const UUID: RegExp = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i;
 /** Maximum number of names in one answer. A name has at most 255 characters. */
 const MAX_NAMES = 2000;
 /** Maximum age of what the seeders answered. */
@@ -160,7 +159,7 @@ export function createImageNames(deps: {
     async find(text, { signal, isLocal = false }) {
       refuseViewName(text);
       const ref = asRef(text);
-      if (UUID.test(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
+      if (isGlanceId(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
       const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
       if (!isLocal) {
         if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
@@ -224,7 +223,7 @@ type SentName = readonly [image: ImageRef, name: string, isOfUser: boolean];
 /** Parses an answer and skips invalid entries. */
 function namesIn(answer: unknown): readonly SentName[] {
   if (!Array.isArray(answer)) return [];
-  const schema = v.tuple([v.pipe(v.string(), v.regex(UUID)), v.string(), v.unknown()]);
+  const schema = v.tuple([v.pipe(v.string(), v.check(isGlanceId)), v.string(), v.unknown()]);
   const names = answer.slice(0, MAX_NAMES).filter((entry) => v.is(schema, entry));
   return names.map(([ref, name, isOfUser]) => [imageRef(ref), name, isOfUser === true]);
 }

@@ -3,7 +3,7 @@
  * domain too, and records outlast a change in Glance. So the seeders decide, and hosts ask them for the whole list. A
  * name that a client sends never leaves its host.
  */
-import { decodeImageRecord, encodeImageRecord, isGuestView, publicDomain } from '@quarry/content';
+import { decodeImageRecord, encodeImageRecord, isGlanceId, isGuestView, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, OriginImage, Signer } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode, normalName, unlessAborted, within } from '@quarry/runtime';
@@ -14,7 +14,6 @@ import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { VersionOf } from './content-versions.ts';
-import { UUID } from './image-names.ts';
 import { createVersionDates } from './version-dates.ts';
 
 export interface PublicEntry {
@@ -98,7 +97,7 @@ export function createPublicList(
     const missed = (error: unknown): void => logger.debug('a seeder sent no public images', { code: errorCode(error) });
     await Promise.all(findSeeders().map((seeder) => ask(seeder).catch(missed)));
     const refs = new Set(listed.map(({ record }) => record.ref));
-    const files = entries.filter(({ record: { ref } }) => !UUID.test(ref) && !refs.has(ref));
+    const files = entries.filter(({ record: { ref } }) => !isGlanceId(ref) && !refs.has(ref));
     const kept = files.filter((file) => !complete.has(file.seeder) && clock.now() - file.listedMs < KEEP_FILES_MS);
     entries = withDates([...listed, ...kept]);
     return complete.size > 0;
@@ -117,7 +116,7 @@ export function createPublicList(
 function selectPublic(text: string, entries: readonly PublicEntry[]): PublicEntry[] {
   const byId = entries.filter(({ record }) => record.ref === text);
   const wanted = text.length > MAX_NAME_LENGTH ? undefined : normalName(text);
-  const found = byId.length > 0 || UUID.test(text) ? byId : entries.filter(({ name }) => name === wanted);
+  const found = byId.length > 0 || isGlanceId(text) ? byId : entries.filter(({ name }) => name === wanted);
   const oldestFirst = found.toSorted((a, b) => a.record.publishedAtMs - b.record.publishedAtMs);
   return [...new Map(oldestFirst.map((entry) => [entry.record.ref, entry])).values()];
 }

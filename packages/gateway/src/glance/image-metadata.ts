@@ -1,5 +1,4 @@
-import { domain, imageRef, parseGlanceHash, publicDomain } from '@quarry/content';
-import type { Domain, ImageHash, ImageRef } from '@quarry/content';
+import { parseGlanceRecord, type ImageHash, type ImageRef } from '@quarry/content';
 import { errorCode, withShortStrings } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import { endToEndHeaders, type RawHeaders } from '../headers.ts';
@@ -57,36 +56,20 @@ const TRANSFER_HEADERS = [
 
 /** @throws GatewayError GATEWAY_BAD_ANSWER where it is no record of the image `ref` */
 export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
-  let record: Readonly<Record<string, unknown>>;
+  let value: unknown;
   try {
-    record = Object(JSON.parse(json)) as Readonly<Record<string, unknown>>;
+    value = JSON.parse(json);
   } catch (cause) {
     throw notARecord(ref, `it is not JSON (${errorCode(cause) ?? 'syntax'})`);
   }
-  const text = (name: string): string | undefined => {
-    const value = record[name];
-    return typeof value === 'string' && value !== '' ? value : undefined;
-  };
-  const { size } = record;
-  const status = text('status');
-  if (text('id') !== ref) throw notARecord(ref, 'it has a different id');
-  if (status === undefined) throw notARecord(ref, 'it has no status');
-  return {
-    ref,
-    domain: domainOf(ref, text('visibility'), text('owner')),
-    baseImage: baseImageOf(text('base_image_ref')),
-    instance: text('instance_uuid'),
-    status,
-    name: text('name') ?? ref,
-    tags: Array.isArray(record.tags) ? record.tags.filter((tag) => typeof tag === 'string') : [],
-    isOfUser: text('visibility') !== 'public',
-    imageBytes: typeof size === 'number' && Number.isSafeInteger(size) && size >= 0 ? size : undefined,
-    hash: parseGlanceHash(text('os_hash_algo'), text('os_hash_value')),
-    diskFormat: text('disk_format'),
-    createdAtMs: Date.parse(text('created_at') ?? '') || undefined,
-    isSigned: text('img_signature') !== undefined,
-    checksum: /^[0-9a-f]{32}$/.exec(text('checksum')?.toLowerCase() ?? '')?.[0],
-  };
+  const record = parseGlanceRecord(value);
+  if (record?.ref !== ref) throw notARecord(ref, 'it has a different id');
+  const { domain, status, name, tags, isOfUser, imageBytes, hash, checksum } = record;
+  if (status === 'unknown') throw notARecord(ref, 'it has no status');
+  if (domain === undefined) throw notARecord(ref, 'its owner is not a project id');
+  const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
+  const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
+  return { ref, domain, status, name, tags, isOfUser, imageBytes, hash, checksum, ...forNova };
 }
 
 /** Whether two images have the same bytes, whatever they are called. */
@@ -102,21 +85,6 @@ export function isSameContent(one: GlanceImage, other: GlanceImage): boolean {
 export function boundImage(metadata: GlanceMetadata): GlanceImage | undefined {
   const { status: _, checksum: __, imageBytes, hash, ...image } = metadata;
   return imageBytes === undefined || hash === undefined ? undefined : { ...image, imageBytes, hash };
-}
-
-/** Everyone who may see an image may share its chunks. */
-function domainOf(ref: ImageRef, visibility: string | undefined, owner: string | undefined): Domain {
-  if (visibility === 'public' || visibility === 'community') return publicDomain;
-  try {
-    return domain(`project:${owner ?? 'unowned'}`);
-  } catch {
-    throw notARecord(ref, 'its owner is not a project id');
-  }
-}
-
-/** The owner of the image sets this property, so it may contain anything. */
-function baseImageOf(text: string | undefined): ImageRef | undefined {
-  return text !== undefined && /^[0-9a-f-]{36}$/.test(text) ? imageRef(text) : undefined;
 }
 
 function notARecord(ref: ImageRef, why: string): GatewayError {

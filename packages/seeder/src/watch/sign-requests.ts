@@ -3,10 +3,10 @@
  * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
  * that an image which Glance hides from the seeder is refused for any key.
  */
-import { imageLocator, isOfImage } from '@quarry/content';
+import { imageLocator, isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
-import { isGlanceId, type GlanceOrigin } from '@quarry/origin';
+import type { GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
 import { isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';

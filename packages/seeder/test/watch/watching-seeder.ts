@@ -5,7 +5,7 @@ import { removeImage } from '@quarry/image';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import { CodedError, createRateLimit, type Clock } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
-import { parseGlanceRecord } from '../../../origin/src/glance-record.ts';
+import { recordOf } from '../../../origin/src/glance-image.ts';
 import { glanceId, glanceRecord } from '../../../origin/test/support/glance-like.ts';
 import { createWatchTable, defaultPolicy, emptyState, type HourSpan, type WatchPolicy } from '../../src/index.ts';
 import type { WatchState } from '../../src/index.ts';
@@ -85,7 +85,7 @@ function createGlance() {
   const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
   const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
     if (!isShown(ref)) throw new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404');
-    const record = parseGlanceRecord(records.get(ref));
+    const record = recordOf(records.get(ref), ref);
     const image = { ...(await files.describe(ref)), domain: record.domain };
     return { record, image: record.status === 'active' ? image : undefined };
   };
@@ -104,7 +104,7 @@ function createGlance() {
     },
     async presenceOf(ref) {
       if (!isShown(ref)) return { kind: hidden.has(ref) ? 'hidden' : 'deleted' };
-      const { status, hash, visibility } = parseGlanceRecord(records.get(ref));
+      const { status, hash, visibility } = recordOf(records.get(ref), ref);
       return status === 'deactivated' && visibility !== 'public' ? { kind: 'locked' } : { kind: 'present', hash };
     },
     async *listRecords() {
@@ -125,7 +125,7 @@ function createGlance() {
       const record = { ...glanceRecord(ref, bytes), name: 'disk', visibility: 'private', owner: 'red', ...fields };
       files.put(ref, bytes);
       records.set(ref, record);
-      return { ref, imageBytes: bytes.length, hash: parseGlanceRecord(record).hash as ImageKey['hash'] };
+      return { ref, imageBytes: bytes.length, hash: recordOf(record, ref).hash as ImageKey['hash'] };
     },
     change: (ref: ImageRef, fields: Record<string, unknown>) =>
       void records.set(ref, { ...records.get(ref), ...fields }),
