@@ -2,10 +2,9 @@ import { once } from 'node:events';
 import { connect, isIP } from 'node:net';
 import { multiaddr } from '@multiformats/multiaddr';
 import type { Multiaddr } from '@multiformats/multiaddr';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, resolveName } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { hostOfAddress } from './addresses.ts';
-import { resolveName } from './names.ts';
 
 /** Delay before the next address is tried too (RFC 8305). */
 const STAGGER_MS = 100;

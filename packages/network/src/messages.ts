@@ -4,5 +4,4 @@ export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
 export { withDeadline, within } from './deadlines.ts';
-export { resolveName } from './names.ts';
 export { createRequestLimit } from './peer-limits.ts';

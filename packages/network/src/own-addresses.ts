@@ -1,12 +1,11 @@
 /** Which of its addresses a host gives to others. A hypervisor may have hundreds, and most of them lead nowhere. */
 import { createSocket } from 'node:dgram';
-import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { isIP } from 'node:net';
 import type { Socket } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
 import type { Libp2p, Listener } from '@libp2p/interface';
-import { setRecent } from '@quarry/runtime';
+import { resolveName, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { within } from './deadlines.ts';
 
@@ -91,7 +90,7 @@ export async function addressesForNewHosts(
 ): Promise<string[]> {
   const resolve = async (name: string): Promise<string[]> => {
     // A name without an address gives no hint.
-    const found = await within(clock, LOOKUP_MS, lookup(name, { all: true })).catch(() => undefined);
+    const found = await within(clock, LOOKUP_MS, resolveName(name, { isConfigured: true })).catch(() => undefined);
     return (found ?? []).map(({ address }) => address);
   };
   const name = hostname();

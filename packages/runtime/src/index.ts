@@ -47,6 +47,7 @@ export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
 export { TurnQueue } from './turn-queue.ts';
 export { exists, readSaved, replaceFile } from './replace-file.ts';
+export { createLookup, resolveName } from './resolve-name.ts';
 export { requestOverHttp, loadUndici } from './request-over-http.ts';
 export { readOverHttp } from './read-over-http.ts';
 export type { DataAnswer, DataRequest } from './read-over-http.ts';

@@ -5,6 +5,7 @@ import { isIP, type LookupFunction } from 'node:net';
 import type { ConnectionOptions } from 'node:tls';
 import {
   requestOverHttp,
+  createLookup,
   createStallWatch,
   errorCode,
   readOverHttp,
@@ -15,7 +16,6 @@ import type { DataRequest } from '@quarry/runtime';
 import { GatewayError, type GatewayErrorCode } from '../gateway-error.ts';
 import { endToEndHeaders, findHeader, type RawHeaders } from '../headers.ts';
 import type { GatewayNumbers } from '../options.ts';
-import { createLookup } from './lookup.ts';
 import { sendBody } from './send-body.ts';
 import type { UpstreamAnswer, UpstreamRequest } from './upstream-messages.ts';
 

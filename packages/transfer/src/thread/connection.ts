@@ -5,7 +5,7 @@ import type { ConnectionOptions, SecureContext } from 'node:tls';
 import { callbackify } from 'node:util';
 import type { MessagePort } from 'node:worker_threads';
 import type { PeerId } from '@quarry/content';
-import { resolveName } from '@quarry/network/messages';
+import { resolveName } from '@quarry/runtime';
 import type { Endpoint } from '../data-addresses.ts';
 import { portStream } from '../port-stream.ts';
 import { KEEP_ALIVE_MS } from './data-port.ts';

@@ -1,7 +1,6 @@
-import { lookup } from 'node:dns/promises';
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
-import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
+import { counted, errorCode, formatBytes, formatDuration, resolveName } from '@quarry/runtime';
 import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, durationOption } from '../../cli/cli-error.ts';
@@ -104,7 +103,7 @@ async function lookUp(names: readonly string[], { members }: PlanFacts): Promise
       // An unknown name has no address here. Nodes may still announce the name.
       const addresses = members.some(({ peer }) => peer === name)
         ? []
-        : await lookup(name, { all: true }).catch(() => []);
+        : await resolveName(name, { isConfigured: true }).catch(() => []);
       return { name, addresses: addresses.map(({ address }) => address) };
     }),
   );
