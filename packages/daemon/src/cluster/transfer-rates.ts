@@ -38,7 +38,8 @@ export function createRateRing<Name extends string>(
         for (let ago = Math.min(passed, seconds) - 1; ago >= 0; ago -= 1) ring[(second - 1 - ago) % seconds] = each;
       }
       known = Math.min(seconds, known + passed);
-      [last, lastSecond] = [next, second];
+      last = next;
+      lastSecond = second;
     }
     cancel = clock.after((second + 1) * SAMPLE_MS - clock.now(), sample);
   };

@@ -3,7 +3,7 @@ import process from 'node:process';
 import type { DownloadEnd } from '@quarry/content';
 import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool } from '@quarry/gateway';
-import type { GatewayObserver, ImageService, PreparedDisks, PublicImages, Spool } from '@quarry/gateway';
+import type { Gateway, GatewayObserver, ImageService, PreparedDisks, PublicImages, Spool } from '@quarry/gateway';
 import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
@@ -67,12 +67,15 @@ export async function openGateway(
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
   const late = Promise.withResolvers<never>();
   late.promise.catch(() => {}); // no request may wait
-  let [hasBegun, isLate] = [false, false];
+  let hasBegun = false;
+  let isLate = false;
   const whenStarted = async (abortOptions: AbortOptions): Promise<GatewayParts> => {
     if (hasBegun) return await node.promise;
     if (isLate) return await late.promise;
     return await unlessAborted(Promise.race([node.promise, late.promise]), abortOptions);
   };
+  // Some work goes on without the node. `startDaemon` reports why that did not start.
+  const partsIfStarted = (abortOptions: AbortOptions) => whenStarted(abortOptions).catch(() => undefined);
   const stopWaiting = (): void => {
     isLate = !hasBegun;
     late.reject(new Error('Quarry has not started yet'));
@@ -108,7 +111,7 @@ export async function openGateway(
         ingest: async (image, bytes, options) => (await whenStarted(options)).images.ingest(image, bytes, options),
         forget: async (image) => (await whenStarted({})).images.forget(image),
         async *limit(bytes, abortOptions) {
-          const parts = await whenStarted(abortOptions).catch(() => undefined);
+          const parts = await partsIfStarted(abortOptions);
           if (parts) return yield* parts.images.limit(bytes, abortOptions);
           // A node that does not start cannot ask the tracker for its share, and Nova cannot wait for it.
           for await (const block of bytes) {
@@ -127,29 +130,20 @@ export async function openGateway(
           // A snapshot waits for the node, which has to look for a disk that an earlier unshelve has left.
           // With base files every image waits: the previous daemon may have replaced Nova's download.
           const mayWait = hasBegun || image.instance !== undefined || hasBaseFiles;
-          const parts = mayWait ? await whenStarted(options).catch(() => undefined) : undefined;
+          const parts = mayWait ? await partsIfStarted(options) : undefined;
           return await parts?.preparedDisks?.plan(image, options);
         },
       },
     },
-    { glance: glance === '' ? undefined : { url: glance, ...(caFile === '' ? {} : { caFile }) }, stallMs },
+    { glance: glance === '' ? undefined : { url: glance, ...(caFile !== '' && { caFile }) }, stallMs },
   );
-  const configured = parseHostAndPort(listen) ?? { host: '', port: 0 };
-  const at = await gateway.listen(fd === undefined ? configured : { fd });
-  logger.info('the gateway listens', { ...at, glance, isInherited: fd !== undefined });
-  if (fd !== undefined && listen !== '' && (at.host !== configured.host || at.port !== configured.port))
-    await gateway.listen(configured).then(
-      () => logger.info('the gateway listens', { ...configured, glance, isInherited: false }),
-      (error: unknown) =>
-        logger.warn('cannot listen on gateway.listen. The gateway listens only on the socket that systemd provides', {
-          error,
-        }),
-    );
+  await listenForNova(gateway, { listen, glance, fd }, logger);
   return {
     stopWaiting,
     begin(parts, lifecycle) {
       cancelWait();
-      [hasBegun, isLate] = [true, false];
+      hasBegun = true;
+      isLate = false;
       lifecycle.onClose('the gateway', () => gateway.close({ graceMs: drainMs }));
       observer = createGatewayObserver({ ...parts, logger });
       for (const notify of earlyEvents.splice(0)) notify(observer);
@@ -162,6 +156,25 @@ export async function openGateway(
       await gateway.close({ graceMs: 0 });
     },
   };
+}
+
+/** Listens on the socket `fd` that systemd provides, and on the configured address if that is another one. */
+async function listenForNova(
+  gateway: Gateway,
+  { listen, glance, fd }: { readonly listen: string; readonly glance: string; readonly fd: number | undefined },
+  logger: Logger,
+): Promise<void> {
+  const configured = parseHostAndPort(listen) ?? { host: '', port: 0 };
+  const at = await gateway.listen(fd === undefined ? configured : { fd });
+  logger.info('the gateway listens', { ...at, glance, isInherited: fd !== undefined });
+  if (fd !== undefined && listen !== '' && (at.host !== configured.host || at.port !== configured.port))
+    await gateway.listen(configured).then(
+      () => logger.info('the gateway listens', { ...configured, glance, isInherited: false }),
+      (error: unknown) =>
+        logger.warn('cannot listen on gateway.listen. The gateway listens only on the socket that systemd provides', {
+          error,
+        }),
+    );
 }
 
 /** Maximum number of error codes in a label. Each is a time series. */

@@ -94,10 +94,12 @@ export function createImageLifecycle(
     const isWholeImage = deleted.length === records.length;
     if (isWholeImage) sweeps.forget(image);
     await pins.endWith(deleted, { isWholeImage });
-    let [packs, bytes] = [0, 0];
+    let packs = 0;
+    let bytes = 0;
     for (const one of new Set(deleted.map((record) => record.ref))) {
       const removed = await removeImage({ store, catalog }, one, { which: goes });
-      [packs, bytes] = [packs + removed.packs.length, bytes + removed.bytes];
+      packs += removed.packs.length;
+      bytes += removed.bytes;
     }
     metrics.count('quarry_images_forgotten_total', 1, { why });
     logger.info('image forgotten', { image: ref, why, packs, bytes });
@@ -116,8 +118,10 @@ export function createImageLifecycle(
       const ref = imageRef(image);
       const here = usableRecords(await catalog.findRecords(ref, { signal }), deps.trust, { ref });
       // A private image is only found with its size and hash.
-      const described =
-        here.length > 0 ? undefined : await deps.glance?.describe(ref, { signal }).catch(() => undefined);
+      const logMiss = (error: unknown): undefined => {
+        logger.debug('Glance does not describe an image', { image, error });
+      };
+      const described = here.length > 0 ? undefined : await deps.glance?.describe(ref, { signal }).catch(logMiss);
       const records =
         here.length > 0 ? here : await swarm.findRecords(ref, { signal, ...described, domain: undefined });
       for (const record of usableRecords(records, deps.trust, { ref })) {

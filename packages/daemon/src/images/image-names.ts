@@ -37,7 +37,8 @@ type ImageLabel = readonly [image: string, name: string, tags: readonly string[]
 const MAX_IMAGES = 65_536;
 
 export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange: () => void = () => {}): ImageLabels {
-  const [ofOperators, ofUsers] = [new Map<string, Labels>(), new Map<string, Labels>()];
+  const ofOperators = new Map<string, Labels>();
+  const ofUsers = new Map<string, Labels>();
   const find = (ref: string): Labels | undefined => ofOperators.get(ref) ?? ofUsers.get(ref);
   const put = (ref: string, { name, tags, isOfUser }: Labels): void => {
     ofOperators.delete(ref);
@@ -187,7 +188,7 @@ function asRef(text: string): ImageRef | undefined {
   try {
     return imageRef(text);
   } catch {
-    return undefined;
+    return undefined; // the text can still be a name
   }
 }
 
@@ -202,7 +203,7 @@ export async function nameInOrigin(
     image: ref,
     name,
     imageBytes,
-  })).catch(() => []);
+  })).catch(() => []); // the origin reports its error when the caller opens `text`
   const found = matchImages(
     text,
     files.filter(({ name }) => isSameName(name, text)),

@@ -112,7 +112,8 @@ export async function affectedImages(
 }
 
 async function presentPackBytes(store: AffectedDeps['store'], pack: PackId): Promise<number> {
-  const [descriptor, present] = [await store.findPack(pack), store.present(pack)];
+  const descriptor = await store.findPack(pack);
+  const present = store.present(pack);
   if (!descriptor || !present) return 0;
   if (countChunks(present) === descriptor.chunkCount) return packBytes(descriptor);
   return Array.from(chunksOf(present), (chunk) => chunkLength(descriptor, chunk)).reduce(add, 0);

@@ -96,7 +96,7 @@ export function createStoreBudget(
     },
     /** Whether the disk has room for the start of an image, if the store evicts others. True if that is unknown. */
     async hasRoom(imageBytes: number): Promise<boolean> {
-      const room = await deps.readRoom().catch(() => undefined);
+      const room = await deps.readRoom().catch(() => undefined); // `keep` reports a disk that does not answer
       const maxBytes = Math.min(imageBytes, MIN_ROOM_BYTES);
       return !room || allowedBytes(store.usage().storedBytes, room, { ...limits, maxBytes }) >= maxBytes;
     },

@@ -46,7 +46,8 @@ const WINDOW_MS = 30_000;
  * rates, since each wake-up costs an idle node CPU time.
  */
 export function createLoopWatch({ clock }: { readonly clock: Clock }) {
-  let [worstMs, worstBeforeMs] = [0, 0];
+  let worstMs = 0;
+  let worstBeforeMs = 0;
   let windowEndsMs = clock.now() + WINDOW_MS;
   let cancel = (): void => {};
   const sample = (): void => {
@@ -80,7 +81,7 @@ async function setProcessMetrics(metrics: Metrics): Promise<void> {
   metrics.set('process_start_time_seconds', performance.timeOrigin / 1000);
   metrics.set('quarry_heap_used_bytes', heapUsed);
   metrics.set('quarry_event_loop_busy_seconds_total', performance.eventLoopUtilization().active / 1000);
-  const open = await readdir('/proc/self/fd').catch(() => undefined);
+  const open = await readdir('/proc/self/fd').catch(() => undefined); // not Linux, or no descriptor is free
   if (open) metrics.set('process_open_fds', open.length - 1); // without the directory that is being read
   const maxFds = openFileLimit();
   if (maxFds !== undefined) metrics.set('process_max_fds', maxFds);

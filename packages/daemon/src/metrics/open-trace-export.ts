@@ -46,6 +46,7 @@ export async function openTraceExport(
       logger.warn('the trace collector does not accept data', { collector, error: error?.message });
     },
   });
-  lifecycle.onClose('traces', () => Promise.race([traces.close().catch(() => {}), clock.sleep(CLOSE_WITHIN_MS)]));
+  const logLoss = (error: unknown): void => logger.debug('cannot send the last traces', { error });
+  lifecycle.onClose('traces', () => Promise.race([traces.close().catch(logLoss), clock.sleep(CLOSE_WITHIN_MS)]));
   return traces;
 }

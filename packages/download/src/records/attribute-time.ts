@@ -61,10 +61,12 @@ export function attributeTime(
   const lastMs = streams.reduce((most, { endedAtMs }) => Math.max(most, endedAtMs), -Infinity);
   const gapCause = (atMs: number): Cause => {
     if (facts.isDirect && (streams.length === 0 || atMs >= firstMs)) return 'origin';
-    return atMs >= lastMs ? 'assembling' : atMs < firstMs ? 'connecting' : 'nobody';
+    if (atMs >= lastMs) return 'assembling';
+    return atMs < firstMs ? 'connecting' : 'nobody';
   };
   for (let slice = 0; slice < SLICES && widthMs > 0; slice += 1) {
-    const [fromMs, toMs] = [beganMs + slice * widthMs, beganMs + (slice + 1) * widthMs];
+    const fromMs = beganMs + slice * widthMs;
+    const toMs = beganMs + (slice + 1) * widthMs;
     const { linkBytesPerSecond: link, pressure } = facts;
     const { spent, bytes } = attributeSlice(streams, { fromMs, toMs, gapCause, link, pressure });
     for (const cause of causes) waits[cause] += spent[cause];
@@ -106,7 +108,9 @@ function attributeSlice(
     .sort((a, b) => a.from - b.from);
   const spent = nothing();
   const weights = nothing();
-  let [coveredMs, busyMs, bytes] = [fromMs, 0, 0];
+  let coveredMs = fromMs;
+  let busyMs = 0;
+  let bytes = 0;
   for (const { stream, from, to } of running) {
     if (from > coveredMs) spent[gapCause(coveredMs)] += from - coveredMs;
     busyMs += Math.max(0, to - Math.max(from, coveredMs));

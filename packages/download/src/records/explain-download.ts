@@ -17,6 +17,8 @@ const QUICK_BYTES_PER_SECOND = 100e6;
 const SLOW_DISK_BYTES_PER_SECOND = 50e6;
 /** A peer that causes at least this part of the waiting for peers is named as the slow one. */
 const ONE_PEER = 0.6;
+/** A cause that took less than this part of the time is left out of the words. */
+const MIN_LISTED_PART = 0.05;
 
 export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
   return {
@@ -182,38 +184,38 @@ function causeText(record: DownloadRecord, cause: Cause): string {
   }
 }
 
-function wordsFor(record: DownloadRecord, { node }: DownloadPlace): string[] {
-  const { durationMs, image, streams, beside, waits } = record;
-  const isOk = isSuccess(record);
-  const time = timeText(durationMs);
+function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
+  const { durationMs, streams, beside, waits } = record;
+  const { local, peer, seeder, origin } = record.bytesBySource;
+  const words = [headline(record, place)];
+  if (isSuccess(record) || bytesOf(record) > 0)
+    words.push(
+      `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
+    );
   const longest = Object.entries(waits)
     .sort((a, b) => b[1] - a[1])
-    .filter(([, ms]) => ms >= durationMs / 20)
+    .filter(([, ms]) => ms >= MIN_LISTED_PART * durationMs)
     .map(([name, ms]) => `${Math.round((100 * ms) / Math.max(1, durationMs))} % ${causeText(record, name as Cause)}`);
-  const { local, peer, seeder, origin } = record.bytesBySource;
+  if (longest.length > 0) words.push(`Time: ${longest.join('; ')}.`);
   const liar = liarOf(record);
+  if (liar)
+    words.push(`${liar.peer} sent wrong data. Other hosts sent it again. Check the disk and the memory of that host.`);
+  if (isSuccess(record) && streams === 0 && peer + seeder === 0)
+    words.push(origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.');
   const why = whyNotShared(record);
-  return [
-    isOk
-      ? `${image} (${formatBytes(bytesOf(record))}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`
-      : `The download of ${image} to ${node} failed after ${time}: ${failureText(record).replace(/\.$/, '')}.`,
-    ...(isOk || bytesOf(record) > 0
-      ? [
-          `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
-        ]
-      : []),
-    ...(longest.length > 0 ? [`Time: ${longest.join('; ')}.`] : []),
-    ...(liar
-      ? [`${liar.peer} sent wrong data. Other hosts sent it again. Check the disk and the memory of that host.`]
-      : []),
-    ...(isOk && streams === 0 && peer + seeder === 0
-      ? [origin > 0 ? 'The whole image was read from Glance.' : 'This host already had the whole image.']
-      : []),
-    ...(why ? [`Nothing was saved, because ${why}.`] : []),
-    ...(beside > 0
-      ? [`${counted(beside, 'other download')} ended on this host in this time. The reasons include theirs.`]
-      : []),
-  ];
+  if (why) words.push(`Nothing was saved, because ${why}.`);
+  if (beside > 0)
+    words.push(`${counted(beside, 'other download')} ended on this host in this time. The reasons include theirs.`);
+  return words;
+}
+
+function headline(record: DownloadRecord, { node }: DownloadPlace): string {
+  const { image } = record;
+  const time = timeText(record.durationMs);
+  if (!isSuccess(record))
+    return `The download of ${image} to ${node} failed after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
+  const size = formatBytes(bytesOf(record));
+  return `${image} (${size}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`;
 }
 
 function timeText(ms: number): string {

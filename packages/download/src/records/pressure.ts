@@ -51,7 +51,8 @@ function rampOf(value: number, [none, whole]: Ramp): number {
 /** Pure. Ignores threads that only one of the samples has. */
 export function pressureBetween(before: PressureSample, after: PressureSample, fromMs: number, toMs: number): Pressure {
   const ms = toMs - fromMs;
-  let [streamCpu, anyCpu] = [0, 0];
+  let streamCpu = 0;
+  let anyCpu = 0;
   for (const [id, thread] of after.threads) {
     const earlier = before.threads.get(id);
     if (!earlier) continue;

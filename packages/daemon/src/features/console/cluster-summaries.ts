@@ -85,7 +85,7 @@ export function createClusterSummaries(
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>
           swarm.requestReport(tracker.peer, 'console', { name }, options),
-        ).catch(() => {})
+        ).catch((error: unknown) => node.logger.debug('the tracker sent no summary for the console', { error }))
       : undefined;
     return (answer as ClusterSummaries[typeof name] | undefined) ?? summaries[name]();
   };

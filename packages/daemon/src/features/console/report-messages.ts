@@ -67,7 +67,9 @@ function nullable<T>(type: FieldType<T>): FieldType<T | null> {
   };
 }
 
-const [amount, word, sentence] = [pb.uint(), shortText(128), shortText(400)];
+const amount = pb.uint();
+const word = shortText(128);
+const sentence = shortText(400);
 
 const sources = pb.message<BytesBySource>('BytesBySource', {
   local: [1, amount],

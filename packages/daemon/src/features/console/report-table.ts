@@ -72,7 +72,9 @@ export function createReportTable(clock: Clock, saved: readonly SavedHost[]): Re
   };
   return {
     handle({ peer, host, zone, role }, report) {
-      const [known, nowMs, seenAtMs] = [hosts.get(peer), clock.now(), clock.wallMs()];
+      const known = hosts.get(peer);
+      const nowMs = clock.now();
+      const seenAtMs = clock.wallMs();
       const spentUntilMs = Math.max(known?.spentUntilMs ?? -Infinity, nowMs - BURST_MS);
       const costMs =
         report.traffic.reduce((sum, one) => sum + one.sentBytes + one.deliveredBytes, 0) / MAX_BYTES_PER_MS;

@@ -34,7 +34,10 @@ export function startReporter(deps: ReporterDeps): () => void {
   let cancel = (): void => {};
   let trackerHost: Member | undefined;
   const send = client.open(reportChannel, {
-    onConnect: () => void ([notified, trackerHost] = [undefined, undefined]),
+    onConnect() {
+      notified = undefined;
+      trackerHost = undefined;
+    },
     onNotice({ days }) {
       const tracker = client.current();
       trackerHost = tracker?.isTrusted ? client.members().get(tracker.peer) : undefined;
@@ -44,7 +47,8 @@ export function startReporter(deps: ReporterDeps): () => void {
   });
   const report = (): void => {
     const traffic = meter.sample();
-    const [progress, days] = [meter.progress(), deps.days()];
+    const progress = meter.progress();
+    const days = deps.days();
     const isBusy = traffic.length > 0 || days !== notified?.days || (progress?.idleMs ?? Infinity) <= 2 * SECOND_MS;
     idleSeconds = isBusy ? 0 : idleSeconds + 1;
     if (idleSeconds > IDLE_SECONDS && idleSeconds % IDLE_SECONDS !== 0) return;

@@ -95,7 +95,8 @@ function addCommands(cli: Cli): void {
     .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
   cli.run(command, async ({ send, print }, _, [what = '']) => {
     const at = what.lastIndexOf('@');
-    const [name, host] = at < 0 ? [what, ''] : [what.slice(0, at), what.slice(at + 1)];
+    const name = at < 0 ? what : what.slice(0, at);
+    const host = what.slice(name.length + 1);
     if (name !== '') {
       const explanation = await send(explainFetch, { rest: name, host });
       const { image } = explanation;
