@@ -15,8 +15,8 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { chromium } from 'playwright-core';
-import { summaryPaths } from '../packages/console/src/index.ts';
-import type { Overview } from '../packages/console/src/index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { Overview } from '@quarry/summaries';
 import { CHROMIUM_LAUNCH } from '../test/browser/chromium-launch.ts';
 
 const root = join(import.meta.dirname, '..');

@@ -1,5 +1,5 @@
-import { summaryPaths } from '@quarry/console';
-import type { SessionSummary } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { SessionSummary } from '@quarry/summaries';
 import { query, routeOf, work } from '../../packages/daemon/src/control/control-call.ts';
 import type { ControlRoute } from '../../packages/daemon/src/control/control-call.ts';
 import {

@@ -1,6 +1,6 @@
 // Each kind of download, alone and at the same time as others, with real daemons.
 import { join } from 'node:path';
-import { summaryPaths, type Overview } from '@quarry/console';
+import { summaryPaths, type Overview } from '@quarry/summaries';
 import { receivedOf, totalOf } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';

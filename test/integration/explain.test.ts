@@ -2,7 +2,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import type { FetchExplanation, FetchSummary } from '@quarry/console';
+import type { FetchExplanation, FetchSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';

@@ -5,7 +5,7 @@ import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';

@@ -3,7 +3,7 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import type { AuditEntry } from '@quarry/console';
+import type { AuditEntry } from '@quarry/summaries';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';

@@ -1,8 +1,8 @@
 // The first page of the console, from real daemons with default settings.
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { summaryPaths } from '@quarry/console';
-import type { ClusterSummary, FetchSummary, Overview } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { ClusterSummary, FetchSummary, Overview } from '@quarry/summaries';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';

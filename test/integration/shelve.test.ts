@@ -1,6 +1,6 @@
 // One host shelves an instance of a compressed image, and another host unshelves it.
 import { join } from 'node:path';
-import type { FetchSummary } from '@quarry/console';
+import type { FetchSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';

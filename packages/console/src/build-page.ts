@@ -56,6 +56,7 @@ async function compile(main: string): Promise<readonly PageFile[]> {
       bundle: true,
       format: 'esm',
       platform: 'browser',
+      conditions: ['source'],
       target: ['chrome120', 'firefox121', 'safari17'],
       jsx: 'automatic',
       jsxImportSource: 'preact',

@@ -1,5 +1,5 @@
 /** The report of a storm: one HTML file with the components of the console's first page. */
-import type { HostProgress, Savings, OriginTraffic } from './index.ts';
+import type { HostProgress, Savings, OriginTraffic } from '@quarry/summaries';
 
 export interface StormReport {
   readonly title: string;

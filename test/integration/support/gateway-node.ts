@@ -1,4 +1,4 @@
-import type { ImageListing } from '@quarry/console';
+import type { ImageListing } from '@quarry/summaries';
 import { systemClock } from '@quarry/runtime';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import type { Cluster, Member } from './cluster.ts';

@@ -1,6 +1,6 @@
 // What a daemon reports of its downloads, in each of the places where an operator can look.
-import { summaryPaths } from '@quarry/console';
-import type { FetchSummary, Overview } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { FetchSummary, Overview } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
 import { isDelivery } from '@quarry/download/records';
 import { expect } from 'vitest';

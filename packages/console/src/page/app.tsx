@@ -1,7 +1,7 @@
 import type { ComponentType, VNode } from 'preact';
 import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { summaryPaths } from '../index.ts';
-import type { SessionSummary } from '../index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { SessionSummary } from '@quarry/summaries';
 import type { ApiClient, ApiError, TokenStorage } from './api-client.ts';
 import { AuditSection } from './audit-section.tsx';
 import type { PageClock } from './browser-clock.ts';

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import type { AuditEntry, Caller } from '../index.ts';
+import type { AuditEntry, Caller } from '@quarry/summaries';
 import { formatDateTime } from './format.ts';
 import { ReadOnly, QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';

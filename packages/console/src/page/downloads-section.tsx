@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { summaryPaths } from '../index.ts';
-import type { FetchExplanation, FetchSummary, TransferSummary, WithHost } from '../index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { FetchExplanation, FetchSummary, TransferSummary, WithHost } from '@quarry/summaries';
 import {
   formatBytes,
   formatDateTime,

@@ -1,5 +1,5 @@
 /** The order of the hosts in a storm, and their progress in words. */
-import type { BytesBySource, HostProgress, Savings } from '../index.ts';
+import type { BytesBySource, HostProgress, Savings } from '@quarry/summaries';
 import { counted, formatElapsed, formatPercent, withShortPeers } from './format.ts';
 
 export const SOURCES: readonly { readonly source: keyof BytesBySource; readonly name: string }[] = [

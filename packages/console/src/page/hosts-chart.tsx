@@ -1,6 +1,6 @@
 import type { ChartConfiguration } from 'chart.js';
 import type { ComponentChildren, VNode } from 'preact';
-import type { HostProgress } from '../index.ts';
+import type { HostProgress } from '@quarry/summaries';
 import { Canvas, colour, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatElapsed } from './format.ts';
 import { causeText, isRunning, progressOf, SOURCES, sourcesText, stateText, sumOf } from './host-progress.ts';

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { summaryPaths } from '../index.ts';
-import type { ClusterSummary, MemberSummary } from '../index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { ClusterSummary, MemberSummary } from '@quarry/summaries';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
 import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { summaryPaths } from '../index.ts';
-import type { ImageListing } from '../index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { ImageListing } from '@quarry/summaries';
 import { formatBytes } from './format.ts';
 import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';

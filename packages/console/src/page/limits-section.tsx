@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import type { Limits } from '../index.ts';
+import type { Limits } from '@quarry/summaries';
 import { formatCount, formatRate, parseRate } from './format.ts';
 import { ReadOnly, useChange, usePage } from './page.tsx';
 

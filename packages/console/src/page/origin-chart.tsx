@@ -1,6 +1,6 @@
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
-import type { OriginTraffic } from '../index.ts';
+import type { OriginTraffic } from '@quarry/summaries';
 import { Canvas, colour, Legend } from './chart.tsx';
 import type { LegendItem } from './chart.tsx';
 import { formatRate } from './format.ts';

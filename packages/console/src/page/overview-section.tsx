@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import { summaryPaths } from '../index.ts';
-import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '../index.ts';
+import { summaryPaths } from '@quarry/summaries';
+import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
 import { counted, formatBytes, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
 import { isRunning, slowestFirst } from './host-progress.ts';

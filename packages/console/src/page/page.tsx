@@ -2,7 +2,7 @@
 import { createContext } from 'preact';
 import type { ComponentChildren, Provider, VNode } from 'preact';
 import { useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import type { SessionSummary } from '../index.ts';
+import type { SessionSummary } from '@quarry/summaries';
 import { ApiError } from './api-client.ts';
 import type { ApiClient } from './api-client.ts';
 import type { PageClock } from './browser-clock.ts';

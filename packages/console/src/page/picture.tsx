@@ -1,6 +1,6 @@
 /** The cards without a chart, for the first page of the console and for the report of a storm. */
 import type { ComponentChildren, VNode } from 'preact';
-import type { HostProgress, Savings } from '../index.ts';
+import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
 import { formatBytes, formatPercent } from './format.ts';
 import { causeText, deliveredBytes, isRunning, savedBytes, stateText } from './host-progress.ts';

@@ -1,5 +1,5 @@
 /** Decides whether the store is the bottleneck. */
-import type { HostProgress, OriginTraffic } from '../index.ts';
+import type { HostProgress, OriginTraffic } from '@quarry/summaries';
 import { counted, formatCount, formatPercent, formatRate } from './format.ts';
 import { isRunning } from './host-progress.ts';
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { HostProgress, OriginTraffic } from '../../src/index.ts';
+import type { HostProgress, OriginTraffic } from '@quarry/summaries';
 import { savedBytes, slowestFirst, stateText } from '../../src/page/host-progress.ts';
 import { currentVerdict, stormVerdict } from '../../src/page/verdict.ts';
 

@@ -15,7 +15,7 @@ import type {
   Savings,
   TransferSummary,
   WithHost,
-} from '../../src/index.ts';
+} from '@quarry/summaries';
 
 /** The summaries of an invented cluster, the same each time. */
 export const MADE_AT_MS: number = Date.UTC(2026, 10, 23, 9, 30);

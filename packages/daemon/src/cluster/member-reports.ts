@@ -1,4 +1,4 @@
-import type { MemberFigures, OwnState } from '@quarry/console';
+import type { MemberFigures, OwnState } from '@quarry/summaries';
 import type { PackStore, PeerId } from '@quarry/content';
 import type { DownloadTable } from '@quarry/download/records';
 import { createRequestLimit } from '@quarry/network/messages';

@@ -1,5 +1,5 @@
 /** `quarry audit`: who changed what on this daemon. */
-import type { AuditEntry } from '@quarry/console';
+import type { AuditEntry } from '@quarry/summaries';
 import { parseDuration } from '@quarry/runtime';
 import { badOption, countOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';

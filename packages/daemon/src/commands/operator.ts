@@ -1,5 +1,5 @@
 /** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import { formatRate, printableData } from '@quarry/runtime';
 import { settingOf } from '../catalogue.ts';
 import { badOption, CliError } from '../cli/cli-error.ts';

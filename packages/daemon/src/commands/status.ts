@@ -1,4 +1,4 @@
-import type { HealthSummary } from '@quarry/console';
+import type { HealthSummary } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration, formatRate, isTimeout, printableData, within } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';

@@ -1,4 +1,4 @@
-import type { ImageListing } from '@quarry/console';
+import type { ImageListing } from '@quarry/summaries';
 import { counted, formatBytes } from '@quarry/runtime';
 import { InvalidArgumentError, Option } from 'commander';
 import { examples } from '../cli/command-help.ts';

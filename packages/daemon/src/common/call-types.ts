@@ -1,5 +1,5 @@
 /** What control calls of the core send and return. */
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { RunningSummary, TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';

@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, readFile, rename, rm } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import type { AuditEntry, Caller } from '@quarry/console';
+import type { AuditEntry, Caller } from '@quarry/summaries';
 import { codesOf, errorCode, exists, messageOf, printable } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';

@@ -2,7 +2,7 @@
  * Bans, the lock and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
  * is saved first and then applied, so it survives a restart.
  */
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
 import type { Evacuation } from '@quarry/pins';
 import type { LazyFiles } from '@quarry/files';

@@ -1,4 +1,4 @@
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import { parsePeerId } from '@quarry/network';
 import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';

@@ -3,8 +3,8 @@ import { createServer, request as send } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream';
 import { json } from 'node:stream/consumers';
-import { summaryPaths } from '@quarry/console';
-import type { SessionSummary } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { SessionSummary } from '@quarry/summaries';
 import type { Lifecycle } from '@quarry/runtime';
 
 /** The page and what it reads. The socket gives every caller all rights, so nothing else may pass. */

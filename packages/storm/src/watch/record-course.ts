@@ -1,4 +1,4 @@
-import type { Overview } from '@quarry/console';
+import type { Overview } from '@quarry/summaries';
 import type { Abortable, Clock } from '@quarry/runtime';
 
 /** What was measured while a contestant played. Times are milliseconds since the start of the storm. */

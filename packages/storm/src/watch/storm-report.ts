@@ -1,5 +1,5 @@
 /** Makes the data of `--report` from the result of a storm and its recordings. */
-import type { HostProgress } from '@quarry/console';
+import type { HostProgress } from '@quarry/summaries';
 import type { Problem, StormOutcome, StormReport } from '@quarry/console/build-page';
 import { counted } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';

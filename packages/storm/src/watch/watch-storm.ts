@@ -1,5 +1,5 @@
-import { summaryPaths } from '@quarry/console';
-import type { Overview } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { Overview } from '@quarry/summaries';
 import type { Abortable } from '@quarry/runtime';
 import type { AttemptAccount, Contestant } from '../contestant.ts';
 import { forwardConsole } from './forward-console.ts';

@@ -1,5 +1,5 @@
 /** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
-import type { FetchSummary, Overview, TransferSummary } from '@quarry/console';
+import type { FetchSummary, Overview, TransferSummary } from '@quarry/summaries';
 import { notableDownloads } from '@quarry/download/records';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';

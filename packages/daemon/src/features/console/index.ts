@@ -1,7 +1,7 @@
 /** The web console: its page, and the data that it shows as JSON. Each host reports itself to the tracker for it. */
 import { hostname } from 'node:os';
-import { summaryPaths } from '@quarry/console';
-import type { SessionSummary, WithHost } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { SessionSummary, WithHost } from '@quarry/summaries';
 import { createLifecycle } from '@quarry/runtime';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';

@@ -1,5 +1,5 @@
 /** Makes the first page of the console from the reports of the hosts. Pure. */
-import type { Finding, HostProgress, Overview, Savings } from '@quarry/console';
+import type { Finding, HostProgress, Overview, Savings } from '@quarry/summaries';
 import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/records';
 import { counted } from '@quarry/runtime';
 import { STORM_GAP_MS } from './report-messages.ts';

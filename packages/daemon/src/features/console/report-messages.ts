@@ -1,5 +1,5 @@
 /** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
-import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferSummary } from '@quarry/console';
+import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferSummary } from '@quarry/summaries';
 import { WEEK_DAYS } from '@quarry/download/records';
 import type { DayTotals } from '@quarry/download/records';
 import { pb } from '@quarry/network/messages';

@@ -2,7 +2,7 @@
  * The last report of each host, and the traffic of all of them. Each host counts for itself, so a new tracker knows the
  * totals at once, and the false figures of a host disappear when it is banned.
  */
-import type { MemberSummary, OriginTraffic } from '@quarry/console';
+import type { MemberSummary, OriginTraffic } from '@quarry/summaries';
 import { dayOf, daySchema, WEEK_DAYS } from '@quarry/download/records';
 import type { DayTotals } from '@quarry/download/records';
 import type { Clock } from '@quarry/runtime';

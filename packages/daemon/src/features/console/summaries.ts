@@ -1,6 +1,6 @@
 /** The files of the page, the rights of its user, and the list of hosts that it shows. */
 import { readdir, readFile } from 'node:fs/promises';
-import type { Caller, ClusterSummary, MemberFigures, MemberSummary, SessionSummary } from '@quarry/console';
+import type { Caller, ClusterSummary, MemberFigures, MemberSummary, SessionSummary } from '@quarry/summaries';
 import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { hostNames } from '../../cluster/member-names.ts';

@@ -1,4 +1,4 @@
-import type { Finding, HealthSummary } from '@quarry/console';
+import type { Finding, HealthSummary } from '@quarry/summaries';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { checkDisk, checkDiskSpeed, checkFileSystem } from './checks/disk.ts';

@@ -1,4 +1,4 @@
-import type { FindingLevel, Finding, HealthSummary, Limits } from '@quarry/console';
+import type { FindingLevel, Finding, HealthSummary, Limits } from '@quarry/summaries';
 import type { Abortable, Clock, Random } from '@quarry/runtime';
 import type { DataProblem, Role } from '@quarry/tracker';
 import type { DataFinding } from '../../cluster/data-problems.ts';

@@ -1,6 +1,6 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
-import { summaryPaths } from '@quarry/console';
-import type { Finding, HealthSummary } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';

@@ -1,6 +1,6 @@
 /** `quarry explain`: why a download took as long as it did. It reads the table of downloads. */
-import { summaryPaths } from '@quarry/console';
-import type { FetchExplanation, FetchSummary } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
+import type { FetchExplanation, FetchSummary } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';

@@ -3,7 +3,7 @@
  *
  * The daemon only reports facts. The command line makes the forecast, so that a busy seeder has nothing to compute.
  */
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import type { Role } from '@quarry/tracker';
 import { work } from '../../control/control-call.ts';
 import { counter, gauge } from '../../metrics/core-metrics.ts';

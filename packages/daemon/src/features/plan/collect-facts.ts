@@ -1,5 +1,5 @@
 /** Gathers the facts for a forecast: the chunks of the images, and which node has them. */
-import type { Limits } from '@quarry/console';
+import type { Limits } from '@quarry/summaries';
 import { chunkNeeds, imageRef, isOfImage } from '@quarry/content';
 import type {
   ChunkSet,

@@ -1,5 +1,5 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
-import { summaryPaths } from '@quarry/console';
+import { summaryPaths } from '@quarry/summaries';
 import type { PinTask, PrefetchTargets } from '@quarry/pins';
 import { query, work } from '../../control/control-call.ts';
 import { counter } from '../../metrics/core-metrics.ts';

@@ -2,7 +2,7 @@
  * `quarry watch`: a seeder that follows the image store, and reads and drops images as it changes. Documentation:
  * docs/planning.md.
  */
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { counted, formatBytes, formatDuration } from '@quarry/runtime';
 import type { PassSummary, WatchSummary } from '@quarry/seeder';
 import type { Watcher } from '@quarry/seeder/watch';

@@ -1,5 +1,5 @@
 // Real meters, reporters, trackers and tables on a virtual clock. Only the downloads are made up.
-import type { Overview } from '@quarry/console';
+import type { Overview } from '@quarry/summaries';
 import type { DownloadEnd } from '@quarry/content';
 import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/records';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';

@@ -1,4 +1,4 @@
-import type { MemberFigures } from '@quarry/console';
+import type { MemberFigures } from '@quarry/summaries';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createClusterSummary, rightsOf } from '../../../src/features/console/summaries.ts';

@@ -4,7 +4,7 @@ import type { RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { generateClusterKey } from '@quarry/network';
 import { keyReader } from '../../../src/cluster/open-network.ts';

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { open, stat, statfs, rm, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { errorCode, formatBytes, formatRate, type Abortable } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';

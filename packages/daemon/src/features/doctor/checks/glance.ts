@@ -1,6 +1,6 @@
 import { access, constants, readdir, readFile } from 'node:fs/promises';
 import { json } from 'node:stream/consumers';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { requestOverHttp, errorCode, formatRate, messageOf, type Abortable } from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';

@@ -1,4 +1,4 @@
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
 import { parseNovaSettings, readNovaFiles } from '@quarry/nova/host';
 import { parseHostAndPort } from '../../../config/value-kind.ts';

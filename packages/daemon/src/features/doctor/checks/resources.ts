@@ -3,7 +3,7 @@ import { createServer } from 'node:net';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import process from 'node:process';
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import { digestBackend } from '@quarry/content';
 import { errorCode, formatBytes, openFileLimit, type Abortable } from '@quarry/runtime';
 import { probePort, showTcp, tcpOf } from '../../../cluster/explain-connection.ts';

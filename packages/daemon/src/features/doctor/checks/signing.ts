@@ -1,5 +1,5 @@
 /** Finds the reasons why a seeder does not sign images, or does not notice their deletion. */
-import type { Finding } from '@quarry/console';
+import type { Finding } from '@quarry/summaries';
 import * as v from 'valibot';
 import { HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC, type Warnings } from '../../../common/warnings.ts';
 import { findingsOf } from '../host.ts';

@@ -1,4 +1,4 @@
-/** What the daemon and its console exchange. The page itself is built by `build-page.ts`. */
+/** summaries: what a daemon reports to the command line and to the web console. A browser loads it, too. */
 
 /**
  * Addresses of what the console reads: GET, JSON. Times are Unix milliseconds, sizes bytes, rates bytes per second.
