@@ -335,3 +335,54 @@ describe('a reader that does not report', () => {
     expect(noticesWith(2, 31)).toContain('h7 reads 7 from seeder');
   });
 });
+
+describe('the monitor', () => {
+  /** Returns the notices of some seconds, in which `report` runs before each decision. */
+  const noticesOf = (decide: () => string[], seconds: number, report: (step: number) => void): string[] =>
+    range(4 * seconds).flatMap((step) => {
+      report(step);
+      return decide();
+    });
+  const progressOf = (source: string | undefined, segment: number, permille: number, isWhole = true) => ({
+    progress: [{ ...from(source, segment), isWhole, permille }],
+  });
+
+  it('leaves a silent source for a node that has only a part of the segment', () => {
+    const { send, decide, hold } = setUp();
+    hold('liar', [0]);
+    hold('b', [], [0]);
+    send('a', { needs: [needOf([0], { shares: [50] })] });
+    expect(decide()).toEqual(['a reads 0 from liar']);
+    expect(noticesOf(decide, 6, () => send('a', progressOf('liar', 0, 0, false)))).toContain('a reads 0 from b');
+  });
+
+  it('keeps a read from the origin that waits for two seconds', () => {
+    const { send, decide } = setUp();
+    const need = (segment: number) => ({ needs: [needOf([segment], { hasOrigin: true, segmentBytes: 256 * MIB })] });
+    send('a', need(0));
+    send('fast', need(1));
+    decide();
+    send('follower', need(0));
+    decide();
+    const report = (step: number): void => {
+      send('a', progressOf(undefined, 0, 0));
+      send('follower', progressOf('a', 0, 0));
+      send('fast', progressOf(undefined, 1, 100 * (step + 1)));
+    };
+    expect(noticesOf(decide, 2, report)).toEqual([]);
+  });
+
+  it('keeps an urgent stream of a few chunks, although another host needs the segment', () => {
+    const { table, send, decide, hold } = setUp();
+    hold('seeder', [0]);
+    send('guest', { needs: [needOf([0], { shares: [50], urgent: [{ segment: 0, position: 0 }] })] });
+    send('b', { needs: [needOf([0], { shares: [50] })] });
+    expect(decide()).toContain('guest reads 0 from seeder');
+    noticesOf(decide, 7, (step) => {
+      // The guest gets just enough that its stream does not count as stalled.
+      send('guest', progressOf('seeder', 0, 5 * step, false));
+      send('b', progressOf('seeder', 0, 30 * step, false));
+    });
+    expect(table.hosts.get(peer('guest'))?.leafUntilMs).toBe(0);
+  });
+});

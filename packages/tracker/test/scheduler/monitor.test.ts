@@ -1,0 +1,156 @@
+// Scenarios for single rules of the monitor. The limits lie between the results with and without the rule.
+import { globSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import type { SegmentUpdate } from '../../src/segments/segment-messages.ts';
+import { GBIT, MIB, ModelCluster, range } from './model-cluster.ts';
+import type { HostOptions } from './model-cluster.ts';
+
+const image = range(32);
+
+/** A seeder, the given hosts, and then `count` honest hosts that need `needs`. */
+function storm(count: number, first: readonly HostOptions[] = [], needs = image) {
+  const cluster = new ModelCluster();
+  const seeder = cluster.add({ isSeeder: true, has: needs });
+  const others = first.map((options) => cluster.add({ needs, ...options }));
+  const hosts = cluster.addMany(count, () => ({ needs }));
+  return { cluster, seeder, others, hosts };
+}
+
+const times = (count: number, options: HostOptions): HostOptions[] => range(count).map(() => options);
+
+const reporting =
+  (change: (permille: number) => number) =>
+  (update: SegmentUpdate): SegmentUpdate => ({
+    ...update,
+    progress: update.progress.map((each) => ({ ...each, permille: change(each.permille) })),
+  });
+
+it('each scenario that a rule names is a test', () => {
+  const root = resolve(import.meta.dirname, '../..');
+  const textOf = (pattern: string): string =>
+    globSync(pattern, { cwd: root })
+      .map((file) => readFileSync(join(root, file), 'utf8'))
+      .join('');
+  const tests = textOf('test/**/*.test.ts');
+  const named = Array.from(textOf('src/scheduler/*.ts').matchAll(/Scenario: "(.+?)"/g), ([, name = '']) => name);
+  expect(named).not.toEqual([]);
+  expect(named.filter((name) => !tests.includes(name))).toEqual([]);
+});
+
+describe('the tracker', () => {
+  it('finds a stream whose relay has stopped before the takeover', () => {
+    const { cluster, hosts } = storm(6);
+    cluster.run(hosts, 2500);
+    cluster.replaceTracker();
+    hosts[0]?.streams.clear();
+    for (const host of cluster.hosts.values()) cluster.connect(host);
+    expect(cluster.run(hosts)).toBeLessThan(6000);
+  });
+
+  it('blames no source after it has paused itself', () => {
+    const { cluster, hosts, seeder } = storm(1, [{ has: image, needs: [] }]);
+    cluster.run(hosts, 1200);
+    cluster.nowMs += 4500;
+    cluster.run(hosts);
+    expect(seeder.sentBytes).toBe(0);
+  });
+
+  it('moves no stream if slow links make progress come in steps', () => {
+    const cluster = new ModelCluster(MIB, 600e3);
+    cluster.add({ isSeeder: true, has: image });
+    const lie = reporting((permille) => permille - (permille % 250));
+    cluster.run(cluster.addMany(4, () => ({ needs: image, lie })));
+    expect(cluster.assignments).toBe(4 * image.length);
+  });
+});
+
+describe('a slow reader', () => {
+  it('keeps its only node, although it lags', () => {
+    const { cluster, hosts, seeder } = storm(1);
+    cluster.run(hosts);
+    cluster.run([cluster.add({ needs: image, down: GBIT / 8 })]);
+    expect(seeder.sentBytes / cluster.segmentBytes).toBeLessThan(1.2 * image.length);
+  });
+
+  it('that is dismissed does not become the first reader again', () => {
+    const { cluster, hosts } = storm(12, times(3, { down: GBIT / 40 }));
+    expect(cluster.run(hosts)).toBeLessThan(15_000);
+  });
+
+  it('is compared with a reader that has finished', () => {
+    const { cluster, hosts, others } = storm(12, times(6, {}));
+    cluster.run(hosts, 1000);
+    for (const host of others) host.down = GBIT / 10;
+    expect(cluster.run(hosts)).toBeLessThan(17_000);
+  });
+
+  it('becomes a leaf if all its sources seem to lag', () => {
+    const { cluster, hosts } = storm(12, times(4, { up: 0, lie: reporting(() => 0) }));
+    expect(cluster.run(hosts)).toBeLessThan(21_000);
+  });
+
+  it('does not cost its honest sources their slots for ever', () => {
+    const cluster = new ModelCluster();
+    cluster.addMany(4, () => ({ needs: image, hasOrigin: true, down: 0, lie: reporting(() => 990) }));
+    expect(cluster.run(cluster.addMany(12, () => ({ needs: image, hasOrigin: true })))).toBeLessThan(14_000);
+  });
+
+  it('stays a leaf while it is slow', () => {
+    const { cluster, hosts } = storm(1, times(4, { down: 0 }));
+    expect(cluster.run(hosts)).toBeLessThan(16_000);
+  });
+});
+
+describe('a reader', () => {
+  /** One of 21 readers of a single segment stops after two thirds. Returns the time that the others need. */
+  function timeWithStopAt(position: number): number {
+    const { cluster, hosts } = storm(position, [], [0]);
+    const stopping = cluster.add({ needs: [0], down: 20e6 });
+    hosts.push(...cluster.addMany(20 - position, () => ({ needs: [0] })));
+    cluster.run(hosts, 550);
+    stopping.down = 0;
+    return cluster.run(hosts);
+  }
+
+  it('that stops late in the only segment is replaced', () => {
+    expect(timeWithStopAt(0)).toBeLessThan(15_000);
+  });
+
+  it('that stops in the middle of a tree loses its own readers', () => {
+    expect(timeWithStopAt(1)).toBeLessThan(10_000);
+  });
+
+  it('that never reports delays a small image only briefly', () => {
+    const { cluster, hosts } = storm(3, [], [0]);
+    cluster.add({ needs: [0], isFrozen: () => true });
+    hosts.push(...cluster.addMany(17, () => ({ needs: [0] })));
+    expect(cluster.run(hosts)).toBeLessThan(3000);
+  });
+
+  it('that freezes is replaced before its streams time out', () => {
+    const { cluster, hosts } = storm(10, [{ isFrozen: (nowMs) => nowMs > 2200 }]);
+    expect(cluster.run(hosts)).toBeLessThan(6300);
+  });
+});
+
+describe('if the only source stalls for eight seconds', () => {
+  function timeAfterStall(readers: number): number {
+    const cluster = new ModelCluster();
+    const source = cluster.add({ has: image });
+    const hosts = cluster.addMany(readers, () => ({ needs: image }));
+    cluster.run(hosts, 1000);
+    source.up = 0;
+    cluster.run(hosts, 8000);
+    source.up = GBIT;
+    return cluster.run(hosts);
+  }
+
+  it('it is used again at once when it recovers', () => {
+    expect(timeAfterStall(1)).toBeLessThan(10_000);
+  });
+
+  it('a reader passes segments on again soon after it has recovered', () => {
+    expect(timeAfterStall(4)).toBeLessThan(5000);
+  });
+});
