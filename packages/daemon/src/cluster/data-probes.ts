@@ -76,7 +76,9 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     return passes('received') && passes('sent');
   };
   const run = async (): Promise<void> => {
-    let [endedAtMs, pauseMs, retryMs] = [-Infinity, 0, RETRY.firstMs];
+    let endedAtMs = -Infinity;
+    let pauseMs = 0;
+    let retryMs = RETRY.firstMs;
     for (let last = transfer.figures(), { fallbacks } = last; ; ) {
       await clock.sleep(TICK_MS, { signal });
       const now = transfer.figures();
@@ -91,7 +93,8 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
         logger.warn('cannot test whether data moves. Quarry tries again later', { error });
         return false;
       });
-      [endedAtMs, fallbacks] = [clock.now(), now.fallbacks];
+      endedAtMs = clock.now();
+      fallbacks = now.fallbacks;
       pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : retryMs;
       retryMs = isGood ? RETRY.firstMs : Math.min(RETRY.maxMs, 2 * retryMs);
     }
@@ -120,6 +123,7 @@ async function exchange(deps: DataProbesDeps, member: Member, { signal }: Aborta
   };
   const [received, sent] = await Promise.all([
     transfer.probe(member, { signal }),
+    // A member that does not answer has not tested this direction.
     within(clock, CALL_MS, signal, requestProbe).catch(() => 'unknown' as const),
   ]);
   return { member, received, sent };

@@ -33,7 +33,10 @@ export function probeGroups<T extends Exchange['member']>(
   { zone, lastGood }: { readonly zone: string; readonly lastGood: PeerId | undefined },
   random: Random,
 ): T[][] {
-  const rank = ({ peer, role }: T): number => (role === 'seeder' ? 2 : peer === lastGood ? 0 : 1);
+  const rank = ({ peer, role }: T): number => {
+    if (role === 'seeder') return 2;
+    return peer === lastGood ? 0 : 1;
+  };
   const mixed = shuffled(members, random);
   const nodes = mixed.filter(({ role }) => role === 'node');
   const first = nodes.find((node) => node.zone === zone) ?? nodes[0] ?? mixed[0];

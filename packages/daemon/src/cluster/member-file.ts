@@ -17,6 +17,7 @@ export async function openMemberFile(
   lifecycle: Lifecycle,
 ): Promise<Pick<TrackerDeps, 'savedMembers' | 'saveMembers'>> {
   const path = join(config.node.dataDirectory, 'members.json');
+  // Without the list, the host finds the members through the seeders.
   const saved = tryJson(v.array(v.unknown()), await readFile(path, 'utf8').catch(() => ''));
   let writing = Promise.resolve();
   lifecycle.onClose('the list of members', () => writing);
@@ -35,6 +36,6 @@ function checked(value: unknown): Member[] {
   try {
     return [memberMessage.decode(memberMessage.encode(value as Member))];
   } catch {
-    return [];
+    return []; // a damaged entry
   }
 }

@@ -70,7 +70,8 @@ export function createMemberFigures({
     const { leaving } = swarm.figures();
     const { isPaused, isDraining } = deps.operator();
     // a seeder that stops drains, too: it waits until other nodes have the chunks that only it has
-    const state: OwnState = isPaused ? 'paused' : isDraining || leaving !== undefined ? 'draining' : 'ok';
+    const unpausedState = isDraining || leaving !== undefined ? 'draining' : 'ok';
+    const state: OwnState = isPaused ? 'paused' : unpausedState;
     return {
       state,
       version,

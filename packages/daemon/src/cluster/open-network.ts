@@ -131,7 +131,7 @@ export const keyReader: KeyReader = {
       parsePeerId(text);
       return true;
     } catch {
-      return false;
+      return false; // the parser refuses only malformed text
     }
   },
 };

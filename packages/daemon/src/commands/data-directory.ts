@@ -1,6 +1,6 @@
 import { chown, lstat, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { codesOf, isCodedError } from '@quarry/runtime';
+import { codesOf, isCodedError, isDiskFault } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 
@@ -38,15 +38,22 @@ function lockHolderOf(error: unknown): string {
 export async function refusePlantedLinks(directory: string): Promise<void> {
   // A new directory has no links. If the disk fails, the start of the daemon reports that.
   const owner = (await stat(directory).catch(() => undefined))?.uid;
-  if (process.getuid?.() !== 0 || owner === 0) return;
-  for (const entry of await readdir(directory, { recursive: true, withFileTypes: true }).catch(() => [])) {
-    const path = join(entry.parentPath, entry.name);
-    if (!entry.isSymbolicLink() || (await lstat(path)).uid === 0) continue;
-    throw new DaemonError(
+  if (process.getuid?.() !== 0 || owner === 0 || owner === undefined) return;
+  const refuse = (danger: string, cause?: unknown): DaemonError =>
+    new DaemonError(
       'DAEMON_DIRECTORY_UNUSABLE',
-      `${directory} belongs to another user (${owner}), and root would write through the link ${path}. Run the daemon as that user, for example "runuser -u quarry -- quarry …"`,
-      { details: { directory, owner } },
+      `${directory} belongs to another user (${owner}), and ${danger}. Run the daemon as that user, for example "runuser -u quarry -- quarry …"`,
+      { cause, details: { directory, owner } },
     );
+  const entries = await readdir(directory, { recursive: true, withFileTypes: true }).catch((cause: unknown) => {
+    if (isDiskFault(cause)) return [];
+    // The owner can make the search fail, for example with a very long path.
+    throw refuse('root cannot search it for links', cause);
+  });
+  for (const entry of entries) {
+    const path = join(entry.parentPath, entry.name);
+    if (entry.isSymbolicLink() && (await lstat(path)).uid !== 0)
+      throw refuse(`root would write through the link ${path}`);
   }
 }
 

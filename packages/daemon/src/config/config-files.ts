@@ -39,7 +39,7 @@ export function isReadable(path: string): boolean {
     accessSync(path, constants.R_OK);
     return true;
   } catch {
-    return false;
+    return false; // missing, or not for this user
   }
 }
 

@@ -196,6 +196,6 @@ function tryDecode(text: string): string | undefined {
   try {
     return decodeURIComponent(text);
   } catch {
-    return undefined;
+    return undefined; // the caller refuses the request
   }
 }

@@ -51,9 +51,9 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
   const routes = createRouteTable([audited(consoleRoute, audit), ...recorded]);
   try {
     // The main thread creates the socket, and would stop on a disk that hangs. Another thread tries the disk first.
-    // The file does not exist, and any answer will do.
     const tryDisk = (options: AbortOptions) =>
       unlessAborted(
+        // The file does not exist, and any answer will do.
         unlink(`${socket}.probe`).catch(() => {}),
         options,
       );

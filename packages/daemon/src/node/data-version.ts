@@ -48,7 +48,7 @@ export async function removeStateOfStore(directory: string): Promise<void> {
 export async function saveVersion(directory: string): Promise<void> {
   const path = join(directory, VERSION_FILE);
   const text = `${version}\n`;
-  if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {});
+  if ((await readOrEmpty(path)) !== text) await replaceFile(path, text).catch(() => {}); // the next start tries again
 }
 
 async function findNewerState(directory: string): Promise<NewerFormat> {
@@ -66,5 +66,5 @@ async function findNewerState(directory: string): Promise<NewerFormat> {
 
 /** The part that owns a file reports why it cannot be read. */
 function readOrEmpty(path: string): Promise<string> {
-  return readFile(path, 'utf8').catch(() => '');
+  return readFile(path, 'utf8').catch(() => ''); // a new data directory has no such file
 }

@@ -125,7 +125,7 @@ async function loadBannedPeers(
     /** Rejects if the last change could not be written. */
     saved: (): Promise<void> => lastWrite,
     /** Resolves when the last write has ended, also if it failed. */
-    settled: (): Promise<void> => lastWrite.catch(() => {}),
+    settled: (): Promise<void> => lastWrite.catch(() => {}), // `saved` reports the error
   };
 }
 
@@ -162,6 +162,6 @@ function readSetting(signed: string): ClusterSetting | undefined {
   try {
     return decodeSetting(Buffer.from(signed, 'base64'));
   } catch {
-    return undefined;
+    return undefined; // the file is damaged, or a later version has written it
   }
 }

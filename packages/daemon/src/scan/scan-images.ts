@@ -102,9 +102,9 @@ export async function scanImages(
   const places = createSemaphore(concurrent);
   // `scanOne` records its errors. Only the wait for a place rejects, when the scan is stopped.
   const all = chosen.map((source, number) => places.run(() => scanOne(source, number), { signal }).catch(() => {}));
-  // Keeps the process alive while all reads wait for the rate limit. The sleep rejects when it is ended below.
+  // Keeps the process alive while all reads wait for the rate limit.
   const over = new AbortController();
-  clock.sleep(Infinity, { signal: over.signal }).catch(() => {});
+  clock.sleep(Infinity, { signal: over.signal }).catch(() => {}); // rejects when it is ended below
   await Promise.all(all);
   over.abort();
   if (tally.images === 0) {

@@ -1,5 +1,5 @@
 // Root often types what the daemon's own user will have to read: as root only can it be tested.
-import { chown, lchown, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { chown, lchown, mkdir, mkdtemp, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -33,4 +33,17 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
       await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
     },
   );
+
+  test('the owner of a directory cannot hide its links behind a path that is too long', async () => {
+    // Each half is short enough for the system, and both together are not.
+    const half = join(...Array.from({ length: 10 }, () => 'x'.repeat(250)));
+    const lower = join(directory, 'lower');
+    const moved = join(directory, half, 'lower');
+    await mkdir(join(directory, half), { recursive: true });
+    await mkdir(join(lower, half), { recursive: true });
+    await rename(lower, moved);
+    const outcome = await refusePlantedLinks(directory).catch((error: unknown) => error);
+    await rename(moved, lower); // otherwise the directory cannot be removed
+    expect(outcome).toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  });
 });

@@ -100,10 +100,9 @@ async function readBatch(file: string): Promise<string> {
 async function lookUp(names: readonly string[], { members }: PlanFacts): Promise<ReadonlyMap<string, NamedHost>> {
   const found = await Promise.all(
     [...new Set(names)].map(async (name): Promise<NamedHost> => {
+      if (members.some(({ peer }) => peer === name)) return { name, addresses: [] };
       // An unknown name has no address here. Nodes may still announce the name.
-      const addresses = members.some(({ peer }) => peer === name)
-        ? []
-        : await resolveName(name, { isConfigured: true }).catch(() => []);
+      const addresses = await resolveName(name, { isConfigured: true }).catch(() => []);
       return { name, addresses: addresses.map(({ address }) => address) };
     }),
   );

@@ -74,8 +74,8 @@ const DEFAULT_WINDOW_BYTES = 4 * 2 ** 20;
 /** Checks whether the TCP windows were made too small for the link. */
 export async function checkKernel({ root }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('kernel');
-  // A container may hide these files. The finding below mentions that.
   const read = async (name: string): Promise<string | undefined> =>
+    // A container may hide these files. The finding below mentions that.
     (await readFile(join(root, 'proc/sys/net/ipv4', name), 'utf8').catch(() => undefined))?.trim();
   const [rmem, wmem] = await Promise.all(['tcp_rmem', 'tcp_wmem'].map(read));
   if (rmem === undefined && wmem === undefined) return [ok('this system does not show its TCP settings')];
