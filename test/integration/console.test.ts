@@ -100,7 +100,7 @@ describeWithChromium('the console', () => {
     let seeder: Member;
     let fetching: Promise<unknown>;
     const stopFetching = new AbortController();
-    const urls = { view: '', control: '', node: '' };
+    const urls = { read: '', control: '', node: '' };
 
     /** `quarry` with a daemon's data directory. */
     async function say(name: string, ...words: string[]): Promise<Readonly<Record<string, unknown>>> {
@@ -116,7 +116,7 @@ describeWithChromium('the console', () => {
       const random = createSeededRandom(4);
       for (const name of ['base', 'other']) await writeFile(join(store, name), random.bytes(IMAGE_BYTES));
       seeder = await cluster.startSeeder([store]);
-      for (const role of ['view', 'control'] as const)
+      for (const role of ['read', 'control'] as const)
         urls[role] = String((await say('seeder', 'console', '--name', role, '--role', role)).address);
       const joins = ['--bootstrap', seeder.address, '--trust', seeder.id];
       const node = await cluster.startNode('node', [...joins, '--zone', 'rack-1']);
@@ -144,11 +144,11 @@ describeWithChromium('the console', () => {
     });
 
     test('it is painted, and asks nobody but the daemon', async () => {
-      expect(await open({ url: urls.view }, firstPaintMs)).toBeGreaterThan(0);
+      expect(await open({ url: urls.read }, firstPaintMs)).toBeGreaterThan(0);
     });
 
     test('a seeder shows its hosts by name and zone, its images, and what was read from Glance', async () => {
-      await open({ url: urls.view }, async (page) => {
+      await open({ url: urls.read }, async (page) => {
         expect(new URL(page.url()).hash).toBe('');
         await page.locator('header', { hasText: /seeder/i }).waitFor();
         await page.locator('text=limit: 19.1').waitFor();
@@ -172,8 +172,8 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a token with the role view can change nothing; one with the role control sets a limit', async () => {
-      await open({ url: urls.view }, async (page) => {
+    test('a token with the role read can change nothing; one with the role control sets a limit', async () => {
+      await open({ url: urls.read }, async (page) => {
         await show(page, 'limits');
         await page.locator('text=can only read').waitFor();
         expect(await page.locator('main input:enabled, main button:enabled').count()).toBe(0);
@@ -210,7 +210,7 @@ describeWithChromium('the console', () => {
     });
 
     test('a seeder shows what nodes that trust it report, and their downloads', async () => {
-      await open({ url: urls.view }, async (page) => {
+      await open({ url: urls.read }, async (page) => {
         await show(page, 'hosts');
         await page.locator('tbody tr', { hasText: 'rack-1' }).filter({ hasText: 'MiB' }).waitFor();
         await show(page, 'downloads');
@@ -239,7 +239,7 @@ describeWithChromium('the console', () => {
     });
 
     test('without a token, and with a wrong one, it asks for a token', async () => {
-      const [url = '', token = ''] = urls.view.split('#token=');
+      const [url = '', token = ''] = urls.read.split('#token=');
       // a browser writes down each answer that is an error, whatever the page makes of it
       await open({ url, expected: /status of 401/ }, async (page) => {
         await page.getByLabel('Token').fill('quarry_guess');

@@ -179,7 +179,7 @@ describe('an operator', () => {
     expect(await readFile(at('seeder', 'audit.jsonl'), 'utf8')).not.toContain(alice.token);
     expect((await alice.post('console', { name: 'eve', role: 'control' })).status).toBe(404);
 
-    const lena = await signIn('lena', 'view');
+    const lena = await signIn('lena', 'read');
     expect(await (await lena.post('pause', {})).text()).toContain('CONTROL_ROLE_FORBIDDEN');
     expect(await lastChange(seeder)).toMatchObject({ action: 'pause', phase: 'failed', who: { name: 'lena' } });
   });

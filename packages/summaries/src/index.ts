@@ -56,7 +56,7 @@ export type Caller =
   /** Only the owner can open the socket. The user name is not verified. */
   | { readonly via: 'socket'; readonly ownerUid: number; readonly claimedUser: string | undefined }
   /** A user of the web console, with the name and the role of its token. */
-  | { readonly via: 'console'; readonly name: string; readonly role: 'public' | 'view' | 'control' }
+  | { readonly via: 'console'; readonly name: string; readonly role: 'public' | 'read' | 'control' }
   /** Another node, with its verified peer id. `for` is what that node says about its own caller. */
   | { readonly via: 'swarm'; readonly peer: string; readonly for?: string };
 

@@ -17,7 +17,7 @@ const NAME = /^[\w.@-]{1,64}$/;
 export interface ConsoleUser {
   /** For the audit log. */
   readonly name: string;
-  readonly role: 'view' | 'control';
+  readonly role: 'read' | 'control';
 }
 
 export interface ConsoleSessions {

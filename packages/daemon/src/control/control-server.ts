@@ -73,8 +73,8 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
 }
 
 function roleOf({ role }: { readonly role?: unknown }): ConsoleUser['role'] {
-  if (role === 'view' || role === 'control') return role;
-  throw new ControlError('CONTROL_BAD_REQUEST', '"role" must be "view" or "control"');
+  if (role === 'read' || role === 'control') return role;
+  throw new ControlError('CONTROL_BAD_REQUEST', '"role" must be "read" or "control"');
 }
 
 /** Maximum length of a claimed user name. */

@@ -124,7 +124,7 @@ test('a file that others may read is closed to them before anything is written',
 
 test('refused attempts are recorded, and repeating them does not fill the log', async () => {
   const log = openLog();
-  const lena: Caller = { via: 'console', name: 'lena', role: 'view' };
+  const lena: Caller = { via: 'console', name: 'lena', role: 'read' };
   const error = new ControlError('CONTROL_ROLE_FORBIDDEN', 'the token "lena" may look, not change');
   for (let i = 0; i < 1000; i += 1) log.refused({ action: 'purge', who: lena, error });
   log.refused({ action: 'ban', who: lena, error });

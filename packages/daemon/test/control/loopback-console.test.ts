@@ -25,7 +25,7 @@ function start() {
     { routes, clock, random: systemRandom, logger: silentLogger, audit },
     lifecycle,
   );
-  return { clock, changes, refusals, open: (name: string, role: 'view' | 'control') => loopback.open({ name, role }) };
+  return { clock, changes, refusals, open: (name: string, role: 'read' | 'control') => loopback.open({ name, role }) };
 }
 
 async function statusOf(
@@ -44,7 +44,7 @@ async function statusOf(
 
 test('a token works at once, also through a tunnel with another port, and only within its role', async () => {
   const daemon = start();
-  const [looker, changer] = await Promise.all([daemon.open('a', 'view'), daemon.open('b', 'control')]);
+  const [looker, changer] = await Promise.all([daemon.open('a', 'read'), daemon.open('b', 'control')]);
   expect(changer.port).toBe(looker.port);
   for (const host of ['127.0.0.1:1234', 'localhost:8080', '[::1]:9'])
     expect(await statusOf(looker, undefined, { host, origin: `http://${host}` })).toBe(200);
@@ -96,7 +96,7 @@ test('a request that is too large, or no JSON object, changes nothing', async ()
 });
 
 test('the page may load nothing from elsewhere, and other sites may not read it', async () => {
-  const { port } = await start().open('a', 'view');
+  const { port } = await start().open('a', 'read');
   const { headers } = await fetch(`http://127.0.0.1:${port}/`, { headers: { connection: 'close' } });
   expect(headers.get('content-security-policy')).toContain("default-src 'none'");
   expect(headers.get('cache-control')).toBe('no-store');
@@ -105,17 +105,17 @@ test('the page may load nothing from elsewhere, and other sites may not read it'
 });
 
 test('a second daemon gets another port, and refuses the tokens of the first', async () => {
-  const [first, second] = [await start().open('a', 'view'), await start().open('a', 'view')];
+  const [first, second] = [await start().open('a', 'read'), await start().open('a', 'read')];
   expect(await statusOf(second)).toBe(200);
   expect(await statusOf({ ...second, token: first.token })).toBe(401);
 });
 
 test('a token ends after 12 hours, or after 64 later ones', async () => {
   const daemon = start();
-  const oldest = await daemon.open('a', 'view');
+  const oldest = await daemon.open('a', 'read');
   expect(await statusOf(oldest)).toBe(200);
   let latest = oldest;
-  for (let made = 0; made < 64; made += 1) latest = await daemon.open('a', 'view');
+  for (let made = 0; made < 64; made += 1) latest = await daemon.open('a', 'read');
   await daemon.clock.advance(12 * 3_600_000 - 1);
   expect([await statusOf(oldest), await statusOf(latest)]).toEqual([401, 200]);
   await daemon.clock.advance(1);

@@ -1,6 +1,6 @@
 import type { WatchedImage } from '../watch-state.ts';
 
-/** The state of the watcher. It contains names of images, which callers with the role `view` can see. */
+/** The state of the watcher. It contains names of images, which callers with the role `read` can see. */
 export interface WatchSummary {
   /** Kind of the origin that is watched. */
   readonly store: string;

@@ -6,7 +6,7 @@ import { forwardConsole } from './forward-console.ts';
 import { recordCourse } from './record-course.ts';
 import type { Course } from './record-course.ts';
 
-const showOverview = { method: 'GET', path: summaryPaths.overview, role: 'view', isWork: false } as const;
+const showOverview = { method: 'GET', path: summaryPaths.overview, role: 'read', isWork: false } as const;
 
 /** Measurements for the report that the result of a contestant lacks. */
 export type Recording = Course & Pick<AttemptAccount, 'sourcesByHost'>;

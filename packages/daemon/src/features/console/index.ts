@@ -68,9 +68,9 @@ function addCommands(cli: Cli): void {
     .description('Print an address that opens the web console, here or through an SSH tunnel')
     .option('--name <name>', 'Your name, for the audit log', 'console')
     .addOption(
-      new Option('--role <role>', '"view" can look, "control" can also change settings')
-        .choices(['view', 'control'])
-        .default('view'),
+      new Option('--role <role>', '"read" can only look, "control" can also change settings')
+        .choices(['read', 'control'])
+        .default('read'),
     )
     .addHelpText('after', examples('quarry console', 'quarry console --name alice --role control'));
   cli.run(command, async ({ send, terminal }, { name, role }: ConsoleUser) => {
@@ -80,7 +80,7 @@ function addCommands(cli: Cli): void {
     // Browsers do not send the part after # to the server.
     const address = `${url}#token=${token}`;
     const tunnel = `ssh -L ${port}:127.0.0.1:${port} -N ${hostname()}`;
-    const rights = role === 'view' ? 'read' : 'read and change settings';
+    const rights = role === 'read' ? 'read' : 'read and change settings';
     terminal.result({ url, name, role, address, tunnel, expiresAtMs }, () =>
       [
         address,

@@ -53,7 +53,7 @@ export interface DownloadResult {
 }
 
 /** What the daemon knows of these images and of the cluster. */
-export const gatherFacts = work<PlanFacts, { images: readonly string[] }>('/v1/plan', { role: 'view' });
+export const gatherFacts = work<PlanFacts, { images: readonly string[] }>('/v1/plan', { role: 'read' });
 
 export interface PlanFacts {
   /** Unix milliseconds. */

@@ -61,9 +61,9 @@ describe('the cluster', () => {
 });
 
 test('only a token with the role control may change anything in the console', () => {
-  const mayControl = (role: 'view' | 'control' | 'public'): boolean =>
+  const mayControl = (role: 'read' | 'control' | 'public'): boolean =>
     rightsOf({ via: 'console', name: 't', role }).mayControl;
-  expect([mayControl('view'), mayControl('control'), mayControl('public')]).toEqual([false, true, false]);
+  expect([mayControl('read'), mayControl('control'), mayControl('public')]).toEqual([false, true, false]);
   expect(rightsOf({ via: 'socket', ownerUid: 0, claimedUser: undefined })).toEqual({
     caller: 'uid 0',
     mayControl: true,
