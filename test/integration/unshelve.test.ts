@@ -111,7 +111,9 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   };
   /** `quarry explain` lists the download once, with the size of the snapshot. */
   const expectExplained = async (snapshot: string): Promise<void> => {
-    const downloads = (await expectSameBytesEverywhere(hosts()[1])).filter(({ image }) => image === snapshot);
+    const all = await expectSameBytesEverywhere(hosts()[1]);
+    // This host also has the second copy of each shelved snapshot.
+    const downloads = all.filter(({ image, via }) => image === snapshot && via !== 'prefetch');
     expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
   };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');
