@@ -13,8 +13,6 @@ export interface GlanceCaller {
 /** An image whose data Glance does not have yet. */
 export interface PendingImage {
   readonly ref: ImageRef;
-  /** The name in Glance, or the id if the image has no name. */
-  readonly name: string;
   /** `public`, or the owner's project. */
   readonly domain: Domain;
   /** The property `base_image_ref`. That image has most of the data of a snapshot. */
@@ -25,6 +23,8 @@ export interface PendingImage {
 
 /** An image as Glance has just shown it to this caller. Hash and size identify its content; the id does not. */
 export interface GlanceImage extends PendingImage {
+  /** The name in Glance, or the id if the image has no name. */
+  readonly name: string;
   readonly tags: readonly string[];
   /** As in OriginImage. */
   readonly isOfUser?: boolean | undefined;

@@ -17,5 +17,5 @@ export { nameOfPin, pinOwners } from './pin.ts';
 export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';
 export type { RequestPins } from './pin-calls.ts';
 export { createReadiness, type Readiness } from './shelved/readiness.ts';
-export { createShelvedCopies } from './shelved/shelved-copies.ts';
+export { ShelvedCopies } from './shelved/shelved-copies.ts';
 export { isShelvedName } from './shelved/snapshots.ts';

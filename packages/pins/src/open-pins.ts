@@ -7,10 +7,11 @@ import { createLocalWork } from './host/local-work.ts';
 import { PinService } from './host/pin-service.ts';
 import type { PinServiceDeps } from './host/pin-service.ts';
 import { createRehearsalWork } from './host/rehearsal-work.ts';
+import type { RehearsalDeps } from './host/rehearsal-work.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
-export type PinsDeps = FillDeps & LazyDeps & PinCallsDeps & Omit<PinServiceDeps, 'works'>;
+export type PinsDeps = FillDeps & RehearsalDeps & LazyDeps & PinCallsDeps & Omit<PinServiceDeps, 'works'>;
 
 /** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
 export async function openPins(

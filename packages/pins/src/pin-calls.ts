@@ -15,7 +15,6 @@ export interface Requester {
   readonly machine: string;
   /** Whether it is this host, or in `trust.publishers`. */
   readonly isTrusted: boolean;
-  readonly isLocal: boolean;
 }
 
 export type AnswerPinRequest = (request: PinRequest, from: Requester, options: Abortable) => Promise<PinAnswer>;
@@ -38,7 +37,7 @@ const MAX_REQUEST_BYTES = 2 ** 20;
 const MAX_ANSWER_BYTES = 2 ** 24;
 /** Timeout of one call, in addition to its `waitMs`. */
 const ANSWER_MS = 5000;
-/** Limit on the requests and named pins of a host that is not trusted. It renews each lazy pin four times a minute. */
+/** Limit on the requests and named pins of a machine that is not trusted. It renews each lazy pin four times a minute. */
 const REQUEST_LIMIT = { burst: 2048, perSecond: 128 };
 
 /** Answers the calls of other hosts from now on, and returns the function that calls them. */
@@ -48,7 +47,7 @@ export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): Requ
 
   const call = async (host: PeerId, request: PinRequest, { signal }: Abortable): Promise<PinAnswer> => {
     if (host === network.peerId)
-      return await answer(request, { peer: host, machine: host, isTrusted: true, isLocal: true }, { signal });
+      return await answer(request, { peer: host, machine: host, isTrusted: true }, { signal });
     await network.dial(host, findMember(host)?.addresses ?? [], { signal });
     const options = { signal, maxBytes: MAX_ANSWER_BYTES };
     return pinAnswer.decode(await network.call(host, CALL_NAME, pinRequest.encode(request), options));
@@ -69,18 +68,19 @@ export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): Requ
 
 function serveCalls({ network, findMember, trustsPeer, clock }: PinCallsDeps, answer: AnswerPinRequest): void {
   const admits = createRequestLimit(clock, REQUEST_LIMIT);
-  const charge = (peer: PeerId, cost: number): void => {
+  const charge = (machine: string, cost: number): void => {
     for (let paid = 0; paid < cost; paid += 1)
-      if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+      if (!admits(machine as PeerId)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
   };
   network.handle(CALL_NAME, { maxRequestBytes: MAX_REQUEST_BYTES }, async ({ peer, bytes, signal }) => {
     const isTrusted = trustsPeer(peer);
     const member = findMember(peer);
     if (!isTrusted && !member) throw new SwarmError('SWARM_REFUSED', 'only members can request pins. Try again later');
-    if (!isTrusted) charge(peer, 1);
+    const machine = member ? machineOf(member) : peer;
+    if (!isTrusted) charge(machine, 1);
     const request = pinRequest.decode(bytes);
-    if (!isTrusted) charge(peer, request.add.length + request.remove.length);
-    const from = { peer, machine: member ? machineOf(member) : peer, isTrusted, isLocal: false };
+    if (!isTrusted) charge(machine, request.add.length + request.remove.length);
+    const from = { peer, machine, isTrusted };
     const { pins, ...received } = await answer(request, from, { signal });
     return pinAnswer.encode({ pins: pins.slice(0, MAX_LISTED_PINS).map(withShortReason), ...received });
   });

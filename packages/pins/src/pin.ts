@@ -20,6 +20,9 @@ export interface OwnerRules {
 
 const LOCAL = { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity } as const;
 
+/** Maximum life of a pin that any member may request. A host that was banned cannot renew its pins. */
+export const MAX_MEMBER_LIFE_MS: number = 7 * 86_400_000;
+
 export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
   operator: LOCAL,
   rule: LOCAL,
@@ -50,7 +53,7 @@ export interface WantedPin {
  * The order is part of the protocol.
  * - `filling`: the host looks for the image or downloads it.
  * - `failed`: the download has failed. The host tries again later, and at the next request.
- * - `refused`: the host has no such pin. The next request is decided again.
+ * - `refused`: the host has not accepted the pin, or has ended it. The next request is decided again.
  * - `ending`: the host is still removing what the pin has brought.
  */
 export const pinStates = ['filling', 'complete', 'failed', 'refused', 'ending'] as const;

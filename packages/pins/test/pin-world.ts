@@ -5,7 +5,17 @@
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, imageRef } from '@quarry/content';
 import { pieceMask, publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
-import type { ChunkSet, ImageRecord, Manifest, PackId, PackStore, PeerId, Signer, Swarm } from '@quarry/content';
+import type {
+  ChunkSet,
+  ImageRecord,
+  ImageRef,
+  Manifest,
+  PackId,
+  PackStore,
+  PeerId,
+  Signer,
+  Swarm,
+} from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
@@ -107,6 +117,7 @@ export function createWorld() {
       isDraining: false,
       /** What a download does before it stores chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
+      runningImages: [] as ImageRef[],
       storedChunks: 0,
       unstoredChunks: 0,
       outlived: [] as readonly string[],
@@ -163,7 +174,7 @@ export function createWorld() {
       freeBytes: async () => state.freeBytes,
       received: () => ({ peerBytes: (state.storedChunks + state.unstoredChunks) * CHUNK, seederBytes: 0 }),
       downloads: createDownloadTable({ clock }),
-      stayWithinBudget: async () => {},
+      runningImages: () => state.runningImages,
       restored: () => [],
       hasLostRecords: () => false,
       onOutlived: (pins) => void (state.outlived = pins.map(({ requester }) => requester)),

@@ -1,4 +1,5 @@
 // However a rehearsal ends, each host has what it had before, and what it has really downloaded meanwhile.
+import { listImage } from '@quarry/download';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { rehearsePins } from '../src/cluster/rehearse-pins.ts';
@@ -43,6 +44,10 @@ const endings: Readonly<Record<string, (world: Started & Pick<World, 'clock'>) =
     await seeder.stop();
     await clock.advance(36_000);
   },
+  'the images are deleted': ({ tombstones, clock }) => {
+    tombstones.add('web').add('mail');
+    return clock.advance(6000);
+  },
   'the daemon stops': ({ node }) => node.stop(),
   'the store needs space': ({ node, run }) => run(node.pins().giveWay(Infinity)),
 };
@@ -75,6 +80,14 @@ test.for(Object.keys(endings))('a host is as it was after %s', async (ending) =>
     await world.run(rehearsing);
   });
   await fc.assert(property, { numRuns: 8 });
+});
+
+test('a download that began before the rehearsal keeps its packs', async () => {
+  const { node, run, rehearse } = await start();
+  await listImage(node, web, {});
+  node.state.runningImages = [web.record.ref];
+  await run(rehearse([node]));
+  expect(Object.keys(node.content())).toEqual(['0', '1', '4']);
 });
 
 test('the next start removes what a killed daemon has left', async () => {

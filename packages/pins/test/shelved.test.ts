@@ -1,5 +1,5 @@
 // A shelved snapshot is on two hosts, and the seeder knows which snapshots need the store.
-import type { ImageRef, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import { machineOf } from '@quarry/tracker';
@@ -10,8 +10,8 @@ import { pinAnswer } from '../src/pin-messages.ts';
 import { decideCopies } from '../src/shelved/decide-copies.ts';
 import type { CopyHost } from '../src/shelved/decide-copies.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
-import { createShelvedCopies } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, PACK_BYTES, trust, wanted } from './pin-world.ts';
+import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import { createWorld, imageOf, PACK_BYTES, trust } from './pin-world.ts';
 import type { Host } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
@@ -24,14 +24,16 @@ async function start(zones: readonly string[]) {
   const nodes: Host[] = [];
   for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
   const deleted = new Set<ImageRef>();
+  const forgotten = new Set<ImageRef>();
   const settings = { copies: 2 };
   const running = createLifecycle();
   onTestFinished(() => running.close());
-  const copies = createShelvedCopies({
+  const copies = new ShelvedCopies({
     ...seeder,
     trust,
     hosts: () =>
       [...world.members.values()].flatMap((one) => (one.role === 'node' ? { ...one, machine: machineOf(one) } : [])),
+    nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
     isResponsible: () => true,
     isDeleted: async (image) => deleted.has(image),
     wantedCopies: () => settings.copies,
@@ -39,15 +41,24 @@ async function start(zones: readonly string[]) {
   void copies.run(running);
   const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
     await Promise.all([host.download(image), seeder.download(image)]);
-    copies.noteOffer(host.peer);
-    await host.request(host, { add: [wanted('shelve', image, Infinity)] });
+    await world.run(copies.pinOffered(host.peer, image.record as ImageKey, running));
     await world.clock.advance(10_000);
   };
   const hostsOf = ({ record }: FoundManifest): string[] =>
     nodes.flatMap((node) =>
       world.members.has(node.peer) && node.pins().imagesOf('shelve').has(record.ref) ? node.peer : [],
     );
-  return { ...world, seeder, nodes: nodes as [Host, Host, Host, Host], deleted, settings, shelve, hostsOf };
+  return {
+    ...world,
+    seeder,
+    nodes: nodes as [Host, Host, Host, Host],
+    deleted,
+    forgotten,
+    copies,
+    settings,
+    shelve,
+    hostsOf,
+  };
 }
 
 describe('the seeder', () => {
@@ -62,6 +73,34 @@ describe('the seeder', () => {
       ['n1', 'n2'],
     ]);
     expect(Object.keys(far.content())).toEqual(['4', '5', '6']);
+  });
+
+  test('has two other hosts copy the snapshot of a host that takes no pin', async () => {
+    const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
+    nodes[0].state.isDraining = true;
+    await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual(['n2', 'n3']);
+  });
+
+  test('turns to the next host within seconds if one does not answer, and to that host again when it is back', async () => {
+    const { nodes, shelve, hostsOf, handlers, clock, settings } = await start(['a', 'b', 'a']);
+    await clock.advance(5000);
+    handlers.delete('n2');
+    await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual(['n1', 'n3']);
+    settings.copies = 3;
+    await nodes[1].stop();
+    await clock.advance(5000);
+    await nodes[1].start();
+    await clock.advance(1.2 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
+  });
+
+  test('pins nothing for an offer with a wrong key', async () => {
+    const { seeder, nodes, copies, run } = await start(['a']);
+    await seeder.download(web);
+    await run(copies.pinOffered(nodes[0].peer, { ...(web.record as ImageKey), imageBytes: 1 }, new AbortController()));
+    expect(nodes[0].pins().list()).toEqual([]);
   });
 
   test('moves nothing for a reboot, replaces the copy of a dead host, and ends the third one when that host returns', async () => {
@@ -98,9 +137,10 @@ describe('the seeder', () => {
   });
 
   test('ends the pins of a host that has missed the deletion, but only if Glance confirms it', async () => {
-    const { seeder, nodes, shelve, hostsOf, clock, deleted } = await start(['a', 'b']);
+    const { seeder, nodes, shelve, hostsOf, clock, deleted, forgotten } = await start(['a', 'b']);
     await shelve(nodes[0], web);
     await seeder.delete(web);
+    forgotten.add(web.record.ref);
     await clock.advance(15 * MINUTE_MS);
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
     deleted.add(web.record.ref);
@@ -147,7 +187,13 @@ test('a host that lies about its zone, under any number of names, gets copies of
     (_, n): CopyHost => ({ peer: `liar${n}` as PeerId, machine: 'liar', zone: `z${n}` }),
   );
   const copies = honest.slice(0, 1).map((host) => ({ ...host, isComplete: true, isConnected: true }));
-  const facts = { copies, hosts: [...honest, ...liars], hasRefused: () => false, wantedCopies: 2 };
+  const facts = {
+    copies,
+    hosts: [...honest, ...liars],
+    hasUnpinnedSource: false,
+    isUnable: () => false,
+    wantedCopies: 2,
+  };
   const chosen = Array.from({ length: 300 }, (_, n) => decideCopies({ ...facts, secret: `${n}` }).add);
   expect(chosen.filter((peer) => peer?.startsWith('liar')).length).toBeLessThan(0.08 * 300);
   expect(new Set(chosen).size).toBeGreaterThan(120);

@@ -33,7 +33,7 @@ export function rateOption(flag: string, text: string): number {
 /** Parses the value of an option such as `90s` or `7d` as milliseconds. */
 export function durationOption(flag: string, text: string): number {
   const ms = parseDuration(text);
-  if (ms !== undefined && ms >= 1 && Number.isFinite(ms)) return Math.round(ms);
+  if (ms !== undefined && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER) return Math.round(ms);
   throw badOption(flag, text, 'a duration such as 30m or 7d');
 }
 

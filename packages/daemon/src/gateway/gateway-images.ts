@@ -2,7 +2,7 @@
 import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps } from '@quarry/download';
-import type { GlanceImage, ImageService, PendingImage } from '@quarry/gateway';
+import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type IngestDeps } from '@quarry/image';
 import { errorCode, messageOf, within, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
@@ -11,8 +11,6 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly reads: ImageReads;
   /** Called when an image is asked for. */
   readonly onRequested: (image: GlanceImage) => void;
-  /** Called when an upload begins. */
-  readonly onUpload?: (image: PendingImage) => void;
   /** Deletes an image on this host, and reports the deletion to the seeders. */
   readonly forget: (image: GlanceImage) => Promise<void>;
   /** The result is aborted while the store cannot be used. */
@@ -69,7 +67,6 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         cancelTick = deps.clock.after(INGEST_TICK_MS, tick);
       };
       tick();
-      deps.onUpload?.(image);
       try {
         deps.storeLoss?.().throwIfAborted();
         // The original image must not be evicted while the chunks of its snapshot are looked up.

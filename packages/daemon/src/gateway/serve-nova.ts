@@ -35,8 +35,6 @@ export function serveNova(
           labels.note(image.ref, image);
           noteRequested(image.ref);
         },
-        // An upload may be public. A download or a seeder corrects that.
-        onUpload: ({ ref, name }) => labels.note(ref, { name, tags: [], isOfUser: true }),
         isLonely: () => deps.expectsPeers && deps.peers() === 0,
         hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
         async forget({ ref, imageBytes, hash }) {

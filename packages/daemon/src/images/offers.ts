@@ -12,8 +12,6 @@ import type { Abortable, Lifecycle } from '@quarry/runtime';
 
 export interface OffersDeps extends DownloadDeps {
   readonly signer: Pick<Signer, 'publicKey'>;
-  /** Called when the signed record is stored, and before the offer ends. If it rejects, that is done again later. */
-  readonly onSigned?: (record: ImageRecord, options: Abortable) => Promise<void>;
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
 }
 
@@ -113,7 +111,6 @@ async function takeSigned(deps: OffersDeps, key: ImageKey, own: ImageRecord, { s
       await fillFromManifest(deps, { manifest, descriptors }, offered, { signal });
     }
     await catalog.putRecord(record, { signal });
-    await deps.onSigned?.(record, { signal });
     logger.info('offer signed', { image: key.ref, isSameManifest: manifest.id === own.manifest });
     return true;
   } catch (error) {

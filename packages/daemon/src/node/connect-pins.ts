@@ -13,7 +13,6 @@ import type { Base, Disk } from './open-disk.ts';
 interface PinParts extends Base, Disk, Cluster {
   readonly operator: OperatorState;
   readonly freeBytes: () => Promise<number>;
-  readonly stayWithinBudget: () => Promise<void>;
   readonly restored: () => readonly FoundManifest[];
 }
 
@@ -43,6 +42,8 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         const { peer, seeder } = swarm.figures().fetcher.receivedBySource;
         return { peerBytes: peer, seederBytes: seeder };
       },
+      runningImages: () =>
+        parts.downloads.running().flatMap(({ via, image }) => (via === 'rehearsal' ? [] : (image as ImageRef))),
       onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, parts.hostNames())),
     },
     lifecycle,

@@ -59,7 +59,7 @@ export async function openImages(
     storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
-  const pinning = await connectPins({ ...deps, freeBytes, stayWithinBudget, restored }, lifecycle);
+  const pinning = await connectPins({ ...deps, freeBytes, restored }, lifecycle);
   const { pins } = pinning;
   const seededImages: SeededImages = { references: new Set(), isComplete: false };
   const isSeeded = (image: ImageRef): boolean => seededImages.references.values().some(({ ref }) => ref === image);
@@ -87,7 +87,7 @@ export async function openImages(
 
   return {
     ...pinning,
-    shelved: connectShelved({ ...deps, ...pinning, glance, labels }, lifecycle),
+    shelved: connectShelved({ ...deps, ...pinning, glance }, lifecycle),
     origin,
     originReads,
     seededImages,

@@ -8,6 +8,7 @@ import { isTrusted } from '@quarry/download';
 import type { FoundManifest, SeederCalls, Trust } from '@quarry/download';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
+import { MAX_MEMBER_LIFE_MS } from '../pin.ts';
 import type { PinStatus, WantedPin } from '../pin.ts';
 import { rankFor } from './decide-hosts.ts';
 import { findUncopied } from './find-uncopied.ts';
@@ -49,7 +50,6 @@ export interface Evacuation {
 
 type Outcome = 'complete' | 'underWay' | 'untaken';
 
-const LIFE_MS = 7 * 86_400_000;
 const WAIT_MS = 1000;
 
 export function createEvacuation(deps: EvacuationDeps): Evacuation {
@@ -59,7 +59,7 @@ export function createEvacuation(deps: EvacuationDeps): Evacuation {
     rankFor(ref, deps.seeders(), String).find((seeder) => !unable.has(`${manifest} ${seeder}`));
 
   const pinOn = async (seeder: PeerId, records: readonly ImageRecord[], options: Abortable) => {
-    const add = records.map((record): WantedPin => ({ owner: 'drain', record, lifeMs: LIFE_MS }));
+    const add = records.map((record): WantedPin => ({ owner: 'drain', record, lifeMs: MAX_MEMBER_LIFE_MS }));
     const answer = await deps.requestPins(seeder, { add, waitMs: WAIT_MS }, options).catch((error: unknown) => {
       options.signal.throwIfAborted();
       deps.logger.info('a seeder did not answer', { peer: seeder, code: errorCode(error) });

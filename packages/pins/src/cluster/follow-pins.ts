@@ -108,7 +108,7 @@ export async function removePins(deps: FollowDeps, host: PeerId, names: readonly
     const nextMs = clock.now() + POLL_MS;
     try {
       const { pins } = await requestPins(host, { remove: names, waitMs: POLL_MS }, {});
-      if (pins.length === 0) return true;
+      if (!pins.some(({ state }) => state === 'ending')) return pins.length === 0;
     } catch (error) {
       logger.debug('a host did not answer a request to end pins', { peer: host, code: errorCode(error) });
     }

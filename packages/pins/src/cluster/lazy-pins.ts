@@ -2,7 +2,7 @@
 import type { ImageRecord, PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
-import { nameOfPin } from '../pin.ts';
+import { MAX_MEMBER_LIFE_MS, nameOfPin } from '../pin.ts';
 import type { WantedPin } from '../pin.ts';
 import { MAX_WAIT_MS } from '../pin-messages.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
@@ -32,8 +32,6 @@ interface PinnedView {
   users: number;
 }
 
-/** A host that is off for longer loses the disks of its lazy instances, if their image was deleted meanwhile. */
-const LIFE_MS = 7 * 86_400_000;
 /** Time between two renewals. A seeder that is new, or has lost its store, has no pin for this long. */
 const RENEW_MS = 15_000;
 /** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a removal up to `MAX_REMOVAL_PAUSE_MS`. */
@@ -63,7 +61,7 @@ export function createLazyPins(deps: LazyPinsDeps, closing: Abortable): (record:
   };
   const begin = (key: string, record: ImageRecord): PinnedView => {
     const view: PinnedView = {
-      pin: { owner: 'lazy', record, lifeMs: LIFE_MS },
+      pin: { owner: 'lazy', record, lifeMs: MAX_MEMBER_LIFE_MS },
       released: new AbortController(),
       firstAnswer: Promise.withResolvers(),
       keepingSeeders: new Set(),

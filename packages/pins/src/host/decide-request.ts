@@ -25,8 +25,7 @@ export function findObstacle({ owner, record }: WantedPin, from: Requester, host
   if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
   // The seeder has this view already, so the signature and the state of the image do not matter.
   if (owner === 'lazy') return undefined;
-  // A host that is being emptied still pins what it shelves, so that another host gets a copy.
-  if (host.isDraining && !from.isLocal) return 'this host takes no new images';
+  if (host.isDraining) return 'this host takes no new images';
   if (isGuestView(record.ref)) return 'only a lazy file pins a guest view';
   if (!from.isTrusted && record.domain === publicDomain) return 'a node need not save a public image: Glance has it';
   if (!host.isSigned(record)) return 'no seeder that this host trusts has signed the image';

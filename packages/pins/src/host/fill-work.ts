@@ -14,8 +14,6 @@ import type { PinWork } from './pin-work.ts';
 
 export interface FillDeps extends DescribeDeps {
   readonly downloads: Downloads;
-  /** Evicts other images if the store is too large. Never rejects. */
-  readonly stayWithinBudget: () => Promise<void>;
 }
 
 interface FillPolicy {
@@ -84,7 +82,6 @@ function createFillWork(deps: FillDeps, { choosePacks, maxDownloads, fill }: Fil
           await fill(file, packs, { signal });
         });
       await downloading.run(download, { signal });
-      await deps.stayWithinBudget();
       return undefined;
     },
   };

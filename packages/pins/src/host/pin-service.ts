@@ -3,7 +3,7 @@ import { asImage } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { nameOfPin, ownerRules } from '../pin.ts';
+import { MAX_MEMBER_LIFE_MS, nameOfPin, ownerRules } from '../pin.ts';
 import type { PinAnswer, PinName, PinOwner, PinRequest, PinStatus, WantedPin } from '../pin.ts';
 import type { Requester } from '../pin-calls.ts';
 import { refusal } from '../pin-error.ts';
@@ -38,6 +38,7 @@ const KEEP_REFUSAL_MS = 60_000;
 /** Time after a start in which hosts can renew the lazy pins that have run out while this seeder was off. */
 const RENEWAL_GRACE_MS = 3_600_000;
 const OUTLIVED_EVERY_MS = 3_600_000;
+const DELETED = 'the image was deleted';
 const GAVE_WAY = 'this host needed the disk space';
 
 /**
@@ -93,7 +94,8 @@ export class PinService {
     const received = this.#deps.received();
     const removed = request.remove.flatMap((name) => this.#remove(name, from) ?? []);
     const added: RunningPin[] = [];
-    const refused: PinStatus[] = [];
+    const forbidden = request.remove.filter((name) => !mayChange(name, from));
+    const refused = forbidden.map((name) => refusedStatus(ownedBy(name, from), 'the requester may not end this pin'));
     for (const decided of await Promise.all(request.add.map((wanted) => this.#add(wanted, from))))
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
@@ -132,7 +134,7 @@ export class PinService {
       if (ownerRules[pin.owner].requester === 'none') return isWholeImage && pin.image === asImage(record).ref;
       return !ownerRules[pin.owner].outlivesImage && pin.image === record.ref && pin.manifest === record.manifest;
     };
-    await this.#endAll((running) => records.some((record) => goesWith(running, record)), 'the image was deleted');
+    await this.#endAll((running) => records.some((record) => goesWith(running, record)), DELETED);
   }
 
   /**
@@ -153,7 +155,8 @@ export class PinService {
   /** Resolves to a status only if the request is refused at once. */
   async #add(wanted: WantedPin, from: Requester): Promise<RunningPin | PinStatus> {
     const { clock, isDraining } = this.#deps;
-    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs: clock.wallMs() + wanted.lifeMs };
+    const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFE_MS : Infinity;
+    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs: clock.wallMs() + Math.min(wanted.lifeMs, maxLifeMs) };
     const known = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (known && !known.hasEnded) {
       if (known.state === 'failed' && known.isReported) known.start();
@@ -161,7 +164,9 @@ export class PinService {
       return known;
     }
     if (known && !known.isReported) return known; // the requester learns once why its pin has ended
-    const pinCount = this.#live().filter(
+    // The refusals of a stranger count too, because they take memory for a minute.
+    const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
+    const pinCount = counted.filter(
       (other) => other.pin.owner === pin.owner && other.pin.machine === pin.machine,
     ).length;
     const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
@@ -245,8 +250,17 @@ export class PinService {
     for (const running of this.#pins.values()) {
       if (running.state === 'refused' && running.status().stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
       else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
+      else if (this.#isDeleted(running)) void this.#end(running, DELETED);
       else if (running.retryAtMs <= clock.now()) running.start();
     }
+  }
+
+  /** A host without the record in its catalog learns of a deletion only from the tombstone. */
+  #isDeleted({ pin, record, state }: RunningPin): boolean {
+    const isUnlisted = pin.owner === 'rehearsal' || state !== 'complete';
+    return (
+      isUnlisted && !ownerRules[pin.owner].outlivesImage && record !== undefined && this.#deps.hasTombstone(record)
+    );
   }
 
   async #load(): Promise<void> {
@@ -303,7 +317,7 @@ function mayChange({ owner }: PinName, { isTrusted }: Requester): boolean {
   return requester === 'member' || (requester === 'trusted' && isTrusted);
 }
 
-function refusedStatus({ owner, image, manifest, requester }: Pin, reason: string): PinStatus {
+function refusedStatus({ owner, image, manifest, requester }: Omit<Pin, 'untilMs'>, reason: string): PinStatus {
   const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1, stateAgeMs: 0 };
   return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
 }

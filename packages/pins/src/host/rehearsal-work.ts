@@ -18,6 +18,8 @@ import { bytesInRanges, rangesInPacks } from './pin-work.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 
 export interface RehearsalDeps extends DescribeDeps {
+  /** The images that this host downloads now, for other purposes than a rehearsal. */
+  readonly runningImages: () => readonly ImageRef[];
   readonly downloads: Downloads;
 }
 
@@ -68,7 +70,7 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
   return {
     async complete(job) {
       members.add(memberOf(job));
-      running ??= { brought: new Set(), unstored: new Map(), requested: new Set() };
+      running ??= { brought: new Set(), unstored: new Map(), requested: new Set(deps.runningImages()) };
       const rehearsal = running;
       const described = await describePinned(deps, job, ({ packs }) => packs);
       const { found, needs } = described;

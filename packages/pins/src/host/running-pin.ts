@@ -20,11 +20,13 @@ export interface RunningPinDeps {
 /** The pause after a failed download doubles between these times. */
 const FIRST_RETRY_MS = 10_000;
 const MAX_RETRY_MS = 3_600_000;
-/** A renewal is saved only if it moves the end by more than this. */
-const MIN_SAVED_CHANGE_MS = 3_600_000;
+/** A renewal is saved only if it moves the end by more than this part of the time that is left. */
+const MIN_SAVED_CHANGE = 1 / 64;
 
 export class RunningPin {
   readonly key: string;
+  /** From the request. Undefined for a pin of an earlier run of the daemon. */
+  readonly record: ImageRecord | undefined;
   pin: Pin;
   state: PinState = 'filling';
   reservation: Reservation | undefined;
@@ -36,7 +38,6 @@ export class RunningPin {
   isReported = false;
   readonly #deps: RunningPinDeps;
   #stopping = new AbortController();
-  #record: ImageRecord | undefined;
   #reason = '';
   #stateAtMs: number;
   #failures = 0;
@@ -47,7 +48,7 @@ export class RunningPin {
     this.#deps = deps;
     this.key = keyOfPin(pin);
     this.pin = pin;
-    this.#record = record;
+    this.record = record;
     this.#stateAtMs = deps.clock.now();
   }
 
@@ -91,12 +92,13 @@ export class RunningPin {
   }
 
   async renew(untilMs: number): Promise<void> {
-    const { table } = this.#deps;
+    const { table, clock } = this.#deps;
     this.pin = { ...this.pin, untilMs };
     const saved = table.find(this.key);
-    const isMoved =
-      saved && saved.pin.untilMs !== untilMs && Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE_MS;
-    if (isMoved && !this.#hasEnded) await table.save(this.pin, saved.packs);
+    // A rehearsal ends at the next start, whatever its time.
+    if (!saved || saved.pin.untilMs === untilMs || this.#hasEnded || this.pin.owner === 'rehearsal') return;
+    const leftMs = Math.min(saved.pin.untilMs, untilMs) - clock.wallMs();
+    if (Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE * leftMs) await table.save(this.pin, saved.packs);
   }
 
   /** Stops the work, unpins the packs and cleans up. Afterwards the state is `refused`, with this reason. */
@@ -104,7 +106,10 @@ export class RunningPin {
     if (this.#hasEnded) return this.settled;
     this.#hasEnded = true;
     this.#stopping.abort(new Error(reason));
+    // No requester waits for a complete pin, except in a rehearsal. So the next request may begin anew.
+    const isAwaited = this.state !== 'complete' || this.pin.owner === 'rehearsal';
     this.#setState('ending', reason);
+    this.isReported = !isAwaited;
     this.settled = this.settled.then(() => this.#remove(reason));
     return this.settled;
   }
@@ -144,7 +149,7 @@ export class RunningPin {
     const { table, reserve } = this.#deps;
     return {
       pin: this.pin,
-      record: this.#record,
+      record: this.record,
       signal,
       savedPins: () => table.all(),
       reserve: (needs) => reserve(this, needs),

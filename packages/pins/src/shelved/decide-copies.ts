@@ -20,9 +20,12 @@ export interface CopyFacts {
   readonly secret: string;
   /** The hosts that have the pin. */
   readonly copies: readonly Copy[];
+  /** Whether the host that has shelved the snapshot has it without a pin. */
+  readonly hasUnpinnedSource: boolean;
   /** The connected compute hosts. */
   readonly hosts: readonly CopyHost[];
-  readonly hasRefused: (host: PeerId) => boolean;
+  /** Whether the host has refused the pin, or does not answer. */
+  readonly isUnable: (host: PeerId) => boolean;
   readonly wantedCopies: number;
 }
 
@@ -38,7 +41,7 @@ export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonl
   const sources = copies.filter(({ isComplete, isConnected }) => isComplete && isConnected);
   const machines = new Set(copies.map(({ machine }) => machine));
   if (machines.size < wantedCopies) {
-    const chosen = sources.length > 0 ? chooseHost(facts) : undefined;
+    const chosen = sources.length > 0 || facts.hasUnpinnedSource ? chooseHost(facts) : undefined;
     return { ...(chosen && { add: chosen.peer }), remove: [] };
   }
   if (copies.length <= wantedCopies) return { remove: [] };
@@ -53,11 +56,11 @@ export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonl
   return { remove: surplus.map(({ peer }) => peer) };
 }
 
-function chooseHost({ secret, copies, hosts, hasRefused }: CopyFacts): CopyHost | undefined {
+function chooseHost({ secret, copies, hosts, isUnable }: CopyFacts): CopyHost | undefined {
   const others = hosts.filter((host) => !copies.some(({ machine }) => machine === host.machine));
   const machines = rankFor(secret, [...Map.groupBy(others, ({ machine }) => machine)], ([machine]) => machine);
   const candidates = machines.slice(0, MAX_CANDIDATES).flatMap(([, identities]) => identities);
-  const willing = candidates.filter(({ peer }) => !hasRefused(peer));
+  const willing = candidates.filter(({ peer }) => !isUnable(peer));
   return findInOtherZone(willing, copies) ?? willing[0];
 }
 

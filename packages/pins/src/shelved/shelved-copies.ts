@@ -1,46 +1,34 @@
 /**
- * A host pins each snapshot that it has shelved. A seeder lists these pins, has further hosts copy them, and ends those
- * that are too many or whose snapshot is deleted. It saves nothing, because the hosts have the pins.
+ * A seeder pins each shelved snapshot on the host that has offered it, and has further hosts copy it. It ends the pins
+ * that are too many, or whose snapshot is deleted. It saves nothing, because the hosts have the pins.
  */
-import type { ImageCatalog, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import { isOfImage } from '@quarry/content';
+import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
-import { createExpiringMap, createSemaphore, errorCode } from '@quarry/runtime';
+import { createExpiringMap, errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { FollowDeps } from '../cluster/follow-pins.ts';
 import { nameOfPin } from '../pin.ts';
-import type { PinName, PinStatus, WantedPin } from '../pin.ts';
+import type { PinName, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
 import type { Copy, CopyHost } from './decide-copies.ts';
-import { findSigned } from './snapshots.ts';
+import { createListings } from './listings.ts';
+import type { Listing, Listings } from './listings.ts';
+import { findSigned, isShelvedName } from './snapshots.ts';
 
 export interface ShelvedCopiesDeps extends FollowDeps {
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly trust: Trust;
   /** The connected compute hosts. */
   readonly hosts: () => readonly CopyHost[];
+  /** The name of an image in Glance. Undefined: this seeder does not know the image. */
+  readonly nameOf: (image: ImageRef) => string | undefined;
   /** Whether this seeder decides about the image. Of several seeders, one does. */
   readonly isResponsible: (image: ImageRef) => boolean;
-  /** Asks Glance about an image that this seeder does not have. */
+  /** Asks Glance about an image that this seeder does not know. */
   readonly isDeleted: (image: ImageRef, options: Abortable) => Promise<boolean>;
   readonly wantedCopies: () => number;
-}
-
-export interface ShelvedCopies {
-  /** The host has offered a snapshot, so it may pin one in the next seconds. */
-  noteOffer(host: PeerId): void;
-  /** Resolves when the signal aborts. */
-  run(options: Abortable): Promise<void>;
-}
-
-/** What a seeder knows about one host. */
-interface Listing {
-  host: CopyHost;
-  pins: ReadonlyMap<ImageRef, PinStatus>;
-  /** Times of `Clock.now`: of the last request, of the last answer, and until which the host is asked in each round. */
-  requestedAtMs: number;
-  answeredAtMs: number;
-  busyUntilMs: number;
 }
 
 interface Changes {
@@ -49,132 +37,157 @@ interface Changes {
 }
 
 const ROUND_MS = 2000;
-const LIST_EVERY_MS = 60_000;
 /** Maximum age of the lists on which a change is based. A round can wait five seconds for a silent host. */
 const FRESH_MS = 10_000;
-/** A host repeats an offer every five seconds, and pins the snapshot when the seeder has signed it. */
-const AFTER_OFFER_MS = 10_000;
-/** The copies of a host count for this time after its last answer, so that a reboot moves no data. */
-const ABSENCE_MS = 600_000;
-/** Time before a host is asked again for a copy that it has refused, and Glance about a snapshot that it still has. */
+/** How long the seeder remembers an offer, a request to a host, and an answer of Glance. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
-const MAX_HOSTS_AT_ONCE = 16;
-/** Maximum number of requests to Glance in a round. A host can invent pins. */
-const MAX_GLANCE_REQUESTS = 4;
+const MAX_GLANCE_REQUESTS_PER_ROUND = 4;
+/** Maximum time for which the answer to an offer waits until the host has saved its pin. */
+const SAVE_MS = 1000;
 
-export function createShelvedCopies(deps: ShelvedCopiesDeps): ShelvedCopies {
-  const { clock, logger } = deps;
-  const listings = new Map<PeerId, Listing>();
-  const refusals = createExpiringMap<string, true>(clock, MEMORY);
-  const undeleted = createExpiringMap<ImageRef, true>(clock, MEMORY);
-  const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
+export class ShelvedCopies {
+  readonly #deps: ShelvedCopiesDeps;
+  readonly #listings: Listings;
+  /** Pairs of host and image. A host that was asked for a pin, and has none now, lacks the space. */
+  readonly #requested;
+  /** The hosts that have had no space for the pin of their own snapshot. They can still send it. */
+  readonly #unpinnedSources;
+  /** Images that this seeder does not know, and whose deletion Glance has not confirmed. */
+  readonly #undeleted;
+  /** Images about which the next round decides, even if none of their hosts is due. */
+  #pending = new Set<ImageRef>();
 
-  const listingOf = (host: CopyHost): Listing => {
-    const never = { requestedAtMs: -Infinity, answeredAtMs: -Infinity, busyUntilMs: -Infinity };
-    const listing = listings.get(host.peer) ?? { host, pins: new Map(), ...never };
-    listing.host = host;
-    listings.set(host.peer, listing);
-    return listing;
-  };
-  /** Sends the changes to a host, and takes its list from the answer. */
-  const exchange = async (listing: Listing, changes: Partial<Changes>, { signal }: Abortable): Promise<void> => {
-    const { peer } = listing.host;
-    listing.requestedAtMs = clock.now();
-    try {
-      const { pins } = await slots.run(() => deps.requestPins(peer, { ...changes, isListing: true }, { signal }));
-      const own = pins.filter(({ owner, state }) => owner === 'shelve' && state !== 'refused' && state !== 'ending');
-      listing.pins = new Map(own.map((status) => [status.image, status]));
-      listing.answeredAtMs = clock.now();
-    } catch (error) {
-      signal.throwIfAborted();
-      logger.debug('a host did not list its pins', { peer, code: errorCode(error) });
-    }
-  };
-  const isDue = ({ pins, requestedAtMs, answeredAtMs, busyUntilMs }: Listing): boolean => {
-    const isBusy = clock.now() < busyUntilMs || pins.values().some(({ state }) => state === 'filling');
-    return (isBusy && answeredAtMs >= requestedAtMs) || clock.now() - requestedAtMs >= LIST_EVERY_MS;
-  };
+  constructor(deps: ShelvedCopiesDeps) {
+    this.#deps = deps;
+    this.#requested = createExpiringMap<string, true>(deps.clock, MEMORY);
+    this.#unpinnedSources = createExpiringMap<ImageRef, PeerId>(deps.clock, MEMORY);
+    this.#undeleted = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
+    this.#listings = createListings({ ...deps, classify: (image) => this.#classify(image) });
+  }
 
-  const round = async (options: Abortable): Promise<void> => {
-    const hosts = deps.hosts();
-    const connected = new Set(hosts.map(listingOf));
-    for (const [peer, listing] of listings) {
-      if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
-      if (connected.has(listing)) listing.pins = new Map();
-      else listings.delete(peer);
-    }
-    const due = [...connected].filter(isDue);
-    const images = new Set(due.flatMap(({ pins }) => [...pins.keys()]));
-    await Promise.all(due.map((listing) => exchange(listing, {}, options)));
-    for (const { pins } of due) for (const image of pins.keys()) images.add(image);
+  /**
+   * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The key
+   * proves that the host may have the record.
+   */
+  async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
+    const { nameOf, wantedCopies, hosts } = this.#deps;
+    if (!isShelvedName(nameOf(key.ref) ?? '') || wantedCopies() === 0) return;
+    const record = (await findSigned(this.#deps, key.ref)).find(isOfImage(key));
+    this.#listings.update(hosts());
+    const listing = this.#listings.find(host);
+    if (!record || !listing || this.#requested.get(`${host} ${key.ref}`)) return;
+    await this.#send(listing, { add: [wantedPinOf(record)], remove: [] }, { waitMs: SAVE_MS, ...options });
+    if (!listing.pins.has(key.ref)) this.#unpinnedSources.set(key.ref, host);
+  }
 
-    const changes = new Map<Listing, Changes>();
-    const changesOf = (listing: Listing): Changes => {
-      const known = changes.get(listing) ?? { add: [], remove: [] };
-      changes.set(listing, known);
-      return known;
-    };
-    let glanceRequests = 0;
-    for (const image of images.values().filter(deps.isResponsible)) {
-      const pinning = [...listings.values()].filter(({ pins }) => pins.has(image));
-      const records = await findSigned(deps, image);
-      const record = records.find(({ manifest }) => pinning.some(({ pins }) => pins.get(image)?.manifest === manifest));
-      if (record) {
-        const { add, remove } = decide(record, { pinning, connected, hosts });
-        if (add) changesOf(add).add.push({ owner: 'shelve', record, lifeMs: Infinity });
-        for (const listing of remove) changesOf(listing).remove.push(nameOfPin({ owner: 'shelve', record }));
-      } else if (records.length === 0 && !undeleted.get(image) && glanceRequests < MAX_GLANCE_REQUESTS) {
-        glanceRequests += 1;
-        if (!(await isDeleted(image, options))) undeleted.set(image, true);
-        else for (const listing of pinning) changesOf(listing).remove.push(listing.pins.get(image) as PinStatus);
-      }
-    }
-    await Promise.all(Array.from(changes, ([listing, own]) => exchange(listing, own, options)));
-  };
+  /** Resolves when the signal aborts. */
+  async run({ signal }: Abortable): Promise<void> {
+    const { clock, logger } = this.#deps;
+    while (await sleepUnlessAborted(clock, ROUND_MS, { signal }))
+      await this.#round({ signal }).catch((error: unknown) => {
+        if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
+      });
+    for (const memory of [this.#requested, this.#unpinnedSources, this.#undeleted]) memory.clear();
+  }
 
-  const decide = (
-    { ref, manifest }: ImageRecord,
-    cluster: { pinning: readonly Listing[]; connected: ReadonlySet<Listing>; hosts: readonly CopyHost[] },
-  ): { readonly add: Listing | undefined; readonly remove: readonly Listing[] } => {
-    // A host that names the manifest has read the snapshot. Any other claim counts for nothing.
-    const proven = cluster.pinning.filter(({ pins }) => pins.get(ref)?.manifest === manifest);
-    const copies = proven.map((listing): Copy => {
-      const isComplete = listing.pins.get(ref)?.state === 'complete';
-      return { ...listing.host, isComplete, isConnected: cluster.connected.has(listing) };
-    });
-    // A host that was asked a short time ago, and has no pin now, has refused it or has needed the space.
-    const hasRefused = (peer: PeerId): boolean => refusals.get(`${peer} ${ref}`) === true;
-    const facts = { secret: manifest, copies, hosts: cluster.hosts, hasRefused, wantedCopies: deps.wantedCopies() };
-    const { add, remove } = decideCopies(facts);
-    // An old list may name a copy that is gone. So the seeder first asks these hosts again.
-    const unconfirmed = proven.filter(
-      (listing) => cluster.connected.has(listing) && clock.now() - listing.answeredAtMs > FRESH_MS,
+  async #round(options: Abortable): Promise<void> {
+    const { clock, hosts, isResponsible } = this.#deps;
+    const listings = this.#listings.update(hosts());
+    const due = listings.filter(({ isConnected, dueAtMs }) => isConnected && dueAtMs <= clock.now());
+    const images = this.#pending;
+    this.#pending = new Set();
+    const notePins = (): void => due.forEach(({ pins }) => pins.keys().forEach((image) => images.add(image)));
+    notePins(); // a host that has lost a pin no longer lists it
+    await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
+    notePins();
+
+    const changes = new Map(listings.map((listing): [PeerId, Changes] => [listing.host.peer, { add: [], remove: [] }]));
+    const { known = [], unknown = [] } = Object.groupBy(images.values().filter(isResponsible), (image) =>
+      this.#classify(image),
     );
-    if ((add || remove.length > 0) && unconfirmed.length > 0) {
-      for (const listing of proven) listing.requestedAtMs = -Infinity;
-      return { add: undefined, remove: [] };
+    for (const image of known) {
+      const records = await findSigned(this.#deps, image);
+      const isPinned = ({ manifest }: ImageRecord): boolean =>
+        listings.some(({ pins }) => pins.get(image)?.manifest === manifest);
+      const record = records.find(isPinned) ?? records[0];
+      if (!record) continue;
+      const { add, remove } = this.#decide(record, listings);
+      if (add) changes.get(add)?.add.push(wantedPinOf(record));
+      for (const host of remove) changes.get(host)?.remove.push(nameOfPin(wantedPinOf(record)));
     }
-    if (add) refusals.set(`${add} ${ref}`, true);
-    return { add: add && listings.get(add), remove: remove.flatMap((peer) => listings.get(peer) ?? []) };
-  };
-  const isDeleted = (image: ImageRef, options: Abortable): Promise<boolean> =>
-    deps.isDeleted(image, options).catch((error: unknown) => {
-      logger.debug('cannot ask Glance about a pinned snapshot', { image, code: errorCode(error) });
-      return false;
+    for (const image of unknown.slice(0, MAX_GLANCE_REQUESTS_PER_ROUND)) {
+      if (!(await this.#isDeleted(image, options))) continue;
+      for (const { host, pins } of listings) changes.get(host.peer)?.remove.push(...[pins.get(image) ?? []].flat());
+    }
+    for (const image of unknown.slice(MAX_GLANCE_REQUESTS_PER_ROUND))
+      if (listings.some(({ pins }) => pins.has(image))) this.#pending.add(image);
+    const sending = listings.map(async (listing) => {
+      const own = changes.get(listing.host.peer);
+      if (own && listing.isConnected && own.add.length + own.remove.length > 0) await this.#send(listing, own, options);
     });
+    await Promise.all(sending);
+  }
 
-  return {
-    noteOffer(peer) {
-      const host = deps.hosts().find((one) => one.peer === peer);
-      if (host) listingOf(host).busyUntilMs = clock.now() + AFTER_OFFER_MS;
-    },
-    async run({ signal }) {
-      while (await sleepUnlessAborted(clock, ROUND_MS, { signal }))
-        await round({ signal }).catch((error: unknown) => {
-          if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
-        });
-      refusals.clear();
-      undeleted.clear();
-    },
-  };
+  #decide({ ref, manifest }: ImageRecord, listings: readonly Listing[]): ReturnType<typeof decideCopies> {
+    const { clock, wantedCopies } = this.#deps;
+    // A host that names the manifest has read the snapshot. Any other claim counts for nothing.
+    const pinning = listings.filter(
+      ({ pins }) => pins.get(ref)?.manifest === manifest && pins.get(ref)?.state !== 'failed',
+    );
+    const copies = pinning.map(
+      ({ host, isConnected, pins }): Copy => ({
+        ...host,
+        isConnected,
+        isComplete: pins.get(ref)?.state === 'complete',
+      }),
+    );
+    const connected = listings.filter(({ isConnected }) => isConnected);
+    const decision = decideCopies({
+      secret: manifest,
+      copies,
+      hasUnpinnedSource: connected.some(({ host }) => host.peer === this.#unpinnedSources.get(ref)),
+      hosts: connected.map(({ host }) => host),
+      isUnable: (host) => !this.#listings.find(host)?.isAnswering || this.#requested.get(`${host} ${ref}`) === true,
+      wantedCopies: wantedCopies(),
+    });
+    const isChange = decision.add !== undefined || decision.remove.length > 0;
+    const stale = pinning.filter(
+      ({ isConnected, answeredAtMs }) => isConnected && clock.now() - answeredAtMs > FRESH_MS,
+    );
+    if (!isChange || stale.length === 0) return decision;
+    // An old list may name a copy that is gone. So the seeder first asks these hosts again.
+    for (const listing of pinning) if (listing.isAnswering) listing.dueAtMs = -Infinity;
+    return { remove: [] };
+  }
+
+  async #send(
+    listing: Listing,
+    changes: Changes,
+    { waitMs = 0, ...options }: Abortable & { readonly waitMs?: number },
+  ) {
+    await this.#listings.exchange(listing, { ...changes, waitMs }, options);
+    for (const { record } of changes.add) {
+      if (listing.isAnswering) this.#requested.set(`${listing.host.peer} ${record.ref}`, true);
+      this.#pending.add(record.ref);
+    }
+  }
+
+  #classify(image: ImageRef): 'known' | 'unknown' | 'ignored' {
+    if (this.#deps.nameOf(image) !== undefined) return 'known';
+    return this.#undeleted.get(image) ? 'ignored' : 'unknown';
+  }
+
+  async #isDeleted(image: ImageRef, options: Abortable): Promise<boolean> {
+    try {
+      if (await this.#deps.isDeleted(image, options)) return true;
+    } catch (error) {
+      this.#deps.logger.debug('cannot ask Glance about a pinned snapshot', { image, code: errorCode(error) });
+    }
+    this.#undeleted.set(image, true);
+    return false;
+  }
+}
+
+function wantedPinOf(record: ImageRecord): WantedPin {
+  return { owner: 'shelve', record, lifeMs: Infinity };
 }

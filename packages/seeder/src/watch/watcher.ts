@@ -8,7 +8,8 @@ import type { SeederCalls } from '@quarry/download';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { HourSpan } from '../reading-hours.ts';
-import type { WatchedImage, WatchStage } from '../watch-state.ts';
+import type { WatchStage } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
 import { createSeedQueue } from './seed-queue.ts';
 import { createSignRequests, isSignedEarlier, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
@@ -44,7 +45,7 @@ export interface Watcher {
   /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
   /** All images of the last list, and those that hosts have named since. */
-  images(): readonly WatchedImage[];
+  readonly table: Pick<WatchTable, 'images' | 'find'>;
   summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
   close(): Promise<void>;
 }
@@ -110,7 +111,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     noteUpload: queue.noteUpload,
-    images: () => table.images(),
+    table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {
       closing.abort(new Error('the daemon stops'));

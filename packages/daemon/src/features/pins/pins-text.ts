@@ -6,6 +6,7 @@ import type { ListedPin, PinPolicy, PinsReport } from './api.ts';
 
 const MAX_ROWS = 100;
 const MAX_NAMED_HOSTS = 3;
+const SHORT_ID_LENGTH = 8;
 
 /** One row for each image and owner. Shelved snapshots come last, because a cloud can have thousands. */
 export function pinsText({ pins, unreachable, policy, pinned, tooLarge, usedBytes }: PinsReport, names: Names): string {
@@ -37,7 +38,9 @@ function rowOf(group: readonly ListedPin[], ruleOf: ReadonlyMap<string, string>,
     requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
     failure && `${names.host(failure.host)}: ${failure.reason}`,
   ];
-  return [name, owner, hostsText(hosts), progressText(group), endText(group), remarks.filter(Boolean).join('; ')];
+  // Users choose the names of their instances, so snapshots often share one.
+  const title = owner === 'shelve' && name !== image ? `${name} (${image.slice(0, SHORT_ID_LENGTH)})` : name;
+  return [title, owner, hostsText(hosts), progressText(group), endText(group), remarks.filter(Boolean).join('; ')];
 }
 
 function hostsText(hosts: readonly string[]): string {

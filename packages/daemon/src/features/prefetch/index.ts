@@ -98,8 +98,9 @@ function addCommands(cli: Cli): void {
 }
 
 function removalText({ unconfirmed }: { readonly unconfirmed: readonly string[] }, names: Names): string {
-  if (unconfirmed.length === 0) return 'The pins have ended. The hosts delete the images when their stores are full.';
-  return `These hosts did not answer: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`;
+  if (unconfirmed.length === 0)
+    return 'The pins have ended on the connected hosts, which delete the images when their stores are full.';
+  return `These hosts did not answer, or do not trust this one: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`;
 }
 
 function prefetchText({ state, nodes, coverage }: PrefetchReport, names: Names): string {

@@ -45,9 +45,11 @@ export const watch: Feature<{}, typeof metrics> = {
       const { answer } = watcher;
       if (answer)
         node.swarm.handle({
-          onSignRequest(request, from) {
-            if (request.kind === 'offer') node.shelved.noteOffer(from.peer);
-            return answer(request, from);
+          async onSignRequest(request, from) {
+            const answered = await answer(request, from);
+            const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
+            if (isSignedOffer) await node.shelved.pinOffered(from.peer, request.key, from);
+            return answered;
           },
           onUpload: watcher.noteUpload,
         });
@@ -59,7 +61,7 @@ export const watch: Feature<{}, typeof metrics> = {
         node.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
-      node.onStart(() => node.shelved.start(() => watcher.images()));
+      node.shelved.start(watcher.table);
       node.onClose(() => {
         isClosing = true;
         return watcher.close();

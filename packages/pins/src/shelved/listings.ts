@@ -1,0 +1,81 @@
+/** What a seeder knows about the pins of shelved snapshots on each compute host. */
+import type { ImageRef, PeerId } from '@quarry/content';
+import { createSemaphore, errorCode } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import type { FollowDeps } from '../cluster/follow-pins.ts';
+import type { PinRequest, PinStatus } from '../pin.ts';
+import type { CopyHost } from './decide-copies.ts';
+
+export interface Listing {
+  host: CopyHost;
+  isConnected: boolean;
+  pins: ReadonlyMap<ImageRef, PinStatus>;
+  /** Whether the host has answered the last request. */
+  isAnswering: boolean;
+  /** Times of `Clock.now`. */
+  answeredAtMs: number;
+  dueAtMs: number;
+}
+
+export interface Listings {
+  /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
+  update(hosts: readonly CopyHost[]): readonly Listing[];
+  find(host: PeerId): Listing | undefined;
+  /** Sends changes to a host, and takes its list from the answer. Rejects only with the signal's reason. */
+  exchange(listing: Listing, changes: Partial<PinRequest>, options: Abortable): Promise<void>;
+}
+
+export interface ListingsDeps extends FollowDeps {
+  /** `unknown`: the seeder must ask Glance about it. `ignored`: it has asked a short time ago. */
+  readonly classify: (image: ImageRef) => 'known' | 'unknown' | 'ignored';
+}
+
+const LIST_EVERY_MS = 60_000;
+/** The copies of a host count for this time after its last answer, so that a reboot moves no data. */
+const ABSENCE_MS = 600_000;
+const MAX_HOSTS_AT_ONCE = 16;
+/** Maximum number of unknown images in the list of a host. A host can invent pins. */
+const MAX_UNKNOWN = 16;
+
+export function createListings({ requestPins, classify, clock, logger }: ListingsDeps): Listings {
+  const listings = new Map<PeerId, Listing>();
+  const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
+
+  const take = (listing: Listing, all: readonly PinStatus[]): void => {
+    const pins = all.filter(({ owner, state }) => owner === 'shelve' && state !== 'refused' && state !== 'ending');
+    const { known = [], unknown = [] } = Object.groupBy(pins, ({ image }) => classify(image));
+    listing.pins = new Map([...known, ...unknown.slice(0, MAX_UNKNOWN)].map((status) => [status.image, status]));
+    listing.answeredAtMs = clock.now();
+    if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
+  };
+  return {
+    update(hosts) {
+      for (const listing of listings.values()) listing.isConnected = false;
+      for (const host of hosts) {
+        const fresh = { pins: new Map(), isAnswering: true, answeredAtMs: -Infinity, dueAtMs: -Infinity };
+        listings.set(host.peer, Object.assign(listings.get(host.peer) ?? fresh, { host, isConnected: true }));
+      }
+      for (const [peer, listing] of listings) {
+        if (!listing.isConnected) listing.dueAtMs = -Infinity; // it is asked as soon as it is back
+        if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
+        if (listing.isConnected) listing.pins = new Map();
+        else listings.delete(peer);
+      }
+      return [...listings.values()];
+    },
+    find: (host) => listings.get(host),
+    async exchange(listing, changes, { signal }) {
+      const { peer } = listing.host;
+      listing.dueAtMs = clock.now() + LIST_EVERY_MS;
+      try {
+        const { pins } = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));
+        take(listing, pins);
+        listing.isAnswering = true;
+      } catch (error) {
+        signal.throwIfAborted();
+        listing.isAnswering = false;
+        logger.debug('a host did not list its pins', { peer, code: errorCode(error) });
+      }
+    },
+  };
+}
