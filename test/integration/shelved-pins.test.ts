@@ -43,7 +43,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     cluster = await createCluster();
     glance = await startGlance({ dir: join(cluster.root, 'glance') });
     // Without Keystone an image has no owner, and a gateway gives it this domain.
-    const origin = ['--origin', 'glance', '--origin-url', glance.url];
+    const origin = ['--origin', 'glance', '--origin-url', glance.url, '--guest-views', 'false'];
     seeder = await cluster.startSeeder([], origin);
     [killed, usual, other] = await Promise.all([start('killed'), start('usual'), start('other')]);
     for (const node of [killed, usual, other])
@@ -84,7 +84,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     const again = await start('far', '--zone', 'far');
     await until(async () => (await pinnedOn()).length === 1);
     await createGlanceClient(other.url).delete(image.id);
-    await until(async () => (await presentBytes(again)) === 0);
+    for (const host of [again, seeder]) await until(async () => (await presentBytes(host)) === 0);
     expect(await pinnedOn()).toEqual([]);
     await again.kill();
   });
