@@ -77,9 +77,13 @@ export const coreMetrics = {
     'via',
     'result',
   ),
-  quarry_fetch_seconds: histogram('Duration of these downloads.', 'via', 'result'),
+  quarry_fetch_seconds: histogram(
+    'Duration of downloads, by purpose (such as gateway, file, base, unshelve) and result (such as ok).',
+    'via',
+    'result',
+  ),
   quarry_fetched_bytes_total: counter(
-    'Bytes of downloads, by purpose and source: local, peer, seeder, origin. Local bytes count at the end.',
+    'Bytes of downloads, by purpose (such as gateway, base, lazy, unshelve) and source (local, peer, seeder, origin). Local bytes count at the end.',
     'via',
     'source',
   ),
