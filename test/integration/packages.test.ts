@@ -119,7 +119,7 @@ describeIf(missing, 'the packages', () => {
     ]);
     const text = readFileSync(join(pages, 'quarry.1'), 'utf8');
     for (const word of ['quarry\\-fetch', 'originBytesPerSecond', '.SH EXIT STATUS']) expect(text).toContain(word);
-    expect(readdirSync(pages)).toContain('quarry-prefetch.1');
+    expect(readdirSync(pages)).toContain('quarry-config-show.1');
     // What `man --warnings` runs, but once for all pages.
     const words = ['-k', '-mandoc', '-wmac', '-Tutf8', '-rLL=97n', '-z', ...readdirSync(pages)];
     expect((await run('groff', words, { cwd: pages, env: { ...process.env, LC_ALL: 'C.UTF-8' } })).stderr).toBe('');

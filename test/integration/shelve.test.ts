@@ -73,7 +73,13 @@ describeWithOpenStack('a shelved snapshot', () => {
   async function openCluster(seederOptions: SeederOptions = {}, hostFlags: readonly string[] = []) {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
-    const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, ...seederOptions });
+    // A second copy could reach the other host before its unshelve. `shelved-pins.test.ts` tests that copy.
+    const flags = ['--shelved-copies', '1', ...(seederOptions.flags ?? [])];
+    const seeder = await startGlanceSeeder(cluster, cloud.glance.url, {
+      token: cloud.nova.token,
+      ...seederOptions,
+      flags,
+    });
     const start = (name: string): Promise<GatewayNode> =>
       startGatewayNode(cluster, name, cloud.glance.url, [...seeder.joining, ...hostFlags]);
     const [shelving, other] = await Promise.all([start('shelving'), start('other')]);
