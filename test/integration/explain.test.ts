@@ -2,7 +2,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import type { FetchExplanation, FetchSummary } from '@quarry/summaries';
+import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
@@ -21,17 +21,17 @@ const at = (...path: string[]): string => join(cluster.root, ...path);
 const quarry = (member: Member, ...words: string[]): ReturnType<typeof runQuarry> =>
   runQuarry([...words, '--json', '--socket', join(member.directory, 'control.sock')]);
 
-async function explain(member: Member, what: string): Promise<FetchExplanation> {
+async function explain(member: Member, what: string): Promise<DownloadExplanation> {
   const outcome = await quarry(member, 'explain', what);
   expect(outcome).toMatchObject({ code: 0, err: '' });
-  return JSON.parse(outcome.out) as FetchExplanation;
+  return JSON.parse(outcome.out) as DownloadExplanation;
 }
 
 const start = (name: string, flags: readonly string[] = [], command?: readonly string[]): Promise<Member> =>
   cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags], command);
 const fetchTo = (member: Member, image: string): Promise<unknown> =>
   fetchImage(member.client, { image, destination: join(member.directory, image) });
-const sumOf = ({ waits }: FetchExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);
+const sumOf = ({ waits }: DownloadExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);
 
 beforeAll(async () => {
   cluster = await createCluster();
@@ -88,7 +88,7 @@ test('a slow seeder', async () => {
   const node = await start('origin');
   await fetchTo(node, 'origin');
   const outcome = await quarry(node, 'explain');
-  const [notified] = JSON.parse(outcome.out) as FetchSummary[];
+  const [notified] = JSON.parse(outcome.out) as DownloadSummary[];
   expect(notified).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES });
   expect(notified?.cause).toContain('waiting for the seeder');
 });

@@ -1,6 +1,6 @@
 // One host shelves an instance of a compressed image, and another host unshelves it.
 import { join } from 'node:path';
-import type { FetchSummary } from '@quarry/summaries';
+import type { DownloadSummary } from '@quarry/summaries';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
@@ -38,7 +38,7 @@ async function encodeImages(pattern: number, scratch: string) {
   };
 }
 
-function expectFromHost(sources: FetchSummary['bytesBySource'] | undefined, bytes: number): void {
+function expectFromHost(sources: DownloadSummary['bytesBySource'] | undefined, bytes: number): void {
   expect(sources?.peer, JSON.stringify(sources)).toBeGreaterThanOrEqual(bytes - PROBE_BYTES);
   expect(sources?.seeder, JSON.stringify(sources)).toBeLessThanOrEqual(DATA_BYTES - bytes + PROBE_BYTES);
 }

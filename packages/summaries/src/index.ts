@@ -134,50 +134,49 @@ export interface BytesBySource {
 /** Adds the name or address of the host that downloads. Empty: unknown. */
 export type WithHost<T extends { readonly node: string }> = T & { readonly host: string };
 
-/** A running download. */
-export interface TransferSummary {
+/** The fields that running and ended downloads have in common. */
+interface DownloadOnHost {
+  /** The id of the download. It is unique on its host. */
   readonly fetch: string;
   readonly image: string;
-  /** Peer id of the node that fetches. */
+  /** Peer id of the host. */
   readonly node: string;
   readonly zone: string;
   readonly via: string;
+  /** Unix milliseconds. */
   readonly beganAtMs: number;
-  readonly doneBytes: number;
-  readonly totalBytes: number | null;
   readonly bytesBySource: BytesBySource;
+}
+
+export interface RunningSummary extends DownloadOnHost {
+  /** The sum of `bytesBySource`. */
+  readonly doneBytes: number;
+  /** Null: not known yet. */
+  readonly totalBytes: number | null;
+  /** The rate at which the download has received data in the last seconds. */
   readonly bytesPerSecond: number;
   readonly etaMs: number | null;
 }
 
 /** A download that has ended. */
-export interface FetchSummary {
-  readonly fetch: string;
-  readonly image: string;
-  readonly node: string;
-  readonly zone: string;
-  readonly via: string;
-  readonly beganAtMs: number;
+export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
   readonly isOk: boolean;
   readonly error: string | null;
+  /** The sum of `bytesBySource`. */
   readonly imageBytes: number;
-  readonly bytesBySource: BytesBySource;
-  /**
-   * What took most of the time, in a few words, such as `waiting for the seeder`. Of a failed download: why it failed.
-   */
+  /** What took most of the time, such as `waiting for the seeder`. Of a failed download: why it failed. */
   readonly cause: string;
   /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
   readonly whyNotShared?: string | undefined;
 }
 
-/** A download with its explanation. */
-export interface FetchExplanation extends FetchSummary {
+export interface DownloadExplanation extends DownloadSummary {
   /** One or more sentences. */
   readonly words: readonly string[];
   /** Duration of each cause. Together they are the duration of the download. */
   readonly waits: readonly { readonly cause: string; readonly ms: number }[];
-  /** The events in order. Times are in milliseconds since the start. */
+  /** The periods in order. Times are in milliseconds since the start. */
   readonly timeline: readonly {
     readonly fromMs: number;
     readonly toMs: number;

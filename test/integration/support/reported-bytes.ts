@@ -1,6 +1,6 @@
 // What a daemon reports of its downloads, in each of the places where an operator can look.
 import { summaryPaths } from '@quarry/summaries';
-import type { FetchSummary, Overview } from '@quarry/summaries';
+import type { DownloadSummary, Overview } from '@quarry/summaries';
 import { NO_BYTES, sumSources, type BytesBySource } from '@quarry/content';
 import { isDelivery } from '@quarry/download/records';
 import { expect } from 'vitest';
@@ -12,7 +12,7 @@ import type { Member } from './cluster.ts';
 const LONG_POLL = { timeout: 60_000, interval: 100 };
 const FETCHED_BYTES = /^quarry_fetched_bytes_total\{via="(\w+)",source="(\w+)"\} (\d+)$/gm;
 
-type Counted = Pick<FetchSummary, 'via' | 'bytesBySource'>;
+type Counted = Pick<DownloadSummary, 'via' | 'bytesBySource'>;
 
 export const bytesOf = (all: readonly Pick<Counted, 'bytesBySource'>[]): BytesBySource =>
   sumSources(all.map(({ bytesBySource }) => bytesBySource));
@@ -29,7 +29,7 @@ const bytesByVia = (all: readonly Counted[]) =>
  * Waits until no download runs, and compares `explain` with `status`, the metrics and the console. Resolves to the
  * downloads. The daemon must have begun with an empty directory, and today.
  */
-export async function expectSameBytesEverywhere({ client }: Member): Promise<readonly FetchSummary[]> {
+export async function expectSameBytesEverywhere({ client }: Member): Promise<readonly DownloadSummary[]> {
   await expect.poll(async () => (await client.call(showStatus)).activity.downloads, LONG_POLL).toEqual([]);
   const explained = await client.call(listFetches, {});
   const delivered = bytesOf(explained.filter(isDelivery));
@@ -44,7 +44,7 @@ export async function expectSameBytesEverywhere({ client }: Member): Promise<rea
   );
   expect(bytesByVia(measured), 'metrics').toEqual(bytesByVia(explained));
 
-  const listed = await client.call(query<readonly FetchSummary[]>(summaryPaths.clusterFetches));
+  const listed = await client.call(query<readonly DownloadSummary[]>(summaryPaths.clusterFetches));
   expect(bytesByVia(listed), 'the list of the console').toEqual(bytesByVia(explained));
   const overview = () => client.call(query<Overview>(summaryPaths.overview));
   await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(delivered);

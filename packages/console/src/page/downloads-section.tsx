@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { summaryPaths } from '@quarry/summaries';
-import type { FetchExplanation, FetchSummary, TransferSummary, WithHost } from '@quarry/summaries';
+import type { DownloadExplanation, DownloadSummary, RunningSummary, WithHost } from '@quarry/summaries';
 import {
   formatBytes,
   formatDateTime,
@@ -19,8 +19,8 @@ const EVERY_MS = 2000;
 const RECENT_EVERY_MS = 5000;
 const ONCE_MS = 600_000;
 
-type Running = WithHost<TransferSummary>;
-type Ended = WithHost<FetchSummary>;
+type Running = WithHost<RunningSummary>;
+type Ended = WithHost<DownloadSummary>;
 
 const textOf = ({ image, host, node, zone }: Running | Ended): string => [image, host, node, zone].join(' ');
 
@@ -106,7 +106,7 @@ export function DownloadsSection(): VNode {
 /** Says why a download took as long as it did. `quarry explain` prints the same, with a timeline. */
 function Explanation({ fetch }: { fetch: Ended }): VNode {
   const path = `${summaryPaths.fetches}/${encodeURIComponent(fetch.fetch)}?host=${encodeURIComponent(fetch.node)}`;
-  const query = useQuery<FetchExplanation>(path, ONCE_MS);
+  const query = useQuery<DownloadExplanation>(path, ONCE_MS);
   return (
     <section class="card" aria-label="Reasons for the duration">
       <h4>

@@ -4,8 +4,8 @@ import type {
   AuditEntry,
   ClusterSummary,
   Caller,
-  FetchExplanation,
-  FetchSummary,
+  DownloadExplanation,
+  DownloadSummary,
   HealthSummary,
   HostProgress,
   ImageListing,
@@ -13,7 +13,7 @@ import type {
   MemberSummary,
   Overview,
   Savings,
-  TransferSummary,
+  RunningSummary,
   WithHost,
 } from '@quarry/summaries';
 
@@ -134,9 +134,9 @@ export function madeImages(count: number): readonly ImageListing[] {
   });
 }
 
-export function madeTransfers(count: number, atMs: number = MADE_AT_MS): readonly WithHost<TransferSummary>[] {
+export function madeTransfers(count: number, atMs: number = MADE_AT_MS): readonly WithHost<RunningSummary>[] {
   const random = createSeededRandom(5);
-  return Array.from({ length: count }, (_, index): WithHost<TransferSummary> => {
+  return Array.from({ length: count }, (_, index): WithHost<RunningSummary> => {
     const totalBytes = index % 7 === 6 ? null : Math.round((2 + 18 * random.next()) * GIB);
     const doneBytes = Math.round((totalBytes ?? 5 * GIB) * random.next());
     const [local, peer, seeder] = [random.next(), 3 * random.next(), random.next()];
@@ -164,7 +164,7 @@ export function madeTransfers(count: number, atMs: number = MADE_AT_MS): readonl
   });
 }
 
-export function madeFetches(count: number): readonly WithHost<FetchSummary>[] {
+export function madeFetches(count: number): readonly WithHost<DownloadSummary>[] {
   const random = createSeededRandom(17);
   const causes = [
     'waiting for the seeder',
@@ -173,7 +173,7 @@ export function madeFetches(count: number): readonly WithHost<FetchSummary>[] {
     `wrong data from ${madePeer(77)}`,
     'nothing was slow',
   ];
-  return Array.from({ length: count }, (_, index): WithHost<FetchSummary> => {
+  return Array.from({ length: count }, (_, index): WithHost<DownloadSummary> => {
     const isOk = index % 19 !== 5;
     const imageBytes = Math.round((2 + 18 * random.next()) * GIB);
     return {
@@ -199,7 +199,7 @@ export function madeFetches(count: number): readonly WithHost<FetchSummary>[] {
   });
 }
 
-export function madeExplanation(fetch: FetchSummary): FetchExplanation {
+export function madeExplanation(fetch: DownloadSummary): DownloadExplanation {
   const { durationMs } = fetch;
   const part = (of: number): number => Math.round(durationMs * of);
   return {

@@ -1,7 +1,7 @@
 /** What control calls of the core send and return. */
-import type { Limits } from '@quarry/summaries';
+import type { Limits, RunningSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
-import type { RunningSummary, TotalsOfToday } from '@quarry/download/records';
+import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
 import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';

@@ -1,9 +1,10 @@
 import { isSuccess } from '@quarry/content';
 import type { BytesBySource, DownloadResult } from '@quarry/content';
 import type { Schema } from '@quarry/runtime/schema';
+import type { DownloadSummary } from '@quarry/summaries';
 import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
-import type { DownloadSummary, DownloadVia } from './download-port.ts';
+import type { DownloadVia } from './download-port.ts';
 
 /** The record of a download that has ended: some 2 KB of JSON. */
 export interface DownloadRecord

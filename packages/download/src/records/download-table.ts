@@ -2,8 +2,9 @@
 import { createByteCounter, isSuccess, NO_BYTES, sumSources } from '@quarry/content';
 import type { BytesBySource, DownloadBytes, DownloadEnd } from '@quarry/content';
 import { errorCode, messageOf, type Clock } from '@quarry/runtime';
+import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
-import type { DownloadExplanation, Downloads, DownloadSummary, DownloadVia, RunningSummary } from './download-port.ts';
+import type { Downloads, DownloadVia } from './download-port.ts';
 import { isKept, MAX_RECORDS, type DownloadRecord } from './download-record.ts';
 import { createSpeedometer, type Speedometer } from './speedometer.ts';
 import { explainDownload, runningCause, summarizeDownload, type DownloadPlace } from './explain-download.ts';

@@ -1,8 +1,8 @@
 /** Puts the record of a download into words. Pure. */
 import { isSuccess, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
+import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
-import type { DownloadExplanation, DownloadSummary } from './download-port.ts';
 import type { DownloadRecord, PeerUse } from './download-record.ts';
 
 export interface DownloadPlace {

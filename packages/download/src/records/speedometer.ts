@@ -1,6 +1,6 @@
 import { receivedOf, totalOf, type DownloadBytes } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
-import type { RunningSummary } from './download-port.ts';
+import type { RunningSummary } from '@quarry/summaries';
 
 /** The rate of one download. It has no timer: each call of `measure` is a sample. */
 export interface Speedometer {

@@ -1,5 +1,5 @@
 /** What the console shows of other hosts. The tracker has their reports, and another seeder asks the tracker. */
-import type { FetchSummary, Overview, TransferSummary } from '@quarry/summaries';
+import type { DownloadSummary, Overview, RunningSummary } from '@quarry/summaries';
 import { notableDownloads } from '@quarry/download/records';
 import { within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -16,8 +16,8 @@ import type { ReportedHosts } from './summaries.ts';
 interface ClusterSummaries {
   readonly overview: Overview;
   readonly hosts: ReportedHosts;
-  readonly transfers: readonly TransferSummary[];
-  readonly fetches: readonly FetchSummary[];
+  readonly transfers: readonly RunningSummary[];
+  readonly fetches: readonly DownloadSummary[];
 }
 
 type ShowSummary = <Name extends keyof ClusterSummaries>(

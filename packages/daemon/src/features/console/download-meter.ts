@@ -1,8 +1,9 @@
 /** Adds up the downloads of this host for the first page of the console. */
 import { isSuccess, receivedOf, sumSources, totalOf, type BytesBySource } from '@quarry/content';
 import { isDelivery, isFailure } from '@quarry/download/records';
-import type { DayTotals, DownloadRecord, DownloadTable, RunningSummary } from '@quarry/download/records';
+import type { DayTotals, DownloadRecord, DownloadTable } from '@quarry/download/records';
 import type { Clock } from '@quarry/runtime';
+import type { RunningSummary } from '@quarry/summaries';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { Progress, Traffic } from './report-messages.ts';
 

@@ -1,5 +1,5 @@
 /** What a host tells the tracker about itself, for the console. Nothing else depends on it. */
-import type { BytesBySource, FetchSummary, HostProgress, MemberFigures, TransferSummary } from '@quarry/summaries';
+import type { BytesBySource, DownloadSummary, HostProgress, MemberFigures, RunningSummary } from '@quarry/summaries';
 import { WEEK_DAYS } from '@quarry/download/records';
 import type { DayTotals } from '@quarry/download/records';
 import { pb } from '@quarry/network/messages';
@@ -30,8 +30,8 @@ export interface Progress extends Omit<HostProgress, 'host' | 'zone' | 'download
 type Downloads = HostProgress['downloads'];
 
 type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
-type Transfer = Omit<TransferSummary, 'node' | 'zone'>;
-type Ended = Omit<FetchSummary, 'node' | 'zone'>;
+type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
+type Ended = Omit<DownloadSummary, 'node' | 'zone'>;
 
 export interface HostReport {
   readonly figures: Figures;

@@ -1,6 +1,6 @@
 /** `quarry explain`: why a download took as long as it did. It reads the table of downloads. */
 import { summaryPaths } from '@quarry/summaries';
-import type { FetchExplanation, FetchSummary } from '@quarry/summaries';
+import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
@@ -14,9 +14,9 @@ import { query, textOf } from '../../control/control-call.ts';
 import type { Feature, Node } from '../../node/node.ts';
 
 /** `host` names another node: a peer id, the end of one, an address, or a zone with one node. */
-export const listFetches = query<readonly FetchSummary[], { host?: string }>(summaryPaths.fetches);
+export const listFetches = query<readonly DownloadSummary[], { host?: string }>(summaryPaths.fetches);
 /** `rest` names a fetch, or an image: then its latest fetch. */
-export const explainFetch = query<FetchExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
+export const explainFetch = query<DownloadExplanation, { rest: string; host?: string }>(`${summaryPaths.fetches}/*`);
 
 export const explain: Feature = { name: 'explain', addCommands, open };
 
@@ -28,7 +28,7 @@ async function open(node: Node): Promise<void> {
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');
   const { matchImages } = await import('../../images/image-names.ts');
   /** `what`: id of a download, or an image by its name, id or the first characters of the id. */
-  const find = (what: string): FetchExplanation | undefined => {
+  const find = (what: string): DownloadExplanation | undefined => {
     const known = downloads.recent().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
     const [named] = matchImages(what, known);
     return downloads.explain(what) ?? (named && downloads.explain(named.fetch));
@@ -111,7 +111,7 @@ function addCommands(cli: Cli): void {
 
 const BAR = 40;
 
-function explanationText({ words, waits, timeline, durationMs }: FetchExplanation): string {
+function explanationText({ words, waits, timeline, durationMs }: DownloadExplanation): string {
   const whole = Math.max(1, durationMs);
   const bar = (fromMs: number, toMs: number): string => {
     const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / whole)));
@@ -130,7 +130,7 @@ function explanationText({ words, waits, timeline, durationMs }: FetchExplanatio
   ].join('\n');
 }
 
-function downloadsText(downloads: readonly FetchSummary[], names: Names): string {
+function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
   return textTable(
     ['download', 'image', 'via', 'took', 'size', 'cause'],

@@ -1,6 +1,6 @@
 import { sourcesSchema } from '@quarry/download/records';
-import type { DownloadExplanation, DownloadSummary } from '@quarry/download/records';
 import { tryParse } from '@quarry/runtime/schema';
+import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
 
