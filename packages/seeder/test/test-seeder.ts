@@ -1,7 +1,6 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { publicDomain } from '@quarry/content';
 import type { ImageRef, Origin, PackStore, PackWant, PeerId } from '@quarry/content';
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
@@ -26,7 +25,7 @@ export interface Host extends TestNode {
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
 type Settings = Partial<
-  Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'hasLostRecords' | 'viewMaker'>
+  Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'hasLostRecords' | 'viewMaker'>
 >;
 
 const SECOND_MS = 1000;
@@ -37,7 +36,6 @@ const LONGEST_SILENCE_SECONDS = 600;
 export function createTestSeeder(settings: Settings = {}) {
   const node = {
     ...createTestNode(),
-    domain: publicDomain,
     isInPlace: false,
     hasLostRecords: () => false,
     ...settings,

@@ -8,7 +8,7 @@
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
-import { isOfImage, publicDomain } from '@quarry/content';
+import { isOfImage } from '@quarry/content';
 import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
@@ -69,7 +69,7 @@ export async function openImages(
   const labels = await openImageLabels(deps, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
-  const reading = { domain: publicDomain, isInPlace: config.origin.inPlace, hasPeers };
+  const reading = { isInPlace: config.origin.inPlace, hasPeers };
   const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);

@@ -1,4 +1,4 @@
-import { chunkNeeds, imageKeyOf, minus, plainBytesOf, refuseViewName } from '@quarry/content';
+import { chunkNeeds, imageKeyOf, minus, plainBytesOf, publicDomain, refuseViewName } from '@quarry/content';
 import type { Domain, ForeignFile, ImageHash, Origin, OriginImage, PackDescriptor, PackId } from '@quarry/content';
 import { fillFromSwarm, type DescribedManifest } from '@quarry/download';
 import { checkImageHash, ingestImage, openSparse, removeUnnamedPacks, type SparseSource } from '@quarry/image';
@@ -36,7 +36,7 @@ export function createSigning(deps: SigningDeps): Signing {
       const job: Job = {
         ...options,
         origin,
-        image: { ...image, domain: image.domain ?? deps.domain },
+        image: { ...image, domain: image.domain ?? publicDomain },
         file: deps.isInPlace ? origin.fileOf?.(image) : undefined,
         slack: { leftMs: MAX_SLACK_MS, isAwaited: options.isAwaited ?? (() => false) },
         signal,

@@ -1,4 +1,4 @@
-import type { Domain, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
@@ -82,8 +82,6 @@ export interface AdoptDeps extends IngestDeps {
 }
 
 export interface SigningDeps extends AdoptDeps {
-  /** Domain of images for which the origin names no owner. */
-  readonly domain: Domain;
   /** Whether images are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
   /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */

@@ -12,7 +12,7 @@ import type { WatchedImage } from '../watch-state.ts';
 import { createReservations } from './reservations.ts';
 
 export interface SeedServiceDeps
-  extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'domain' | 'isInPlace' | 'viewMaker'> {
+  extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'> {
   readonly signing: Signing;
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
@@ -117,7 +117,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     record.hash?.algorithm === image.hash.algorithm &&
     record.hash.value === image.hash.value &&
     record.imageBytes === image.imageBytes &&
-    record.domain === (image.domain ?? deps.domain);
+    record.domain === (image.domain ?? publicDomain);
   /**
    * Drops an older image with the same id. Other nodes must not find it, and its chunks may belong to another domain.
    */
@@ -210,9 +210,9 @@ async function isDeleted(
 }
 
 /** The tombstone of a private image would delete it again after each read, also if Glance has reactivated it. */
-function refuseTombstoned({ swarm, domain }: SeedServiceDeps, image: OriginImage): void {
+function refuseTombstoned({ swarm }: SeedServiceDeps, image: OriginImage): void {
   const key = imageKeyOf(image);
-  if ((image.domain ?? domain) === publicDomain || !key || !swarm.hasTombstone(key)) return;
+  if ((image.domain ?? publicDomain) === publicDomain || !key || !swarm.hasTombstone(key)) return;
   const message = 'the image was deactivated or withdrawn. The seeder reads it again within a day';
   throw new SeederError('SEEDER_WITHDRAWN', message, { details: { image: image.ref } });
 }

@@ -19,7 +19,7 @@ function seeder(
   hoursOf: (minuteOfDay: number) => readonly HourSpan[] = () => [],
   whose = publicDomain,
 ) {
-  const deps = createTestSeeder({ domain: whose });
+  const deps = createTestSeeder();
   const { clock, store } = deps;
   const origin = createMemoryOrigin();
   const bornMs = new Map<string, number>();
@@ -46,7 +46,7 @@ function seeder(
             properties: {},
             updatedAtMs: createdAtMs,
           },
-          image,
+          image: { ...image, domain: whose },
         };
       }
     },
