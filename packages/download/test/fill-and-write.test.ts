@@ -64,7 +64,6 @@ describe('an image that is filled and written', () => {
         expect(fetched).toMatchObject({ manifest });
         expect(fetched.report).toMatchObject({ wantedBytes: ingested.newBytes, presentBytes });
         expect(fetched.report.bytesBySource.peer).toBe(ingested.newBytes - presentBytes);
-        expect(fetched.report.badChunks).toBe(node.swarm.banned.size);
         await rm(destination, { force: true });
         await writeStoredImage(node, fetched.manifest, destination);
         expect((await readFile(destination)).equals(image)).toBe(true);

@@ -176,6 +176,5 @@ export interface FetchProgress {
 }
 
 export interface FetchReport extends FetchProgress {
-  readonly badChunks: number;
   readonly durationMs: number;
 }

@@ -14,8 +14,6 @@ export interface ChunkCounts {
   bytesBySource: BytesBySource;
   /** The part that crossed a link, in bytes on the link (after compression). */
   wireBytesBySource: BytesBySource;
-  /** Number of streams that ended because their source sent wrong data. */
-  badChunks: number;
 }
 
 /** The bytes of a fetch that are not in the store yet. */
@@ -46,11 +44,11 @@ export async function runFetch(
 ): Promise<ChunkCounts> {
   const { wantedBytes, presentBytes } = plan;
   let copiedBytes = 0;
-  let fetched = { bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES, badChunks: 0 };
+  let fetched = { bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
   const report = (): ChunkCounts => {
-    const { wireBytesBySource, badChunks } = fetched;
+    const { wireBytesBySource } = fetched;
     const bytesBySource = { ...fetched.bytesBySource, local: fetched.bytesBySource.local + copiedBytes };
-    const counts = { wantedBytes, presentBytes, bytesBySource, wireBytesBySource, badChunks };
+    const counts = { wantedBytes, presentBytes, bytesBySource, wireBytesBySource };
     onCounts(counts);
     return counts;
   };
@@ -65,7 +63,7 @@ export async function runFetch(
   if (wants.length === 0) return report();
 
   const onProgress = (progress: FetchProgress): void => {
-    fetched = { ...progress, badChunks: 0 };
+    fetched = progress;
     report();
   };
   fetched = await deps.swarm.fetch(wants, { ...options, onProgress }).catch((cause: unknown) => {

@@ -54,7 +54,7 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
         const report = (): FetchReport => {
           const bytesBySource = { ...bytes, seeder: 0, origin: 0 };
           const sums = { wantedBytes: 0, fetchedBytes: bytes.peer, wireBytes: bytes.peer };
-          return { ...sums, bytesBySource, wireBytesBySource: bytesBySource, badChunks: 0, durationMs: 0 };
+          return { ...sums, bytesBySource, wireBytesBySource: bytesBySource, durationMs: 0 };
         };
         const fetch: Running = {
           wants,

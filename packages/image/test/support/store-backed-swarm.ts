@@ -61,14 +61,14 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
     reportNoSource() {},
     async fetch(wants, { signal, origin, onProgress, onUnstored } = {}) {
       const bytesBySource: Record<SourceKind, number> = { local: 0, peer: 0, seeder: 0, origin: 0 };
-      let [wantedBytes, fetchedBytes, badChunks] = [0, 0, 0];
+      let wantedBytes = 0;
+      let fetchedBytes = 0;
       const report = (): FetchReport => ({
         wantedBytes,
         fetchedBytes,
         wireBytes: fetchedBytes,
         wireBytesBySource: { ...bytesBySource },
         bytesBySource: { ...bytesBySource },
-        badChunks,
         durationMs: 0,
       });
       const take = async (kind: SourceKind, piece: ReturnType<typeof verifyPiece>): Promise<void> => {
@@ -97,7 +97,6 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
             } catch (error) {
               if (!(error instanceof CodedError && error.code === 'CONTENT_DIGEST_MISMATCH')) throw error;
               banned.add(peer);
-              badChunks += 1;
             }
           }
           if (left !== 0) await take('origin', await fallBack(origin, pack, piece, left, signal));

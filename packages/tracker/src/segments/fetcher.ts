@@ -82,7 +82,7 @@ class SegmentFetcher {
         await fetch.result.promise;
       }
       const durationMs = clock.now() - fetch.beganAtMs;
-      return { ...fetch.progress(), badChunks: fetch.corruptStreams, durationMs };
+      return { ...fetch.progress(), durationMs };
     } finally {
       signal?.removeEventListener('abort', onAbort);
       reference.release();

@@ -139,7 +139,6 @@ export class Receiving {
     this.bytesBySource[source] += result.plainBytes;
     if (result.outcome === 'corrupt' && assignment.source) {
       this.corruptStreams += 1;
-      for (const fetch of this.#fetches.needing(assignment)) fetch.corruptStreams += 1;
       ban(assignment.source, 'it has sent wrong data');
     }
     observe?.(stream.eventOf(result, clock.now()));

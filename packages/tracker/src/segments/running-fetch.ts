@@ -40,7 +40,6 @@ export class RunningFetch {
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
   /** See `UNTRUSTED_SPREAD_MS`. */
   believesUntilMs: number | undefined;
-  corruptStreams = 0;
   /** The missing chunks arrive in memory, and go to `onUnstored`. */
   readonly isUnstored: boolean;
   hasFailed = false;
