@@ -121,16 +121,16 @@ groups:
 
       - alert: QuarryFetchesFail
         expr: |
-          sum by (job) (increase(quarry_fetches_total{result="failed"}[15m]))
-            > 0.05 * sum by (job) (increase(quarry_fetches_total[15m]))
+          sum by (job) (increase(quarry_fetches_total{via=~"gateway|file|base|lazy|unshelve",result="failed"}[15m]))
+            > 0.05 * sum by (job) (increase(quarry_fetches_total{via=~"gateway|file|base|lazy|unshelve"}[15m]))
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: More than 5 % of the downloads in {{ $labels.job }} fail
           description: "{{ $value | humanize }} failed within 15 minutes."
           runbook: |
-            1. The logs have lines "download failed" with an error code and advice.
-            2. Run `quarry explain` for one of the images.
+            1. The console lists the failed downloads of all hosts.
+            2. Run `quarry explain IMAGE@HOST` for one of them. It shows the error.
 
       - alert: QuarryFetchStands
         expr: quarry_fetch_missing_bytes > 0 and changes(quarry_fetch_missing_bytes[5m]) == 0
