@@ -92,7 +92,7 @@ function memoryBytes(descriptor: PackDescriptor): number {
   return descriptor.digests.byteLength + descriptor.offsets.byteLength + 200;
 }
 
-/** Whether this error of `load` shows that the descriptor is missing or damaged. After other errors it may be intact. */
+/** Whether this error of `load` shows that the descriptor is missing or damaged. Otherwise it may be intact. */
 export function isDescriptorLost(error: unknown): boolean {
   return error instanceof ContentError || errorCode(error) === 'ENOENT';
 }

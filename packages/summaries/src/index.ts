@@ -24,7 +24,7 @@ export const summaryPaths = {
 
 /** The current session, and the settings of an operator on the answering daemon. */
 export interface SessionSummary {
-  /** Name of the token, or of the user on the unix socket. */
+  /** Name of the user, in the console or on the unix socket. */
   readonly caller: string;
   /** Whether the caller may change anything. */
   readonly mayControl: boolean;

@@ -132,7 +132,7 @@ export function ReadOnly(): VNode | null {
   if (session === undefined || session.mayControl) return null;
   return (
     <p class="notice">
-      The token “{session.caller}” can only read. To make changes, run <code>quarry console --role control</code>.
+      This session can only read. To make changes, run <code>quarry console --role control</code>.
     </p>
   );
 }

@@ -33,7 +33,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
       read: ReadMemberReport,
       { isForAll = false }: { readonly isForAll?: boolean } = {},
     ): void {
-      if (reports.has(name)) throw new TypeError(`two parts say ${name}`);
+      if (reports.has(name)) throw new TypeError(`the report ${name} exists already`);
       reports.set(name, { read, isForAll });
     },
     /** Answers a request of a peer. Undefined: the request is refused. */

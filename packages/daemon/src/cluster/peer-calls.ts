@@ -20,8 +20,8 @@ export interface PeerCalls {
 
 export interface PeerHandlers {
   /**
-   * Answers a request for information about this host with JSON. Undefined: there is no such report, or the peer may not
-   * see it. If it rejects, the peer does not learn the reason.
+   * Answers a request for information about this host with JSON. Undefined: there is no such report, or the peer may
+   * not see it. If it rejects, the peer does not learn the reason.
    */
   readonly onReport: (report: string, query: unknown, from: { readonly peer: PeerId } & Abortable) => Promise<unknown>;
   /** Checks and answers an operator's request. If it rejects, the peer receives SWARM_UNREACHABLE. */

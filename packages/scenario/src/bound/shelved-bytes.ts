@@ -10,7 +10,7 @@ export interface ShelvedBytes {
   readonly originalBytes: number;
   /** The needed data that the shelving hosts have kept. */
   readonly changedBytes: number;
-  /** The part of `changedBytes` that dead hosts have shelved. Real daemons have a second copy of it; the simulator has none. */
+  /** The part of `changedBytes` that dead hosts have shelved. Only real daemons have a second copy of it. */
   readonly lostBytes: number;
   /** The promise: 1.05 copies of the original and of the lost bytes, and 2 % of the other changed bytes. */
   readonly allowedBytes: number;

@@ -1,5 +1,5 @@
-// The parts of a simulation all refer to each other. They do so through these interfaces. The classes `Sim…` implement
-// and describe them.
+// The parts of a simulation refer to each other through these interfaces. The classes `Sim…` implement and describe
+// them.
 import type { PeerId } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
 import type { Storm, StormFault } from '@quarry/scenario';
