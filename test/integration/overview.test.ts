@@ -46,7 +46,10 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   const { saved } = await overview();
   expect(hosts).toMatchObject(nodes.map(() => ({ downloads: { running: 0, done: 1 }, totalBytes: IMAGE_BYTES })));
   expect(sum(Object.values(saved?.week.bytesBySource ?? {}))).toBe(2 * IMAGE_BYTES);
-  expect(await get<DownloadSummary[]>(summaryPaths.clusterFetches)).toMatchObject([{ image: 'base' }, { image: 'base' }]);
+  expect(await get<DownloadSummary[]>(summaryPaths.clusterFetches)).toMatchObject([
+    { image: 'base' },
+    { image: 'base' },
+  ]);
   expect((await get<ClusterSummary>(summaryPaths.cluster)).members.filter(({ figures }) => figures)).toHaveLength(3);
   const ofNode = await (await open('a'))<Overview>(summaryPaths.overview);
   expect(ofNode).toMatchObject({ hosts: [{}], onlyThisHost: expect.stringContaining('quarry console') });

@@ -11,8 +11,7 @@ import type { Offer, SignedImage, Signing, SigningDeps } from '../signing/signin
 import type { WatchedImage } from '../watch-state.ts';
 import { createReservations } from './reservations.ts';
 
-export interface SeedServiceDeps
-  extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'> {
+export interface SeedServiceDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'> {
   readonly signing: Signing;
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
