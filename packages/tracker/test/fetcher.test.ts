@@ -1,4 +1,4 @@
-import { addAll, addChunk, createChunkSet, plainBytesOf } from '@quarry/content';
+import { addAll, addChunk, createChunkSet, minus, plainBytesOf } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -49,8 +49,9 @@ describe('a fetch', () => {
       const fetches = chosen.map(async ({ atMs, first, step }) => {
         const chunks = createChunkSet(chunkCount);
         for (let chunk = first; chunk < chunkCount; chunk += step) addChunk(chunks, chunk);
-        addAll(all, chunks);
         await clock.sleep(atMs);
+        // The stream of an earlier fetch may have brought a whole segment, with chunks that no fetch wanted then.
+        addAll(all, minus(chunks, host.store.present(pack.descriptor.id) ?? createChunkSet(chunkCount)));
         const { bytesBySource } = await host.fetcher.fetch([{ pack: pack.descriptor.id, chunks }]);
         seederBytes += bytesBySource.seeder;
       });
