@@ -16,6 +16,6 @@ export { openPins } from './open-pins.ts';
 export { nameOfPin, pinOwners } from './pin.ts';
 export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';
 export type { RequestPins } from './pin-calls.ts';
-export { createReadiness, type Readiness } from './shelved/readiness.ts';
+export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
 export { ShelvedCopies } from './shelved/shelved-copies.ts';
 export { isShelvedName } from './shelved/snapshots.ts';

@@ -10,9 +10,10 @@ import { pinAnswer } from '../src/pin-messages.ts';
 import { decideCopies } from '../src/shelved/decide-copies.ts';
 import type { CopyHost } from '../src/shelved/decide-copies.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
+import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
 import { createWorld, imageOf, PACK_BYTES, trust } from './pin-world.ts';
-import type { Host } from './pin-world.ts';
+import type { Host, World } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
 const web = await imageOf('web', [0, 4]);
@@ -213,11 +214,25 @@ test('the slices of a slow copy cover each byte once, and none is too large', ()
   );
 });
 
+function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): ReadinessDeps {
+  return {
+    ...seeder,
+    trust,
+    holdings,
+    nodes: () => peersOf('node'),
+    snapshots: () => [web.record],
+    requestForms: async () => new Set(['file']),
+    isMakingView: () => false,
+    listedAtMs: () => clock.wallMs(),
+  };
+}
+
 test('a snapshot is ready if connected compute hosts have all its packs, and each missing pack counts once', async () => {
   const unsigned = { ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
   const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
-    const { add, holdings, peersOf, run } = createWorld();
+    const world = createWorld();
+    const { add, run } = world;
     const seeder = await add('seeder');
     for (const image of snapshots) await seeder.download(image);
     const reachable = new Set<string>();
@@ -229,13 +244,64 @@ test('a snapshot is ready if connected compute hosts have all its packs, and eac
       else for (const pack of content?.manifest.packs ?? []) reachable.add(pack);
     }
     const listed = () => [unsigned, ...snapshots.map(({ record }) => record)];
-    const deps = { ...seeder, trust, holdings, nodes: () => peersOf('node'), snapshots: listed };
+    const deps = { ...readinessDeps(world, seeder), snapshots: listed };
     const missing = snapshots.map(({ manifest }) => manifest.packs.filter((pack) => !reachable.has(pack)));
     expect(await run(createReadiness(deps, new AbortController())())).toEqual({
       snapshots: 4,
       readySnapshots: missing.filter(({ length }) => length === 0).length,
       storeBytes: new Set(missing.flat()).size * PACK_BYTES + unsigned.imageBytes,
+      caveat: 'This seeder has not read 1 of them, and counts these with their whole size',
     });
   });
   await fc.assert(property, { numRuns: 30 });
+});
+
+describe('the count', async () => {
+  const compressedView = await imageOf('guest-view:web', [1, 5, 6]);
+  /** The seeder has the snapshot, and a node has it too. */
+  async function startCounting() {
+    const world = createWorld();
+    const seeder = await world.add('seeder');
+    const node = await world.add('node');
+    await Promise.all([seeder.download(web), node.download(web)]);
+    const count = (changes: Partial<ReadinessDeps>) =>
+      world.run(createReadiness({ ...readinessDeps(world, seeder), ...changes }, new AbortController())());
+    return { ...world, seeder, node, count };
+  }
+  const reading = (...forms: SnapshotForm[]) => ({ requestForms: async () => new Set(forms) });
+  const ready = { snapshots: 1, readySnapshots: 1, storeBytes: 0 };
+  const needing = (packs: number) => ({ snapshots: 1, readySnapshots: 0, storeBytes: packs * PACK_BYTES });
+
+  test('of a compressed snapshot is that of the forms which the hosts read', async () => {
+    const { seeder, node, count } = await startCounting();
+    await seeder.download(compressedView);
+    expect(await count(reading('file'))).toEqual(ready);
+    expect(await count(reading('view'))).toEqual(needing(3));
+    expect(await count(reading('file', 'view'))).toEqual(needing(3));
+    await node.store.evict(0);
+    await node.download(compressedView);
+    expect(await count(reading('file'))).toEqual(needing(2));
+    expect(await count(reading('view'))).toEqual(ready);
+    expect(await count(reading('file', 'view'))).toEqual(needing(2));
+  });
+
+  test('of an uncompressed snapshot needs no request to the hosts', async () => {
+    const { seeder, count } = await startCounting();
+    await seeder.download(await imageOf('guest-view:web', [4, 0]));
+    expect(await count({ requestForms: () => Promise.reject(new Error('not needed')) })).toEqual(ready);
+  });
+
+  test('has no snapshot as ready whose prepared disk would wait for its view', async () => {
+    const { count } = await startCounting();
+    const isMakingView = (): boolean => true;
+    expect(await count({ ...reading('view'), isMakingView })).toEqual({ ...needing(2), caveat: expect.any(String) });
+    expect(await count({ ...reading('file'), isMakingView })).toEqual(ready);
+    expect(await count(reading('view'))).toEqual(ready);
+  });
+
+  test('says that there may be more snapshots, unless the seeder has a recent list', async () => {
+    const { count, clock } = await startCounting();
+    for (const atMs of [undefined, clock.wallMs() - 6 * MINUTE_MS])
+      expect(await count({ listedAtMs: () => atMs })).toEqual({ ...ready, caveat: expect.stringContaining('more') });
+  });
 });

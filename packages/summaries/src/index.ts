@@ -240,7 +240,13 @@ export interface Overview {
   readonly attention?: readonly Finding[];
   /** Only a seeder knows it. `storeBytes` would leave the store if all shelved instances were unshelved now. */
   readonly shelved?:
-    | { readonly snapshots: number; readonly readySnapshots: number; readonly storeBytes: number }
+    | {
+        readonly snapshots: number;
+        readonly readySnapshots: number;
+        readonly storeBytes: number;
+        /** Why these numbers may be wrong. */
+        readonly caveat?: string | undefined;
+      }
     | undefined;
   /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
   readonly onlyThisHost?: string;

@@ -58,13 +58,14 @@ function Picture({ overview }: { overview: Overview }): VNode {
   );
 }
 
-function Shelved({ snapshots, readySnapshots, storeBytes }: NonNullable<Overview['shelved']>): VNode {
+function Shelved({ snapshots, readySnapshots, storeBytes, caveat }: NonNullable<Overview['shelved']>): VNode {
   return (
     <section class="card">
       <h3>Shelved instances</h3>
       <p>
         <b>{`${readySnapshots} of ${snapshots}`}</b> can be unshelved now without the store.
         {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
+        {caveat && ` ${caveat}.`}
       </p>
     </section>
   );

@@ -131,9 +131,10 @@ function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
 
 function readinessLines({ readiness }: DaemonStatus): string[] {
   if (!readiness || readiness.snapshots === 0) return [];
-  const { snapshots, readySnapshots, storeBytes } = readiness;
+  const { snapshots, readySnapshots, storeBytes, caveat } = readiness;
   const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
-  return [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
+  const count = readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`;
+  return caveat ? [count, caveat] : [count];
 }
 
 function trackerText({ tracker, nodeId }: DaemonStatus): string {

@@ -68,6 +68,7 @@ export const coreMetrics = {
   quarry_shelved_snapshots: gauge('Snapshots of shelved instances that this seeder knows.'),
   quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),
   quarry_shelved_store_bytes: gauge('Bytes that would leave the store if all shelved instances were unshelved now.'),
+  quarry_shelved_count_is_exact: gauge('0 if this seeder may not know all shelved snapshots, or has not read all.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
   quarry_audit_failures_total: counter(
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',

@@ -2,10 +2,12 @@
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, isShelvedName, ShelvedCopies } from '@quarry/pins';
-import type { Readiness, RequestPins } from '@quarry/pins';
+import type { Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import type { WatchTable } from '@quarry/seeder';
+import type { ViewMaker } from '@quarry/seeder/views';
+import type { Watcher } from '@quarry/seeder/watch';
 import { machineOf } from '@quarry/tracker';
+import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
@@ -14,11 +16,12 @@ interface ShelvedParts extends Base, Disk, Cluster {
   readonly requestPins: RequestPins;
   readonly pinLimits: PinLimits;
   readonly glance: GlanceOrigin | undefined;
+  readonly viewMaker: Pick<ViewMaker, 'isMaking'> | undefined;
 }
 
 export interface Shelved {
-  /** Begins the work. `watched` has the images of the origin. */
-  start(watched: Pick<WatchTable, 'images' | 'find'>): void;
+  /** Begins the work. The watcher knows the images of the origin. */
+  start(watcher: Pick<Watcher, 'table' | 'summary'>): void;
   /** See `ShelvedCopies.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
   /** Undefined on a node, and while the first count runs. Never rejects. */
@@ -28,23 +31,34 @@ export interface Shelved {
 export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
   const { self, swarm, glance, metrics } = parts;
   const nodes = () => swarm.members().filter(({ role }) => role === 'node');
+  const nodeIds = (): PeerId[] => nodes().map(({ peer }) => peer);
+  let isStarted = false;
   let copies: ShelvedCopies | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
   metrics.onScrape(async () => {
     const counted = await readiness();
+    if (isStarted) metrics.set('quarry_shelved_count_is_exact', Number(counted !== undefined && !counted.caveat));
     if (!counted) return;
     metrics.set('quarry_shelved_snapshots', counted.snapshots);
     metrics.set('quarry_shelved_ready_snapshots', counted.readySnapshots);
     metrics.set('quarry_shelved_store_bytes', counted.storeBytes);
   });
   return {
-    start(watched) {
+    start(watcher) {
+      const { table: watched } = watcher;
+      isStarted = true;
       readiness = createReadiness(
         {
           ...parts,
           holdings: swarm.holdings,
           snapshots: () => watched.images().filter(({ name, content }) => isShelvedName(name) && content !== ''),
-          nodes: () => nodes().map(({ peer }) => peer),
+          nodes: nodeIds,
+          requestForms: (options) => requestForms(parts, nodeIds(), options),
+          isMakingView: (image) => parts.viewMaker?.isMaking(image) === true,
+          listedAtMs() {
+            const { lastPass } = watcher.summary();
+            return lastPass?.error === undefined ? lastPass?.atMs : undefined;
+          },
         },
         lifecycle,
       );
@@ -63,4 +77,19 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
     pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
     readiness: () => readiness(),
   };
+}
+
+/** A host that does not answer may read either form. */
+async function requestForms(
+  { swarm, clock }: Pick<ShelvedParts, 'swarm' | 'clock'>,
+  hosts: readonly PeerId[],
+  { signal }: Abortable,
+): Promise<ReadonlySet<SnapshotForm>> {
+  const forms = new Set<SnapshotForm>();
+  const requestForm = async (host: PeerId, options: Abortable): Promise<void> => {
+    const preparesDisks = await swarm.requestReport(host, 'prepares-disks', {}, options);
+    forms.add(preparesDisks === true ? 'view' : 'file');
+  };
+  await requestFromEach(hosts, { clock, signal }, requestForm, () => forms.add('file').add('view'));
+  return forms;
 }

@@ -87,7 +87,7 @@ export async function openImages(
 
   return {
     ...pinning,
-    shelved: connectShelved({ ...deps, ...pinning, glance }, lifecycle),
+    shelved: connectShelved({ ...deps, ...pinning, glance, viewMaker: seeder?.viewMaker }, lifecycle),
     origin,
     originReads,
     seededImages,

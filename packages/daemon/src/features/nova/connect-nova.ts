@@ -20,6 +20,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
   const placer = createPlacerClient({ socketPath: node.settings.placer });
+  node.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
   node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
   if (!writesNovaFiles(node.settings))

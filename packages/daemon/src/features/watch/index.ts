@@ -61,7 +61,7 @@ export const watch: Feature<{}, typeof metrics> = {
         node.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
-      node.shelved.start(watcher.table);
+      node.shelved.start(watcher);
       node.onClose(() => {
         isClosing = true;
         return watcher.close();
