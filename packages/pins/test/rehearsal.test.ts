@@ -101,6 +101,14 @@ test('the next start removes what a killed daemon has left', async () => {
   expect([node.content(), (await node.store.pins()).size]).toEqual([{}, 0]);
 });
 
+test('the next start keeps what a real download has used before the daemon was killed', async () => {
+  const { seeder, node, add, run } = await start();
+  await seeder.request(node, { add: [wanted('rehearsal', web), wanted('rehearsal', mail)] });
+  await node.download(real);
+  await run(add('again', { store: node.store, catalog: node.catalog }));
+  expect(Object.keys(node.content())).toEqual(['1', '3']);
+});
+
 test('the result has the time of each download, the bytes of each host, and the hosts that did not finish', async () => {
   const { node, slow, run, rehearse, add, clock } = await start();
   const dead = await add('dead');

@@ -8,6 +8,7 @@ import { possibleViewRef } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PackWant } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
 import type { Downloads, RunningDownload } from '@quarry/download/records';
+import { withoutThoseInUse } from '@quarry/image';
 import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
@@ -112,8 +113,11 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
       for (const pack of ended.packs) rehearsal?.brought.add(pack);
       if (members.size > 0) return;
       running = undefined;
-      const used = await packsOfImages(deps, rehearsal?.requested ?? []);
-      await evictPacks(deps, (rehearsal?.brought ?? new Set(ended.packs)).difference(used), closing);
+      // After a kill, only the catalog shows what real downloads have used. A rehearsal adds nothing to it.
+      const unused = rehearsal
+        ? rehearsal.brought.difference(await packsOfImages(deps, rehearsal.requested))
+        : new Set(await withoutThoseInUse(deps.catalog, ended.packs));
+      await evictPacks(deps, unused, closing);
     },
     noteRequested: (image) => void running?.requested.add(image),
   };
