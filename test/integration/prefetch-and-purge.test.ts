@@ -104,3 +104,18 @@ test('a purge on one host is of that host, and only a seeder may purge the clust
   expect((await quarry(seeder, 'purge', 'base')).code).toBe(0);
   expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(0);
 });
+
+test('a host that is off is named by the removal of a prefetch in its zone, and by the list of pins', async () => {
+  const [, n2] = nodes as [Member, Member, Member];
+  expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);
+  await n2.kill();
+  await until(async () => (await seeder.client.call(showStatus)).members === 3);
+  expect((await quarry(seeder, 'prefetch', 'other', '--remove', '--zone', 'b')).code).toBe(0);
+  const removed = await quarry(seeder, 'prefetch', 'other', '--remove');
+  expect(removed.code).toBe(4);
+  expect(JSON.parse(removed.out)).toMatchObject({ unconfirmed: [], absent: [{ peer: n2.id }] });
+  for (const words of [['pin'], ['prefetch', 'other', '--remove']]) {
+    const { out } = await runQuarry([...words, '--socket', join(seeder.directory, 'control.sock')]);
+    expect(out).toMatch(/^These hosts are not connected, .*: \S+$/m);
+  }
+});

@@ -43,7 +43,7 @@ export function chosenHosts(
   { hosts = [], zone: zones = [], allZones }: BatchFlags,
   members: readonly Host[],
 ): string[] {
-  const count = /^\d{1,5}$/.test(hosts.join()) ? Number(hosts[0]) : undefined;
+  const count = hostCountOf(hosts);
   const nodes = members.filter(({ role }) => role === 'node').toSorted((a, b) => (a.peer < b.peer ? -1 : 1));
   const refuse = (why: string): never => {
     throw new CliError('CLI_BAD_ARGUMENT', why);
@@ -60,6 +60,11 @@ export function chosenHosts(
     .sort((a, b) => a.turn - b.turn)
     .slice(0, count)
     .map(({ peer }) => peer);
+}
+
+/** Undefined if `--hosts` has names. */
+export function hostCountOf(hosts: readonly string[]): number | undefined {
+  return /^\d{1,5}$/.test(hosts.join()) ? Number(hosts[0]) : undefined;
 }
 
 function list(value: string, earlier: readonly string[] = []): readonly string[] {

@@ -1,5 +1,7 @@
 /** The output of `quarry pin`. Pure. */
 import { counted, formatBytes } from '@quarry/runtime';
+import { absentHostsText } from '../../cli/absent-hosts.ts';
+import type { AbsentHost } from '../../cli/absent-hosts.ts';
 import type { Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import type { ListedPin, PinPolicy, PinsReport } from './api.ts';
@@ -9,7 +11,8 @@ const MAX_NAMED_HOSTS = 3;
 const SHORT_ID_LENGTH = 8;
 
 /** One row for each image and owner. Shelved snapshots come last, because a cloud can have thousands. */
-export function pinsText({ pins, unreachable, policy, pinned, tooLarge, usedBytes }: PinsReport, names: Names): string {
+export function pinsText(report: PinsReport & { readonly absent: readonly AbsentHost[] }, names: Names): string {
+  const { pins, unreachable, absent, policy, pinned, tooLarge, usedBytes } = report;
   const orderOf = ({ owner, name }: ListedPin): string => `${Number(owner === 'shelve')} ${owner} ${name}`;
   const sorted = pins.toSorted((a, b) => orderOf(a).localeCompare(orderOf(b), 'en'));
   const groups = [...Map.groupBy(sorted, ({ owner, image }) => `${owner} ${image}`).values()];
@@ -22,6 +25,7 @@ export function pinsText({ pins, unreachable, policy, pinned, tooLarge, usedByte
   if (groups.length > MAX_ROWS) lines.push(`And ${groups.length - MAX_ROWS} more. --json lists all.`);
   if (unreachable.length > 0)
     lines.push(`These hosts did not answer: ${unreachable.map((peer) => names.host(peer)).join(', ')}`);
+  if (absent.length > 0) lines.push(`These hosts are not connected, and may have pins too: ${absentHostsText(absent)}`);
   if (rules.length > 0)
     lines.push(`Rules: ${rules.join(', or ')}. They use ${formatBytes(usedBytes)} of ${formatBytes(policy.maxBytes)}.`);
   for (const image of tooLarge) lines.push(`Not pinned, because pins.maxBytes is too small: ${names.image(image)}`);

@@ -1,6 +1,8 @@
 /** `quarry prefetch`: pins images on nodes before a guest needs them. Documentation: docs/planning.md. */
 import { counted, formatBytes } from '@quarry/runtime';
-import { addBatchOptions, chosenHosts, chosenImages } from '../../cli/batch-options.ts';
+import { absentHostsText, findAbsentHosts } from '../../cli/absent-hosts.ts';
+import type { AbsentHost } from '../../cli/absent-hosts.ts';
+import { addBatchOptions, chosenHosts, chosenImages, hostCountOf } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, countOption, durationOption, percentOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -81,9 +83,11 @@ function addCommands(cli: Cli): void {
       lifeMs: durationOption('--for', flags.for),
     };
     if (flags.remove) {
-      const removed = await send(removePrefetch, request);
-      await print(removed, removalText);
-      if (removed.unconfirmed.length > 0) throw new CliError('CLI_INCOMPLETE', 'some hosts still have their pins');
+      const { unconfirmed } = await send(removePrefetch, request);
+      const absent = (await findAbsentHosts(send)).filter((host) => mayBeMeant(host, flags));
+      await print({ unconfirmed, absent }, removalText);
+      if (unconfirmed.length + absent.length > 0)
+        throw new CliError('CLI_INCOMPLETE', 'some hosts may still have their pins. Repeat the command later');
       return;
     }
     const report = await send(startPrefetch, { ...request, watch: flags.detach !== true });
@@ -97,10 +101,24 @@ function addCommands(cli: Cli): void {
   });
 }
 
-function removalText({ unconfirmed }: { readonly unconfirmed: readonly string[] }, names: Names): string {
-  if (unconfirmed.length === 0)
-    return 'The pins have ended on the connected hosts, which delete the images when their stores are full.';
-  return `These hosts did not answer, or do not trust this one: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`;
+/** A host that is named must be connected. A number of hosts may have chosen any. */
+function mayBeMeant({ role, zone }: AbsentHost, { hosts, zone: zones, allZones }: BatchFlags): boolean {
+  if (role !== 'node') return false;
+  if (zones && !allZones) return zones.includes(zone);
+  return !hosts || allZones === true || hostCountOf(hosts) !== undefined;
+}
+
+function removalText(
+  { unconfirmed, absent }: { readonly unconfirmed: readonly string[]; readonly absent: readonly AbsentHost[] },
+  names: Names,
+): string {
+  const lines = [
+    unconfirmed.length === 0
+      ? 'The pins have ended on the connected hosts, which delete the images when their stores are full.'
+      : `These hosts did not answer, or do not trust this one: ${unconfirmed.map((peer) => names.host(peer)).join(', ')}`,
+  ];
+  if (absent.length > 0) lines.push(`These hosts are not connected, and keep their pins: ${absentHostsText(absent)}`);
+  return lines.join('\n');
 }
 
 function prefetchText({ state, nodes, coverage }: PrefetchReport, names: Names): string {

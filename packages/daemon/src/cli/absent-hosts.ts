@@ -1,0 +1,18 @@
+import { summaryPaths } from '@quarry/summaries';
+import type { ClusterSummary, MemberSummary } from '@quarry/summaries';
+import { query } from '../control/control-call.ts';
+import type { SendCall } from '../control/control-client.ts';
+
+export type AbsentHost = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
+
+const showCluster = query<ClusterSummary>(summaryPaths.cluster);
+
+/** The hosts that have left the cluster within the last day. Only a seeder knows them. */
+export async function findAbsentHosts(send: SendCall): Promise<readonly AbsentHost[]> {
+  const { members } = await send(showCluster);
+  return members.flatMap(({ state, peer, host, zone, role }) => (state === 'silent' ? { peer, host, zone, role } : []));
+}
+
+export function absentHostsText(hosts: readonly AbsentHost[]): string {
+  return hosts.map(({ peer, host }) => host || peer).join(', ');
+}
