@@ -105,6 +105,13 @@ test('a purge on one host is of that host, and only a seeder may purge the clust
   expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(0);
 });
 
+test('the list of pins shows the first and the last end of an image', async () => {
+  await quarry(seeder, 'prefetch', 'other', '--zone', 'a', '--for', '1h');
+  await quarry(seeder, 'prefetch', 'other', '--zone', 'b');
+  const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
+  expect(out).toMatch(/^other +prefetch .* first \S+Z, last \S+Z/m);
+});
+
 test('a host that is off is named by the removal of a prefetch in its zone, and by the list of pins', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   expect((await quarry(seeder, 'prefetch', 'other')).code).toBe(0);

@@ -58,8 +58,15 @@ function progressText(group: readonly ListedPin[]): string {
   return `${Math.floor((100 * presentBytes) / (wantedBytes * group.length))} % of ${formatBytes(wantedBytes)}`;
 }
 
+/** The pins of one row can come from several requests, and end at different times. */
 function endText(group: readonly ListedPin[]): string {
-  const untilMs = Math.max(...group.map((pin) => pin.untilMs ?? Infinity));
+  const ends = group.map(({ untilMs }) => untilMs ?? Infinity);
+  const first = timeText(Math.min(...ends));
+  const last = timeText(Math.max(...ends));
+  return first === last ? last : `first ${first}, last ${last}`;
+}
+
+function timeText(untilMs: number): string {
   const end = new Date(untilMs);
   return Number.isNaN(end.getTime()) ? 'with the image' : `${end.toISOString().slice(0, 16)}Z`;
 }
