@@ -104,6 +104,7 @@ test('the next start removes what a killed daemon has left', async () => {
 test('the next start keeps what a real download has used before the daemon was killed', async () => {
   const { seeder, node, add, run } = await start();
   await seeder.request(node, { add: [wanted('rehearsal', web), wanted('rehearsal', mail)] });
+  node.pins().noteRequested(real.record.ref);
   await node.download(real);
   await run(add('again', { store: node.store, catalog: node.catalog }));
   expect(Object.keys(node.content())).toEqual(['1', '3']);
