@@ -1,6 +1,6 @@
 // Hosts that shelved an instance and died, or are about to leave: where other hosts get the instance from.
 import { join } from 'node:path';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { createGlanceClient } from '../glance/glance-client.ts';
 import { startGlance } from '../glance/start-glance.ts';
@@ -9,6 +9,7 @@ import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 import { knows, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
@@ -88,6 +89,23 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     for (const host of [again, seeder]) await until(async () => (await presentBytes(host)) === 0);
     expect(await pinnedOn()).toEqual([]);
     await again.kill();
+  });
+
+  test('is no longer pinned after a deletion that no gateway has seen, also if the seeder does not watch', async () => {
+    const own = await createCluster();
+    onTestFinished(() => own.stop());
+    const unwatching = await startGlanceSeeder(own, glance.url, { flags: ['--watch', '0s', '--drain', '0s'] });
+    const node = await startGatewayNode(own, 'node', glance.url, unwatching.joining);
+    const pinCount = async (): Promise<number> => (await node.client.call(showPins)).pins.length;
+    const image = await shelve(node, 'deleted-shelved');
+    await until(async () => (await pinCount()) === 1);
+    // A seeder that keeps running asks Glance again after ten minutes.
+    await unwatching.kill('SIGTERM');
+    await createGlanceClient(glance.url).delete(image.id);
+    await unwatching.start();
+    for (const host of [node, unwatching.member()]) await until(async () => (await presentBytes(host)) === 0);
+    expect(await pinCount()).toBe(0);
+    await until(async () => (await unwatching.member().client.call(showStatus)).readiness?.snapshots === 0);
   });
 
   test('comes from the seeder that has signed the offer, if no other host has a copy', async () => {

@@ -12,20 +12,21 @@ import type { CopyHost } from '../src/shelved/decide-copies.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, PACK_BYTES, trust } from './pin-world.ts';
+import { createWorld, hang, imageOf, PACK_BYTES, trust } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
 const web = await imageOf('web', [0, 4]);
 const snapshots = [web, await imageOf('mail', [0, 5, 6]), await imageOf('shop', [1, 7])];
 
-async function start(zones: readonly string[]) {
+async function start(zones: readonly string[], { isWatching = true } = {}) {
   const world = createWorld();
   const seeder = await world.add('seeder');
   const nodes: Host[] = [];
   for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
   const deleted = new Set<ImageRef>();
   const forgotten = new Set<ImageRef>();
+  const glance = { answer: async (image: ImageRef, _signal: AbortSignal) => deleted.has(image) };
   const settings = { copies: 2 };
   const running = createLifecycle();
   onTestFinished(() => running.close());
@@ -36,7 +37,8 @@ async function start(zones: readonly string[]) {
       [...world.members.values()].flatMap((one) => (one.role === 'node' ? { ...one, machine: machineOf(one) } : [])),
     nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
     isResponsible: () => true,
-    isDeleted: async (image) => deleted.has(image),
+    isWatching,
+    checkDeleted: (image, { signal }) => glance.answer(image, signal),
     wantedCopies: () => settings.copies,
   });
   void copies.run(running);
@@ -55,6 +57,7 @@ async function start(zones: readonly string[]) {
     nodes: nodes as [Host, Host, Host, Host],
     deleted,
     forgotten,
+    glance,
     copies,
     settings,
     shelve,
@@ -147,6 +150,25 @@ describe('the seeder', () => {
     deleted.add(web.record.ref);
     await clock.advance(15 * MINUTE_MS);
     expect(hostsOf(web)).toEqual([]);
+  });
+
+  test('without lists of Glance, ends the pin of each snapshot that was deleted without a gateway', async () => {
+    const { nodes, shelve, hostsOf, clock, deleted } = await start(['a', 'b'], { isWatching: false });
+    const many = await Promise.all(Array.from({ length: 60 }, (_, n) => imageOf(`vm${n}`, [4])));
+    for (const image of many) await shelve(nodes[0], image);
+    for (const { record } of many.slice(30)) deleted.add(record.ref);
+    await clock.advance(12 * MINUTE_MS);
+    expect(many.map((image) => hostsOf(image).length)).toEqual(many.map((_, n) => (n < 30 ? 2 : 0)));
+  });
+
+  test('replaces the copy of a dead host while Glance hangs', async () => {
+    const { nodes, shelve, hostsOf, clock, glance } = await start(['a', 'b', 'a'], { isWatching: false });
+    glance.answer = (_, signal) => hang(signal).then(() => false);
+    await shelve(nodes[0], web);
+    await clock.advance(12 * MINUTE_MS);
+    await nodes[0].stop();
+    await clock.advance(12 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n2', 'n3']);
   });
 
   test('sends no record to a host because it claims a pin, and such a claim replaces no copy', async () => {

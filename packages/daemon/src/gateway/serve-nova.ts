@@ -8,6 +8,7 @@ import { isOfImage } from '@quarry/content';
 import type { PreparedDisks } from '@quarry/gateway';
 import { createLifecycle } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
+import { reportDeleted } from '../cluster/report-deleted.ts';
 import { unlessCutOff } from '../cluster/unless-cut-off.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
@@ -39,10 +40,7 @@ export function serveNova(
         hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
         async forget({ ref, imageBytes, hash }) {
           const key = { ref, imageBytes, hash };
-          // A seeder that misses the report finds the deletion in its next list.
-          const logMiss = (error: unknown): void => deps.logger.debug('a seeder missed a deletion', { error });
-          for (const seeder of swarm.seedersFor(ref))
-            swarm.askSeeder(seeder, { kind: 'deleted', key }, {}).catch(logMiss);
+          reportDeleted(deps, key);
           await images.forget(ref, 'deleted', isOfImage(key));
         },
       },

@@ -1,4 +1,5 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
+import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, isShelvedName, ShelvedCopies } from '@quarry/pins';
@@ -7,6 +8,7 @@ import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { ViewMaker } from '@quarry/seeder/views';
 import type { Watcher } from '@quarry/seeder/watch';
 import { machineOf } from '@quarry/tracker';
+import { reportDeleted } from '../cluster/report-deleted.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -68,7 +70,14 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         hosts: () => nodes().map((member) => ({ peer: member.peer, zone: member.zone, machine: machineOf(member) })),
         nameOf: (image) => watched.find(image)?.name,
         isResponsible: (image) => swarm.seedersFor(image)[0] === self.peer,
-        isDeleted: async (image, options) => (await glance.presenceOf(image, options)).kind === 'deleted',
+        isWatching: parts.config.watch.everyMs > 0,
+        async checkDeleted(image, options) {
+          if ((await glance.presenceOf(image, options)).kind !== 'deleted') return false;
+          const known = watched.find(image);
+          const key = known && imageKeyOf({ ...known, hash: known.hash });
+          if (key) reportDeleted(parts, key);
+          return true;
+        },
         wantedCopies: () => parts.pinLimits.shelvedCopies,
       });
       const running = copies.run(lifecycle);

@@ -5,7 +5,7 @@
 import { isOfImage } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
-import { createExpiringMap, errorCode } from '@quarry/runtime';
+import { createExpiringMap, errorCode, within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { FollowDeps } from '../cluster/follow-pins.ts';
 import { nameOfPin } from '../pin.ts';
@@ -26,8 +26,10 @@ export interface ShelvedCopiesDeps extends FollowDeps {
   readonly nameOf: (image: ImageRef) => string | undefined;
   /** Whether this seeder decides about the image. Of several seeders, one does. */
   readonly isResponsible: (image: ImageRef) => boolean;
-  /** Asks Glance about an image that this seeder does not know. */
-  readonly isDeleted: (image: ImageRef, options: Abortable) => Promise<boolean>;
+  /** Whether this seeder finds deleted images in regular lists of Glance. If not, it asks about each pinned snapshot. */
+  readonly isWatching: boolean;
+  /** Asks Glance about an image. If it is deleted, the seeders forget it. */
+  readonly checkDeleted: (image: ImageRef, options: Abortable) => Promise<boolean>;
   readonly wantedCopies: () => number;
 }
 
@@ -42,6 +44,8 @@ const FRESH_MS = 10_000;
 /** How long the seeder remembers an offer, a request to a host, and an answer of Glance. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
 const MAX_GLANCE_REQUESTS_PER_ROUND = 4;
+/** A Glance that hangs must not stop the copies. */
+const GLANCE_TIMEOUT_MS = 5000;
 /** Maximum time for which the answer to an offer waits until the host has saved its pin. */
 const SAVE_MS = 1000;
 
@@ -52,8 +56,10 @@ export class ShelvedCopies {
   readonly #requested;
   /** The hosts that have had no space for the pin of their own snapshot. They can still send it. */
   readonly #unpinnedSources;
-  /** Images that this seeder does not know, and whose deletion Glance has not confirmed. */
+  /** Images about which Glance was asked, and whose deletion it has not confirmed. */
   readonly #undeleted;
+  /** Pinned images about which Glance will be asked, in this order. */
+  readonly #unchecked = new Set<ImageRef>();
   /** Images about which the next round decides, even if none of their hosts is due. */
   #pending = new Set<ImageRef>();
 
@@ -76,6 +82,7 @@ export class ShelvedCopies {
     this.#listings.update(hosts());
     const listing = this.#listings.find(host);
     if (!record || !listing || this.#requested.get(`${host} ${key.ref}`)) return;
+    if (!this.#deps.isWatching) this.#undeleted.set(key.ref, true); // the seeder has just asked Glance about the offer
     await this.#send(listing, { add: [wantedPinOf(record)], remove: [] }, { waitMs: SAVE_MS, ...options });
     if (!listing.pins.has(key.ref)) this.#unpinnedSources.set(key.ref, host);
   }
@@ -115,12 +122,10 @@ export class ShelvedCopies {
       if (add) changes.get(add)?.add.push(wantedPinOf(record));
       for (const host of remove) changes.get(host)?.remove.push(nameOfPin(wantedPinOf(record)));
     }
-    for (const image of unknown.slice(0, MAX_GLANCE_REQUESTS_PER_ROUND)) {
-      if (!(await this.#isDeleted(image, options))) continue;
+    for (const image of this.#deps.isWatching ? unknown : [...unknown, ...known])
+      if (!this.#undeleted.get(image)) this.#unchecked.add(image);
+    for (const image of await this.#findDeleted(listings, options))
       for (const { host, pins } of listings) changes.get(host.peer)?.remove.push(...[pins.get(image) ?? []].flat());
-    }
-    for (const image of unknown.slice(MAX_GLANCE_REQUESTS_PER_ROUND))
-      if (listings.some(({ pins }) => pins.has(image))) this.#pending.add(image);
     const sending = listings.map(async (listing) => {
       const own = changes.get(listing.host.peer);
       if (own && listing.isConnected && own.add.length + own.remove.length > 0) await this.#send(listing, own, options);
@@ -177,9 +182,20 @@ export class ShelvedCopies {
     return this.#undeleted.get(image) ? 'ignored' : 'unknown';
   }
 
-  async #isDeleted(image: ImageRef, options: Abortable): Promise<boolean> {
+  /** Asks Glance about the next few images, and resolves to those that it has deleted. */
+  async #findDeleted(listings: readonly Listing[], options: Abortable): Promise<readonly ImageRef[]> {
+    const pinned = new Set(this.#unchecked.size > 0 ? listings.flatMap(({ pins }) => [...pins.keys()]) : []);
+    for (const image of this.#unchecked.difference(pinned)) this.#unchecked.delete(image);
+    const images = this.#unchecked.values().take(MAX_GLANCE_REQUESTS_PER_ROUND).toArray();
+    for (const image of images) this.#unchecked.delete(image);
+    const verdicts = await Promise.all(images.map((image) => this.#isDeleted(image, options)));
+    return images.filter((_, index) => verdicts[index]);
+  }
+
+  async #isDeleted(image: ImageRef, { signal }: Abortable): Promise<boolean> {
+    const { clock, checkDeleted } = this.#deps;
     try {
-      if (await this.#deps.isDeleted(image, options)) return true;
+      if (await within(clock, GLANCE_TIMEOUT_MS, signal, (options) => checkDeleted(image, options))) return true;
     } catch (error) {
       this.#deps.logger.debug('cannot ask Glance about a pinned snapshot', { image, code: errorCode(error) });
     }
