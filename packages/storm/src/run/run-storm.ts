@@ -184,6 +184,7 @@ function unshelveResult(
 const MIN_LIMIT_MS = 120_000;
 /** All hosts share the processors of this machine. */
 const LIMIT_MS_PER_HOST = 10_000;
+const LIMIT_MS_PER_UNSHELVE = 1000;
 
 /**
  * Maximum duration: that of the scenario, but at least twice the time to send each image to each host over the link of
@@ -195,10 +196,8 @@ function limitOf(site: Site): number {
   const rate = Math.min(storm.origin.bytesPerSecond, storm.origin.budgetBytesPerSecond);
   const lastMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs));
   const directMs = rate < Infinity ? (bytes / rate) * 1000 : 0;
-  return Math.max(
-    storm.limitMs,
-    lastMs + Math.max(MIN_LIMIT_MS, storm.hosts.length * LIMIT_MS_PER_HOST) + 2 * directMs,
-  );
+  const busyMs = storm.hosts.length * LIMIT_MS_PER_HOST + storm.unshelves.length * LIMIT_MS_PER_UNSHELVE;
+  return Math.max(storm.limitMs, lastMs + Math.max(MIN_LIMIT_MS, busyMs) + 2 * directMs);
 }
 
 /**
