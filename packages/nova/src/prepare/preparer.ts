@@ -7,6 +7,7 @@ import type { BaseFile, BaseOutlook, DiskOutlook, NewDisk } from '../placer/plac
 import { createRecentFailures } from '../recent-failures.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
 import { createDeclines } from './declines.ts';
+import { createHostLoad } from './host-load.ts';
 import { createOriginals } from './originals.ts';
 import { placeDisk } from './place-disk.ts';
 import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan-disk.ts';
@@ -31,6 +32,8 @@ interface Client {
   readonly endMs: number;
 }
 
+type TimedOptions = Abortable & { readonly timeoutMs: () => number };
+
 /** Maximum number of images of which a client is remembered. */
 const MAX_CLIENTS = 1024;
 
@@ -39,7 +42,8 @@ const MAX_CLIENTS = 1024;
  * possible, Nova gets the image, and the log has the reason.
  */
 export function createPreparer(deps: PreparerDeps): PreparedDisks {
-  const { placer, observer, settings, clock, planMs } = deps;
+  const { placer, observer, settings, clock } = deps;
+  const load = createHostLoad(deps.planMs);
   const originals = createOriginals(deps);
   const declines = createDeclines(deps);
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
@@ -52,6 +56,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     const client = clients.get(image.ref);
     if (client?.request !== request || client.isRunning) return false;
     clients.set(image.ref, { ...client, isRunning: true });
+    using counted = load.enter();
     const startedAtMs = clock.now();
     return await runPreparation(clock, options, {
       async place(placing) {
@@ -60,7 +65,8 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
           await placer.place({ ...file, request, disk: newDisk }, placing);
         };
         if (disk) {
-          const fetchedBytes = await placeDisk({ ...deps, originals }, { ...disk, lazyObstacle }, place, placing);
+          const diskDeps = { ...deps, originals, planMs: counted.timeoutMs() };
+          const fetchedBytes = await placeDisk(diskDeps, { ...disk, lazyObstacle }, place, placing);
           return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
         const provided = await provideBaseFile(deps, { image: image.ref, view, lazyObstacle }, place, placing);
@@ -77,7 +83,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     image: GlanceImage,
     requester: Requester & { readonly request: string },
     disks: DiskOutlook | undefined,
-    options: Abortable,
+    { timeoutMs, ...options }: TimedOptions,
   ): Promise<Preparation | 'placed' | undefined> {
     const { ref, diskFormat } = image;
     const { request } = requester;
@@ -92,9 +98,11 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     if (outlook.stage === 'unlocked' && instance !== undefined && !disks?.isSpawning) return undefined;
     if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
     if (outlook.isDownloading) throw new Error(outlook.obstacle);
+    const planMs = timeoutMs();
     setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + planMs }, MAX_CLIENTS);
 
-    const obstacle = findHostObstacle(outlook) ?? (failures.has(ref) ? 'an earlier attempt has failed' : undefined);
+    const obstacle =
+      findHostObstacle(deps, outlook) ?? (failures.has(ref) ? 'an earlier attempt has failed' : undefined);
     const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => ({
       image,
       run: (runOptions) => run({ ...found, image, request }, runOptions),
@@ -102,7 +110,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     try {
       if (disks?.isSpawning && !declines.hasDisk(ref)) {
         refuse(obstacle ?? disks.obstacle);
-        const disk = await planDisk(deps, image, { ...requester, host: disks.host }, options);
+        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: disks.host }, options);
         return asPreparation({ disk, view: disk.view, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
@@ -111,29 +119,22 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     // The image may still get a base file without a disk.
     try {
       refuse(obstacle);
-      return asPreparation(await planBase(deps, image, outlook, options));
+      return asPreparation(await planBase({ ...deps, planMs }, image, outlook, options));
     } catch (error) {
       clients.delete(ref);
       return declines.base(image, error);
     }
   }
 
-  function findHostObstacle({ baseDirectory, obstacle }: BaseOutlook): string | undefined {
-    const expected = join(settings.instancesPath, '_base');
-    return resolve(baseDirectory) === expected
-      ? obstacle
-      : `Nova keeps base files in ${baseDirectory}, not in ${expected}`;
-  }
-
   /** Undefined if no disk can be prepared. Rejects if Nova would start an old disk instead of this image. */
-  async function lookAtDisks(image: GlanceImage, requester: Requester, { signal }: Abortable) {
+  async function lookAtDisks(image: GlanceImage, requester: Requester, { signal, timeoutMs }: TimedOptions) {
     const { nova } = deps;
     if (!nova) return await refuseStaleDisk(image, settings.instancesPath);
     try {
-      return await within(clock, planMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
+      return await within(clock, timeoutMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
     } catch (error) {
       signal.throwIfAborted();
-      await within(clock, planMs, signal, (options) =>
+      await within(clock, timeoutMs, signal, (options) =>
         refuseStaleDisk(image, settings.instancesPath, (instance) => nova.show(instance, requester.caller, options)),
       );
       return image.instance === undefined ? undefined : declines.disk(image, error);
@@ -142,11 +143,15 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
 
   return {
     async plan(image, { signal, ...requester }) {
-      const disks = await lookAtDisks(image, requester, { signal });
+      using counted = load.enter();
+      const { timeoutMs } = counted;
+      const disks = await lookAtDisks(image, requester, { signal, timeoutMs });
       const request = requester.caller.headers['x-openstack-request-id'];
       if (request === undefined) return undefined;
       try {
-        return await within(clock, planMs, signal, (options) => plan(image, { ...requester, request }, disks, options));
+        return await within(clock, timeoutMs, signal, (options) =>
+          plan(image, { ...requester, request }, disks, { ...options, timeoutMs }),
+        );
       } catch (error) {
         signal.throwIfAborted();
         return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
@@ -165,6 +170,12 @@ async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOut
   // If this is an unshelve, Nova's rebase reads the whole file at once.
   const lazyObstacle = outlook.isInstanceHere ? 'it is the snapshot of an instance on this host' : outlook.lazyObstacle;
   return { view, lazyObstacle };
+}
+
+function findHostObstacle({ settings }: PreparerDeps, { baseDirectory, obstacle }: BaseOutlook): string | undefined {
+  const expected = join(settings.instancesPath, '_base');
+  if (resolve(baseDirectory) === expected) return obstacle;
+  return `Nova keeps base files in ${baseDirectory}, not in ${expected}`;
 }
 
 function refuse(obstacle: string | undefined): void {
