@@ -10,7 +10,7 @@ import { syncDirectory } from './files.ts';
  */
 export async function replaceFile(
   path: string,
-  content: string,
+  content: string | Uint8Array,
   {
     mode = 0o600,
     owner,

@@ -2,7 +2,7 @@ import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ImageCatalog, PackStore } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Clock, FileNames, Logger } from '@quarry/runtime';
 import { openDatabase, openFailure } from './database.ts';
 import type { Database, IndexDamage } from './database.ts';
 import { createDiskImageCatalog } from './disk-image-catalog.ts';
@@ -39,6 +39,8 @@ export interface DiskStore {
 export interface DiskStoreDeps {
   readonly clock: Clock;
   readonly logger: Logger;
+  /** Creates and removes the names of image files. Default: this process does that. */
+  readonly fileNames?: FileNames | undefined;
   /** Deletes the caller's state that refers to a store of an older format. Runs with the lock, again after a crash. */
   readonly onOlderStoreEmptied?: () => Promise<void>;
 }
@@ -49,7 +51,7 @@ export interface DiskStoreDeps {
  */
 export async function createDiskStore(deps: DiskStoreDeps, options: StoreOptions): Promise<DiskStore> {
   const settings = storeSettings(options);
-  const { clock } = deps;
+  const { clock, fileNames } = deps;
   const logger = deps.logger.child({ store: settings.directory });
   const directory = await openStoreDirectory(settings.directory, settings.spareIndex);
   if (directory.index === settings.spareIndex) {
@@ -65,7 +67,7 @@ export async function createDiskStore(deps: DiskStoreDeps, options: StoreOptions
     lifecycle.onClose('the holder file', () => removeLockHolder(directory));
     await emptyOlderStore(directory, database, { logger, onEmptied: deps.onOlderStoreEmptied });
     await clearStages(directory);
-    const packs = await openDiskPackStore({ clock, logger, database, directory }, settings);
+    const packs = await openDiskPackStore({ clock, logger, database, directory, fileNames }, settings);
     lifecycle.onClose('the packs', () => packs.close());
     const images = createDiskImageCatalog({ database, logger, directory: directory.path });
     lifecycle.onClose('the images', () => images.close());

@@ -1,7 +1,7 @@
 // Files of whole images, whose new owner only reads them. A file is begun, filled, finished and linked, in this order.
 // The store writes only to unfinished files, and never uses the name of a file again.
 import { randomUUID } from 'node:crypto';
-import { chmod, link, open, stat, statfs } from 'node:fs/promises';
+import { constants, open, stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { chunkOffset, hasChunk, NOWHERE } from '@quarry/content';
 import type { PackDescriptor, PackId, PackStore, StoredImage } from '@quarry/content';
@@ -14,11 +14,8 @@ import { loseSource } from './leave-source.ts';
 import { bytesOfRun, chunksOfRun, finishedState, imageSource, isFilling } from './pack-source.ts';
 import { stopWriters } from './pack-table.ts';
 import type { KnownPack } from './pack-table.ts';
-import { BLOCK_BYTES, imageFile, imageFilePrefix, PRIVATE_FILE, TAKEN } from './store-directory.ts';
+import { BLOCK_BYTES, imageFile, imageFilePrefix, TAKEN } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
-
-/** As Nova's own base files. The directory decides who can reach the file. */
-const READABLE_FILE = 0o644;
 
 /** A file with packs of the store, which has the size of its image. */
 interface FoundFile {
@@ -104,7 +101,7 @@ export function createImageFiles(
 }
 
 /** Returns the files of an image that the store can use. Drops the packs of one that is missing or has another size. */
-async function findFiles(parts: PackStoreParts, { image, prefix }: ImageJob): Promise<FoundFile[]> {
+async function findFiles(parts: PackStoreParts, { image, prefix, directory }: ImageJob): Promise<FoundFile[]> {
   const found: FoundFile[] = [];
   for (const path of parts.known.sourcePaths()) {
     if (!path.startsWith(prefix)) continue;
@@ -115,8 +112,8 @@ async function findFiles(parts: PackStoreParts, { image, prefix }: ImageJob): Pr
     if (!stats || !source || Number(stats.size) !== image.imageBytes) {
       for (const pack of packs) await loseSource(parts, pack, path);
     } else if (isFilling(source)) found.push({ path, condition: 'filling' });
-    else if (Number(stats.uid) === process.geteuid?.()) {
-      // Linux does not let us link the file of another user.
+    else if ([process.geteuid?.(), (await stat(directory)).uid].includes(Number(stats.uid))) {
+      // Linux lets only the owner link a file, and libvirt gives base files to another user.
       const isIntact = source.state === finishedState(fileState(stats), packs.length);
       found.push({ path, condition: isIntact ? 'intact' : 'doubtful' });
     }
@@ -134,9 +131,10 @@ async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise
 }
 
 /** Creates a file that is one hole. */
-async function createFile({ directories }: PackStoreParts, job: ImageJob, path: string): Promise<void> {
+async function createFile({ directories, fileNames }: PackStoreParts, job: ImageJob, path: string): Promise<void> {
   await directories.add(job.directory);
-  await using file = await open(path, 'wx', PRIVATE_FILE);
+  await fileNames.create(path);
+  await using file = await open(path, constants.O_WRONLY | constants.O_NOFOLLOW);
   await file.truncate(job.image.imageBytes);
   await syncDirectory(job.directory);
 }
@@ -223,13 +221,12 @@ async function finishFile(
 }
 
 /** Returns a new name of a finished file. Saves the records first, so that no later process writes to the file. */
-async function giveName({ known, marks, batcher }: PackStoreParts, path: string): Promise<string> {
+async function giveName({ known, marks, batcher, fileNames }: PackStoreParts, path: string): Promise<string> {
   for (const pack of known.inFile(path)) marks.noteWritten(pack);
   batcher.noteWritten(0);
   await batcher.sync();
-  await chmod(path, READABLE_FILE);
   const name = join(dirname(path), `${randomUUID()}${TAKEN}`);
-  await link(path, name);
+  await fileNames.link(path, name);
   known.linked.add(path);
   await syncDirectory(dirname(path));
   return name;

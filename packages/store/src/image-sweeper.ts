@@ -1,5 +1,5 @@
 import type { Stats } from 'node:fs';
-import { rm, stat } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { createKeyedLock } from './calls.ts';
@@ -21,6 +21,7 @@ type Parts = Pick<
   | 'batcher'
   | 'directories'
   | 'directory'
+  | 'fileNames'
   | 'files'
   | 'known'
   | 'lifecycle'
@@ -45,8 +46,8 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
     if (known.inFile(path).length > 0) return;
     parts.files.forget(path);
     await parts.sources.forget(path);
-    await rm(path, { force: true }).catch(() => {
-      // The new owner may have made the file immutable. Its name is never used again, and the next sweep tries again.
+    await parts.fileNames.remove(path).catch(() => {
+      // The owner of the directory may be away. Its name is never used again, and the next sweep tries again.
     });
   };
   return {

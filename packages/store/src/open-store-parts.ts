@@ -1,6 +1,6 @@
 import type { PackId } from '@quarry/content';
-import { createSemaphore } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import { createFileNames, createSemaphore } from '@quarry/runtime';
+import type { Clock, FileNames, Logger } from '@quarry/runtime';
 import { createChunkIndex } from './chunk-index.ts';
 import { packOfKey, unindexedPrefix } from './database-keys.ts';
 import type { Database } from './database.ts';
@@ -30,10 +30,11 @@ export interface PackStorePartsDeps {
   readonly logger: Logger;
   readonly database: Database;
   readonly directory: StoreDirectory;
+  readonly fileNames?: FileNames | undefined;
 }
 
 export async function openPackStoreParts(deps: PackStorePartsDeps, settings: StoreSettings): Promise<PackStoreParts> {
-  const { clock, logger, database, directory } = deps;
+  const { clock, logger, database, directory, fileNames = createFileNames() } = deps;
   const { packs } = directory;
   const onPresent = createListeners<[PackId, number, number]>();
   const onAbsent = createListeners<[PackId]>();
@@ -98,7 +99,7 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
   const lifecycle = createPackLifecycle({ ...shared, exclusively, ...events });
 
   const directories = await openImageDirectories(directory);
-  const opened = { ...shared, directory, directories, sources, lifecycle, batcher, onAbsent };
+  const opened = { ...shared, directory, directories, fileNames, sources, lifecycle, batcher, onAbsent };
   const sweeper = createImageSweeper({ ...opened, clock });
 
   const { cut, unknown } = await recoverPacks(opened);

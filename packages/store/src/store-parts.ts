@@ -1,4 +1,5 @@
 import type { PackId } from '@quarry/content';
+import type { FileNames } from '@quarry/runtime';
 import type { ChunkIndex } from './chunk-index.ts';
 import type { DescriptorFiles } from './descriptor-files.ts';
 import type { FreeSpace } from './free-space.ts';
@@ -21,6 +22,7 @@ import type { SyncBatcher } from './sync-batcher.ts';
 export interface PackStoreParts {
   readonly directory: StoreDirectory;
   readonly directories: ImageDirectories;
+  readonly fileNames: FileNames;
   readonly known: PackTable;
   readonly protections: PinsAndReferences;
   readonly files: HandlePool;
