@@ -1,7 +1,5 @@
-/** Creates `_base/quarry`. Neither Nova's user nor the daemon's can do that, so the daemon's unit does it as root. */
-import { execFile } from 'node:child_process';
+/** Creates `_base/quarry`. The unit of the daemon does that as root, because the directory must exist at its start. */
 import { readlink, rm, symlink } from 'node:fs/promises';
-import { promisify } from 'node:util';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { exists, ownDirectoryIn } from './placer/instance-files.ts';
 
@@ -11,12 +9,11 @@ import { exists, ownDirectoryIn } from './placer/instance-files.ts';
  */
 export async function provideBaseDirectory(
   baseDirectory: string,
-  { isOn, user, link }: { readonly isOn: boolean; readonly user: string; readonly link: string },
+  { isOn, uid, link }: { readonly isOn: boolean; readonly uid: number; readonly link: string },
 ): Promise<void> {
   const directory = ownDirectoryIn(baseDirectory);
   if (!isOn && !(await exists(directory))) return;
-  const { stdout: uid } = await promisify(execFile)('id', ['-u', '--', user]);
-  await createBaseDirectory(baseDirectory, Number(uid));
+  await createBaseDirectory(baseDirectory, uid);
   if ((await readlink(link).catch(() => undefined)) === directory) return; // no link yet
   await rm(link, { force: true });
   await symlink(directory, link);

@@ -6,6 +6,8 @@
  */
 export { checkBaseFiles } from './doctor/check-base-files.ts';
 export { checkDisks } from './doctor/check-disks.ts';
+export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
+export { createNovaFileNames } from './nova-file-names.ts';
 export { createPlacerClient } from './placer/placer-client.ts';
 export { createLinkService } from './prepare/link-service.ts';
 export type { PreparerObserver } from './prepare/preparer-deps.ts';

@@ -12,10 +12,14 @@ export const opcodes = {
   release: 18,
   init: 26,
   opendir: 27,
+  readdir: 28,
+  releasedir: 29,
   access: 34,
   batchForget: 42,
 } as const;
 
+/** Where a request has the id of the thread that sent it. */
+export const THREAD_AT = 32;
 /** Where the arguments of a request begin. */
 export const BODY_AT = 40;
 

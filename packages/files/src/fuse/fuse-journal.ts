@@ -12,17 +12,19 @@ const INBOX_AT = 16_384;
 /** The kernel demands room for its largest request. */
 const INBOX_BYTES = 16_384;
 const MAX_ROWS = 65_536;
-/** A row has a key of 8 bytes and four numbers. */
-const ROW_BYTES = 40;
+/** A row has a key of 8 bytes and up to six numbers. */
+const ROW_BYTES = 56;
 const TABLE_BYTES = MAX_ROWS * ROW_BYTES;
 const JOURNAL_BYTES = INBOX_AT + INBOX_BYTES + 2 * TABLE_BYTES;
 const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 
-type Row = readonly [number, number, number, number];
+/** A read or an open that has no answer yet. An open has no range. `sinceMs` is the uptime at its arrival. */
+export type RequestRow = readonly [opcode: number, node: number, thread: number, sinceMs: number, offset: number, length: number];
+type HandleRow = readonly [node: number, process: number];
 
 /** Rows by key. A key is never 0. A change is complete or absent, whenever the process is killed. */
-export interface JournalTable {
+interface JournalTable<Row> {
   rows(): readonly (readonly [bigint, Row])[];
   /** Does nothing if the key has a row. Returns false if the table is full. */
   add(key: bigint, row: Row): boolean;
@@ -36,10 +38,8 @@ export interface FuseJournal {
   readonly note: string;
   /** The kernel writes each request here. Its first field, the length, is set to 0 when the request is dealt with. */
   readonly inbox: Buffer;
-  /** Reads that wait for their bytes: node, offset, length, and the time of arrival. */
-  readonly reads: JournalTable;
-  /** Open handles: their node. */
-  readonly handles: JournalTable;
+  readonly requests: JournalTable<RequestRow>;
+  readonly handles: JournalTable<HandleRow>;
 }
 
 /** Returns the descriptor of an empty journal. */
@@ -59,13 +59,13 @@ export function openFuseJournal(fd: number): FuseJournal {
     salt: head.subarray(0, SALT_BYTES),
     note: head.toString('utf8', SALT_BYTES, head.indexOf(0, SALT_BYTES)),
     inbox: Buffer.from(memory, INBOX_AT, INBOX_BYTES),
-    reads: openTable(memory, INBOX_AT + INBOX_BYTES),
+    requests: openTable(memory, INBOX_AT + INBOX_BYTES),
     handles: openTable(memory, INBOX_AT + INBOX_BYTES + TABLE_BYTES),
   };
 }
 
 /** The first row holds the number of rows that were ever used, so that the memory of the others is never touched. */
-function openTable(memory: ArrayBuffer, at: number): JournalTable {
+function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: number): JournalTable<Row> {
   const WORDS = ROW_BYTES / 8;
   const keys = new BigUint64Array(memory, at, MAX_ROWS * WORDS);
   const numbers = new Float64Array(memory, at, MAX_ROWS * WORDS);

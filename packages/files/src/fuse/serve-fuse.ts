@@ -6,7 +6,7 @@
 import { constants as fileConstants, writevSync } from 'node:fs';
 import { constants } from 'node:os';
 import { abortable, errorCode } from '@quarry/runtime';
-import type { Abortable, Logger } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
 import {
   BODY_AT,
@@ -17,11 +17,14 @@ import {
   encodeStatfs,
   opcodes,
   readNumber,
+  THREAD_AT,
 } from './fuse-format.ts';
 import type { FuseAttributes } from './fuse-format.ts';
-import type { FuseJournal } from './fuse-journal.ts';
+import type { FuseJournal, RequestRow } from './fuse-journal.ts';
+import { processOf } from './processes.ts';
+import { createWaitingRequests } from './waiting-requests.ts';
 
-const { EACCES, EIO, ENFILE, ENODEV, ENOENT, ENOSYS, EROFS } = constants.errno;
+const { EIO, ENFILE, ENODEV, ENOENT, ENOSYS, EROFS } = constants.errno;
 const { O_RDWR, O_WRONLY, W_OK } = fileConstants;
 /** Maximum number of requests that are taken before other events get their turn. */
 const MAX_BATCH = 64;
@@ -35,6 +38,8 @@ export interface FuseFiles {
   attributes(node: number): FuseAttributes | undefined;
   /** Sets the time of the last change to now. */
   touch(node: number): void;
+  /** Returns a promise if the sender must wait before it gets the file. After an error the sender gets EIO. */
+  open(node: number, request: FuseRequest): Promise<void> | undefined;
   /**
    * Returns `length` bytes, or all up to the end of the file. The kernel takes fewer bytes for the end of the file, and
    * shows zeros. After an error the reader gets EIO. Bytes that are returned at once may be reused by the next call.
@@ -42,11 +47,18 @@ export interface FuseFiles {
   read(node: number, read: FuseRead): Uint8Array | Promise<Uint8Array>;
 }
 
-export interface FuseRead {
+export interface FuseRequest {
+  /** The sender. 0 if it is outside of this process's namespace. */
+  readonly thread: number;
+  /** How long the request has already waited for earlier servers. */
+  readonly waitedMs: number;
+  /** Aborts when the sender is killed. */
+  readonly killed: Abortable;
+}
+
+export interface FuseRead extends FuseRequest {
   readonly offset: number;
   readonly length: number;
-  /** How long the read has already waited for earlier servers. */
-  readonly waitedMs: number;
   /** Whether no other request waits, so that the call may block for a moment. */
   readonly isAlone: boolean;
 }
@@ -56,7 +68,10 @@ interface FuseServerDeps {
   readonly device: number;
   readonly journal: FuseJournal;
   readonly files: FuseFiles;
+  readonly clock: Clock;
   readonly logger: Logger;
+  /** Called when a read of a living thread gets EIO. */
+  readonly onReadFailed: (node: number, thread: number) => void;
 }
 
 /** An answer, or the number of an error. */
@@ -67,14 +82,14 @@ const uptimeMs = (): number => Number(process.hrtime.bigint() / 1_000_000n);
 
 /** Serves until the file system is unmounted. Rejects with the signal's reason, and leaves the mount to a successor. */
 export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Promise<void> {
-  const { device, journal, files, logger } = deps;
-  const { inbox, reads } = journal;
+  const { device, journal, clock, logger } = deps;
+  const { inbox, requests } = journal;
   const { koffi, libc } = native();
   const readDevice = libc.func('long read(int, void *, size_t)');
   const header = Buffer.alloc(16);
-  /** Reads that are in the journal, and have not begun. */
-  const queue = [...reads.rows()];
-  let runningReads = 0;
+  /** Requests that are in the journal, and have not begun. */
+  const queue = [...requests.rows()];
+  using waiting = createWaitingRequests(clock);
 
   const reply = (unique: bigint, answer: Answer): void => {
     if (signal.aborted) return;
@@ -87,29 +102,37 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     } catch (error) {
       if (errorCode(error) !== 'ENOENT') logger.warn('cannot answer the kernel', { error });
     }
-    reads.delete(unique);
+    requests.delete(unique);
   };
-  const beginReads = (): void => {
-    const isAlone = queue.length === 1 && runningReads === 0;
-    for (const [unique, [node, offset, length, sinceMs]] of queue.splice(0)) {
-      const answer = orEio(logger, () => files.read(node, { offset, length, waitedMs: uptimeMs() - sinceMs, isAlone }));
-      if (answer instanceof Promise) {
-        runningReads += 1;
-        void answer
-          .catch(() => EIO) // `files` logs why a read has failed
-          .then((late) => reply(unique, late))
-          .finally(() => (runningReads -= 1));
-      } else reply(unique, answer);
-    }
+  const begin = (unique: bigint, row: RequestRow, isAlone: boolean): void => {
+    const [opcode, node, thread] = row;
+    const killed = new AbortController();
+    const finish = (result: Answer): void => {
+      if (result === EIO && opcode === opcodes.read && !killed.signal.aborted) deps.onReadFailed(node, thread);
+      reply(unique, result);
+    };
+    const finishLater = async (late: Promise<Answer>): Promise<void> => {
+      using _watched = waiting.add(thread, killed);
+      finish(await late.catch(() => EIO)); // `files` logs why a request has failed
+    };
+    const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isAlone }));
+    if (answer instanceof Promise) void finishLater(answer);
+    else finish(answer);
   };
-  /** Answers the request in the inbox, or moves it to the journal's reads. */
+  const beginAll = (): void => {
+    const isAlone = queue.length === 1 && waiting.count() === 0;
+    for (const [unique, row] of queue.splice(0)) begin(unique, row, isAlone);
+  };
+  /** Answers the request in the inbox, or moves it to the journal if it may have to wait. */
   const take = (): void => {
     const opcode = inbox.readUInt32LE(4);
     const unique = inbox.readBigUInt64LE(8);
     const node = readNumber(inbox, 16);
-    if (opcode === opcodes.read) {
-      const row = [node, readNumber(inbox, BODY_AT + 8), inbox.readUInt32LE(BODY_AT + 16), uptimeMs()] as const;
-      if (reads.add(unique, row)) queue.push([unique, row]);
+    const isOpenToRead = opcode === opcodes.open && (inbox.readUInt32LE(BODY_AT) & (O_WRONLY | O_RDWR)) === 0;
+    if (opcode === opcodes.read || isOpenToRead) {
+      const range = [readNumber(inbox, BODY_AT + 8), inbox.readUInt32LE(BODY_AT + 16)] as const;
+      const row = [opcode, node, inbox.readUInt32LE(THREAD_AT), uptimeMs(), ...range] as const;
+      if (requests.add(unique, row)) queue.push([unique, row]);
       else reply(unique, EIO);
     } else if (opcode !== opcodes.forget && opcode !== opcodes.batchForget) {
       const answer = orEio(logger, () => answerAtOnce(deps, opcode, unique, node));
@@ -129,18 +152,18 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
 
   signal.throwIfAborted();
   if (inbox.readUInt32LE(0) !== 0) take();
-  beginReads();
+  beginAll();
   await abortable(signal, (resolve) => {
     // libuv makes the descriptor non-blocking.
     const poll = koffi.node.poll(device, { readable: true }, () => {
       const isMounted = takeAll();
-      beginReads();
+      beginAll();
       if (!isMounted) {
         poll.close();
         resolve();
       }
       // After a callback of koffi, Node continues promises only with its next own event.
-      if (!isMounted || runningReads > 0) setImmediate(() => {});
+      if (!isMounted || waiting.count() > 0) setImmediate(() => {});
     });
     return () => poll.close();
   });
@@ -153,6 +176,19 @@ function orEio<T>(logger: Logger, answer: () => T): T | number {
     logger.error('a request of the kernel failed', { error });
     return EIO;
   }
+}
+
+function openOrRead(
+  { journal, files }: FuseServerDeps,
+  unique: bigint,
+  [opcode, node, thread, sinceMs, offset, length]: RequestRow,
+  { killed, isAlone }: Pick<FuseRead, 'killed' | 'isAlone'>,
+): Answer | Promise<Answer> {
+  const request = { thread, killed, waitedMs: uptimeMs() - sinceMs };
+  if (opcode === opcodes.read) return files.read(node, { ...request, offset, length, isAlone });
+  if (files.attributes(node) === undefined) return ENOENT;
+  const addHandle = (): Answer => (journal.handles.add(unique, [node, processOf(thread)]) ? encodeOpen(unique) : ENFILE);
+  return files.open(node, request)?.then(addHandle) ?? addHandle();
 }
 
 /** Each answer is the same if a successor repeats it. */
@@ -178,14 +214,16 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
     case opcodes.access:
       return flags & W_OK ? EROFS : 0;
     case opcodes.open:
-      if (flags & (O_WRONLY | O_RDWR)) return EROFS;
-      if (files.attributes(node) === undefined) return ENOENT;
-      return handles.add(unique, [node, 0, 0, 0]) ? encodeOpen(unique) : ENFILE;
+      return EROFS;
     case opcodes.release:
       handles.delete(inbox.readBigUInt64LE(BODY_AT));
       return 0;
     case opcodes.opendir:
-      return EACCES;
+      return encodeOpen(unique);
+    // The directory seems empty: `chown -R` and backups succeed, and no user can find the names of the files.
+    case opcodes.readdir:
+    case opcodes.releasedir:
+      return 0;
     case opcodes.statfs:
       return encodeStatfs();
     default:

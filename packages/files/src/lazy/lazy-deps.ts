@@ -3,19 +3,20 @@ import type { RequestListener } from 'node:http';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
-import type { AbortOptions } from '@quarry/runtime';
+import type { AbortOptions, FileNames } from '@quarry/runtime';
 import type { GuestView } from './lazy-port.ts';
 
 export interface LazyFilesDeps extends ImageFileDeps {
   readonly downloads: Downloads;
+  readonly fileNames: FileNames;
   readonly host: LazyFilesHost;
   readonly images: LazyImages;
   readonly observer: LazyObserver;
 }
 
 export interface LazyFilesHost {
-  /** Where the state of each file is saved. It is created if it is missing. */
-  readonly stateDirectory: string;
+  /** The directories in which an earlier run may have left lazy files. They need not exist. */
+  readonly directories: readonly string[];
   /** Serves the socket of `lazy-protocol.ts` for the user of the daemon only. Resolves to a function that closes it. */
   listen(answer: RequestListener, limits: { readonly maxConnections: number }): Promise<() => Promise<void>>;
   /** Resolves to the number of bytes that Quarry may still write on the file system of a directory. */

@@ -4,16 +4,16 @@
  * So a round after a crash or an error is like any other.
  */
 import { constants } from 'node:fs';
-import { link, open, rename, rm } from 'node:fs/promises';
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { asImage } from '@quarry/content';
 import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import { dataBytesOf, type ImageRange } from '@quarry/image';
-import { createSemaphore, exists, messageOf, replaceFile, syncDirectory } from '@quarry/runtime';
+import { codesOf, createSemaphore, exists, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
+import { lazyHeadPath, lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
@@ -40,6 +40,9 @@ const MIN_PAUSE_MS = 500;
 const MAX_PAUSE_MS = 8000;
 /** A program that has just followed the old link still finds the file. */
 const LINGER_MS = 2000;
+/** The links go if no host has had a missing chunk for this time. A reboot of the controller is shorter. */
+const ABANDON_MS = 15 * 60_000;
+const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_PARTS']);
 
 /** The caller runs `add`, `drop` and `remove` one at a time. */
 export class LazyFile {
@@ -60,6 +63,8 @@ export class LazyFile {
   /** Runs from the first attempt to fill the file until it is complete or closed. */
   #download: RunningDownload | undefined;
   #hasBegun = false;
+  /** When the first round since the last chunk failed for lack of a source. */
+  #noSourceSinceMs: number | undefined;
   #keptView: KeptView | undefined;
   /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
   #wasListed: boolean;
@@ -101,18 +106,28 @@ export class LazyFile {
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
-    const writing = replaceFile(lazyInfoPath(directory, this.#name), JSON.stringify(info), { mode: 0o644 });
+    const writing = this.#deps.fileNames.replace(lazyInfoPath(directory, this.#name), Buffer.from(JSON.stringify(info)));
     const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
     await Promise.allSettled([writing, beginning]);
     await writing;
     return await beginning;
   }
 
+  /** See `OpenOptions.headBytes`. */
+  async saveHead(headBytes: number, options: Abortable): Promise<void> {
+    const { view, directory } = this.state;
+    const path = lazyHeadPath(directory, this.#name);
+    if ((await exists(path)) || this.isComplete) return;
+    const head = await this.read({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
+    await this.#deps.fileNames.replace(path, head);
+  }
+
   /** Resolves to the number of owners that remain. */
   async drop(label: string): Promise<number> {
     const owners = new Map(this.state.owners);
-    if (owners.delete(label)) await this.#save({ owners });
-    await rm(this.#pathFor(label), { force: true });
+    if (!owners.delete(label)) return owners.size;
+    await this.#deps.fileNames.remove(this.#pathFor(label));
+    await this.#save({ owners });
     this.#done.delete(label);
     return owners.size;
   }
@@ -132,11 +147,13 @@ export class LazyFile {
 
   async remove(): Promise<void> {
     const { directory } = this.state;
+    const { fileNames } = this.#deps;
     await this.stop();
-    await rm(lazyInfoPath(directory, this.#name), { force: true });
-    // In the directory of a link service, `quarry files` removes it after its last reader.
-    if (!this.#deps.linkServiceOf(directory)) await rm(lazyRawPath(directory, this.#name), { force: true });
     await this.#release();
+    await fileNames.remove(lazyInfoPath(directory, this.#name));
+    await fileNames.remove(lazyHeadPath(directory, this.#name));
+    // In the directory of a link service, `quarry files` removes it after its last reader.
+    if (!this.#deps.linkServiceOf(directory)) await fileNames.remove(lazyRawPath(directory, this.#name));
     await this.#deps.states.remove(this.state);
   }
 
@@ -153,6 +170,10 @@ export class LazyFile {
         if (this.problem === undefined)
           logger.warn('cannot finish a lazy file. Quarry keeps trying', { image: this.state.view.record.ref, error });
         this.problem = messageOf(error);
+        if (codesOf(error).some((code) => NO_SOURCE.has(code)))
+          await this.#abandonIfDead({ signal }).catch((cause: unknown) =>
+            logger.warn('cannot remove the link to a lazy file', { error: cause }),
+          );
       }
       const waking = { signal: AbortSignal.any([signal, this.#waking.signal]) };
       await clock.sleep(pauseMs, waking).catch(() => signal.throwIfAborted());
@@ -161,8 +182,8 @@ export class LazyFile {
   }
 
   async #round(options: Abortable): Promise<void> {
-    const { clock, logger } = this.#deps;
-    const { view, directory } = this.state;
+    const { clock, logger, fileNames } = this.#deps;
+    const { view, directory, isAbandoned = false } = this.state;
     const raw = lazyRawPath(directory, this.#name);
     const wasComplete = this.isComplete;
     this.isComplete = await exists(raw);
@@ -170,7 +191,7 @@ export class LazyFile {
       if (this.isIdle && !(await this.#findUse(options))) return;
       await this.#begin(options);
       await this.#fill(options);
-      await rename(await this.#open().link(options), raw);
+      await fileNames.rename(await this.#open().link(options), raw);
       await syncDirectory(directory);
       this.isComplete = true;
       logger.info('a lazy file is complete', { image: view.record.ref, directory });
@@ -182,8 +203,8 @@ export class LazyFile {
       if (this.#done.get(label) === openedAtMs) return this.#deps.onDone(this, label, openedAtMs);
       const path = this.#pathFor(label);
       // Linux refuses the link if libvirt has changed the file's owner.
-      if (!(await exists(path))) await link(raw, path).catch(() => this.#copyTo(path, options));
-      const isReplaced = await linkService?.replaceLink({ name: this.#name, directory, label, path }, options);
+      if (!(await exists(path))) await fileNames.link(raw, path).catch(() => this.#copyTo(path, options));
+      const isReplaced = await linkService?.replaceLink({ name: this.#name, directory, label, path, isAbandoned }, options);
       if (!isReplaced && clock.wallMs() - openedAtMs < LINK_WITHIN_MS) return;
       await clock.sleep(LINGER_MS, options);
       this.#done.set(label, openedAtMs);
@@ -195,6 +216,23 @@ export class LazyFile {
       ...Array.from(linkService ? this.state.owners : [], replacing),
     ]);
     for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  /** A running guest keeps its handle. So the file stays, and is filled from what the owner fetches instead. */
+  async #abandonIfDead(options: Abortable): Promise<void> {
+    const { clock, images } = this.#deps;
+    const { view, directory, owners } = this.state;
+    const linkService = this.#deps.linkServiceOf(directory);
+    this.#noSourceSinceMs ??= clock.now();
+    if (!linkService?.abandonLink || this.isComplete || clock.now() - this.#noSourceSinceMs < ABANDON_MS) return;
+    if (!this.state.isAbandoned) await this.#save({ isAbandoned: true });
+    const isReplaceable = !images.hasTombstone(view.record);
+    for (const [label, openedAtMs] of owners) {
+      const link = { name: this.#name, directory, label, isReplaceable };
+      const { path, isUsed } = await linkService.abandonLink(link, options);
+      if (!isUsed) this.#deps.onDone(this, label, openedAtMs);
+      else if (isReplaceable && (await exists(path))) await this.#save({ copy: path });
+    }
   }
 
   /** An idle owner begins to need the file when its link is used, and ends when its link is gone. */
@@ -246,7 +284,10 @@ export class LazyFile {
     if (this.#idleFile) this.#download.follow(this.#idleFile);
     const file = this.#download.follow(this.#open());
     await this.#takeFromCopy({ signal });
-    const onBytes = (): void => void (this.problem = undefined);
+    const onBytes = (): void => {
+      this.problem = undefined;
+      this.#noSourceSinceMs = undefined;
+    };
     await file.fill(undefined, { isBackground: true, onBytes, signal });
   }
 
@@ -266,7 +307,7 @@ export class LazyFile {
   async #copyTo(path: string, options: Abortable): Promise<void> {
     const { view, directory } = this.state;
     await using file = openImageFile(this.#deps, view, { storeFile: { directory }, isListed: false });
-    await rename(await file.link(options), path);
+    await this.#deps.fileNames.rename(await file.link(options), path);
   }
 
   /** Ends what `#begin` has begun. */

@@ -1,5 +1,6 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
+import type { LazyReaders } from '../protocol/reader-report.ts';
 
 /** A guest view that a trusted seeder has signed. For `quarry mount` it can also be a raw image itself. */
 export interface GuestView {
@@ -17,6 +18,8 @@ export interface LazyOwner {
 
 interface OpenOptions extends LazyOwner, AbortOptions {
   readonly timeoutMs: number;
+  /** Number of bytes at the start of the file, at most 1 MiB, whose reads never wait for the daemon. Default: 0. */
+  readonly headBytes?: number;
   /** Called instead of a refusal if no seeder keeps the chunks. A deletion of the image can then take them away. */
   readonly onUnkept?: () => void;
   /** No guest is expected to read the file. So it is not filled unless `LinkService.checkLink` finds a use. */
@@ -34,6 +37,8 @@ export interface CompleteFile extends LazyOwner {
   readonly name: string;
   /** A hard link to the complete file, for this owner only. */
   readonly path: string;
+  /** Whether `abandonLink` may have removed the link. The file then takes its place, unless another one has. */
+  readonly isAbandoned: boolean;
 }
 
 /** A file that guests read while its chunks still arrive. Bytes do not include zeros. */
@@ -58,6 +63,18 @@ export interface IdleLink extends LazyOwner {
 
 export type LinkState = 'used' | 'unused' | 'removed' | 'missing';
 
+export interface DeadLink extends LazyOwner {
+  readonly name: string;
+  /** False: the link stays while it is in use, because the owner could not get the image again. */
+  readonly isReplaceable: boolean;
+}
+
+export interface AbandonedLink {
+  /** Where the link was. The owner may put the complete file there. */
+  readonly path: string;
+  readonly isUsed: boolean;
+}
+
 /** Acts for all owners in one directory, and knows their symbolic links. */
 export interface LinkService {
   /**
@@ -70,6 +87,8 @@ export interface LinkService {
    * while the link is `unused`, and while it is `missing` until ten minutes after `open`.
    */
   checkLink?(link: IdleLink, abortOptions: Abortable): Promise<LinkState>;
+  /** Removes a link whose file gets no chunks, so that the owner fetches the image again. The call is repeated. */
+  abandonLink?(link: DeadLink, abortOptions: Abortable): Promise<AbandonedLink>;
   /** Returns the ids of the instances that read the file through this owner's link. */
   findInstances?(file: LazyOwner & { readonly name: string }, abortOptions: AbortOptions): Promise<readonly string[]>;
 }
@@ -92,4 +111,5 @@ export interface LazyFiles {
   release(name: string, owner: LazyOwner): Promise<void>;
   /** The files that are being filled. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
+  findReaders(): Promise<LazyReaders>;
 }

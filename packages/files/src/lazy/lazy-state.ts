@@ -1,14 +1,14 @@
 /**
- * What the daemon remembers of a lazy file, in `lazy/ID.json` of its data directory. It includes the record and the
+ * What the daemon remembers of a lazy file, in `NAME.state` beside that file. It includes the record and the
  * manifest, because the catalog loses them when the image is deleted. The manifest has the secrets of private packs.
  */
-import { readdir, rm } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { readdir, readFile } from 'node:fs/promises';
 import { decodeImageRecord, decodeManifest, digestHex, digestOf } from '@quarry/content';
 import { encodeImageRecord, encodeManifest } from '@quarry/content';
-import { errorCode, makeDirectory, readSaved, replaceFile, syncDirectory } from '@quarry/runtime';
-import { fromJson } from '@quarry/runtime/schema';
+import { errorCode, type FileNames } from '@quarry/runtime';
+import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import { lazyStatePath } from '../protocol/lazy-protocol.ts';
 import type { GuestView } from './lazy-port.ts';
 
 export interface LazyState {
@@ -22,6 +22,8 @@ export interface LazyState {
   readonly copy?: string | undefined;
   /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
   readonly isDeleted: boolean;
+  /** Whether the links were removed because no host had the chunks. The owners still get the complete file. */
+  readonly isAbandoned?: boolean;
 }
 
 export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.from(text))).slice(0, 16);
@@ -30,52 +32,69 @@ export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.f
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
 export interface LazyStates {
-  load(onDamaged: Parameters<typeof readSaved>[2]): Promise<LazyState[]>;
+  /** Never rejects. A damaged state is renamed, so that the placer removes its links. */
+  load(directory: string, onError: (error: unknown) => void): Promise<LazyState[]>;
   /** Resolves when the state is on the disk. */
   save(state: LazyState): Promise<void>;
   remove(state: LazyState): Promise<void>;
 }
 
-export function createLazyStates(folder: string): LazyStates {
-  const pathOf = ({ view, directory }: LazyState): string =>
-    join(folder, `${lazyId(view.manifest.id, directory)}.json`);
+export function createLazyStates(fileNames: FileNames): LazyStates {
+  const pathOf = ({ view, directory }: LazyState): string => lazyStatePath(directory, view.manifest.id);
+  const read = async (directory: string, name: string): Promise<LazyState> => {
+    const path = lazyStatePath(directory, name);
+    const text = await readFile(path, 'utf8');
+    try {
+      return { ...parse(text), directory };
+    } catch (cause) {
+      await fileNames.rename(path, `${path}.damaged`);
+      throw new Error(`${path} is damaged`, { cause });
+    }
+  };
   return {
-    async load(onDamaged) {
-      const names = await readdir(folder).catch((error: unknown) => {
-        if (errorCode(error) === 'ENOENT') return [];
-        throw error;
-      });
-      const reads = names
-        .filter((name) => name.endsWith('.json'))
-        .map((name) => readSaved(join(folder, name), parse, onDamaged));
-      return (await Promise.all(reads)).filter((state) => state !== undefined);
+    async load(directory, onError) {
+      const reads = (await listStates(directory).catch(onError))?.map((name) => read(directory, name).catch(onError));
+      return (await Promise.all(reads ?? [])).filter((state) => state !== undefined);
     },
     async save(state) {
-      const { view, owners, ...rest } = state;
+      const { view, owners, directory: _directory, ...rest } = state;
       const [record, manifest] = [encodeImageRecord(view.record), encodeManifest(view.manifest)].map((bytes) =>
         Buffer.from(bytes).toString('base64'),
       );
-      await makeDirectory(folder, { mode: 0o700 });
-      await Promise.all([
-        replaceFile(pathOf(state), JSON.stringify({ ...rest, owners: [...owners], record, manifest })),
-        syncDirectory(dirname(folder)),
-      ]);
+      const text = JSON.stringify({ ...rest, owners: [...owners], record, manifest });
+      await fileNames.replace(pathOf(state), Buffer.from(text));
     },
-    remove: (state) => rm(pathOf(state), { force: true }),
+    remove: (state) => fileNames.remove(pathOf(state)),
   };
 }
 
+/** The labels of all owners in a directory. Needs no daemon. Rejects if a state cannot be read. */
+export async function readLazyOwners(directory: string): Promise<string[]> {
+  const reads = (await listStates(directory)).map((name) => readFile(lazyStatePath(directory, name), 'utf8'));
+  return (await Promise.all(reads)).flatMap((text) => tryJson(fileSchema, text)?.owners.map(([label]) => label) ?? []);
+}
+
+/** The names of the lazy files that have a state. */
+async function listStates(directory: string): Promise<string[]> {
+  const files = await readdir(directory).catch((error: unknown) => {
+    if (errorCode(error) === 'ENOENT') return [];
+    throw error;
+  });
+  return files.flatMap((file) => /^(\w+)[.]state$/.exec(file)?.[1] ?? []);
+}
+
 const fileSchema = v.object({
-  ...v.entriesFromList(['record', 'manifest', 'directory'], v.string()),
+  ...v.entriesFromList(['record', 'manifest'], v.string()),
   owners: v.nullish(v.array(v.tuple([v.string(), v.number()])), []),
   idleOwners: v.optional(v.array(v.string()), []),
   copy: v.optional(v.string()),
   isDeleted: v.fallback(v.boolean(), false),
+  isAbandoned: v.optional(v.boolean(), false),
 });
 
-function parse(text: string): LazyState {
-  const { directory, owners, idleOwners, copy, isDeleted, ...saved } = fromJson(fileSchema)(text);
+function parse(text: string): Omit<LazyState, 'directory'> {
+  const { owners, idleOwners, copy, isDeleted, isAbandoned, ...saved } = fromJson(fileSchema)(text);
   const record = decodeImageRecord(Buffer.from(saved.record, 'base64'));
   const manifest = decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest);
-  return { view: { record, manifest }, directory, owners: new Map(owners), idleOwners, copy, isDeleted };
+  return { view: { record, manifest }, owners: new Map(owners), idleOwners, copy, isDeleted, isAbandoned };
 }

@@ -7,6 +7,7 @@
 import { imageOfGuestView } from '@quarry/content';
 import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
+import { findLazyReaders } from '../protocol/reader-report.ts';
 import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
 import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
@@ -41,7 +42,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   };
   const fileDeps: LazyFileDeps = {
     ...deps,
-    states: createLazyStates(host.stateDirectory),
+    states: createLazyStates(deps.fileNames),
     linkServiceOf: (directory) => linkServices.get(directory),
     onDone: (file, label, openedAtMs) =>
       void exclusively(idOf(file), async () => {
@@ -54,7 +55,8 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   });
   const warn = (error: unknown): void => observer.resumeFailed(error);
   try {
-    for (const state of await fileDeps.states.load(({ error }) => warn(error))) {
+    const loading = host.directories.map((directory) => fileDeps.states.load(directory, warn));
+    for (const state of (await Promise.all(loading)).flat()) {
       const file = new LazyFile(fileDeps, state);
       if (state.owners.size > 0) files.set(idOf(file), file);
       else await file.remove().catch(warn);
@@ -67,12 +69,13 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   return {
     start: () => files.forEach((file) => file.wake()),
     countIncomplete: () => incomplete().length,
-    async open(view, { directory, label, timeoutMs, signal, onUnkept, idle }) {
+    async open(view, { directory, label, timeoutMs, headBytes, signal, onUnkept, idle }) {
       const name = view.manifest.id;
       const id = lazyId(name, directory);
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
       const add = async (): Promise<void> => {
         const known = files.get(id);
+        if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, view);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
         const file =
@@ -84,8 +87,10 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           const isKept = await file.add({ label, timeoutMs, idle }, options);
           if (!isKept && onUnkept) onUnkept();
           else if (!isKept && !known) checkIsHere(deps, view);
+          if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
+          files.get(id)?.wake();
           throw error;
         }
         file.wake();
@@ -99,6 +104,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         const file = files.get(lazyId(name, directory));
         if (file) await drop(file, label);
       }),
+    findReaders: () => findLazyReaders(host.directories),
     list: (options = {}) =>
       Promise.all(incomplete().map((file) => describe(deps, file, linkServices.get(file.state.directory), options))),
   };

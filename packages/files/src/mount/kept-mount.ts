@@ -16,6 +16,7 @@ import { serveFuse } from '../fuse/serve-fuse.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
 import { notifySystemd } from './notify-systemd.ts';
 import { createRangeClient } from './range-client.ts';
+import { openReaderTable } from './reader-table.ts';
 
 const SWEEP_EVERY_MS = 2000;
 
@@ -35,7 +36,7 @@ export interface MountSource {
   readonly socket: string;
   /** The one file that is mounted. Undefined: all files. */
   readonly name?: string;
-  /** The user of the daemon. The server reads files with its rights. */
+  /** The user of the daemon. */
   readonly user: { readonly uid: number; readonly gid: number };
 }
 
@@ -97,16 +98,24 @@ export function createMount(path: string, source: MountSource): KeptMount {
   return { source, device, journal: openFuseJournal(journalFd) };
 }
 
-/** Serves the files in `directory` until the file system is unmounted or the signal aborts. */
+/** Serves the files in `directory` at `path`, until the file system is unmounted or the signal aborts. */
 export async function serveMount(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   { source, device, journal }: KeptMount,
-  { directory, signal }: Abortable & { readonly directory: string },
+  { directory, path, signal }: Abortable & { readonly directory: string; readonly path: string },
 ): Promise<void> {
-  const daemon = createRangeClient(source.socket);
+  const daemon = createRangeClient(source.socket, source.user.uid);
+  const readers = await openReaderTable({ clock, journal }, { directory, path });
+  const saveReaders = (): void =>
+    void readers.save().catch((error: unknown) => logger.warn('cannot report the readers of lazy files', { error }));
+  const onReadFailed = (node: number, thread: number): void => {
+    readers.noteFailure(node, thread);
+    saveReaders();
+  };
   const files = openLazyDirectory({ clock, logger, daemon, directory, salt: journal.salt, only: source.name });
   const sweep = (): void => {
     cancelSweep = clock.after(SWEEP_EVERY_MS, sweep);
+    saveReaders();
     try {
       notify('WATCHDOG=1');
       files.sweep(new Set(journal.handles.rows().map(([, [node]]) => node)));
@@ -117,7 +126,7 @@ export async function serveMount(
   let cancelSweep = clock.after(0, sweep);
   notify('READY=1');
   try {
-    await serveFuse({ device, journal, files, logger }, { signal });
+    await serveFuse({ device, journal, files, clock, logger, onReadFailed }, { signal });
     forgetMount();
   } catch (error) {
     if (!signal.aborted) throw error;

@@ -6,13 +6,19 @@ import { errorCode, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { amount, fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { FuseFiles, FuseRead } from '../fuse/serve-fuse.ts';
-import { isLazyName, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
+import { describeTask } from '../fuse/processes.ts';
+import type { FuseFiles, FuseRead, FuseRequest } from '../fuse/serve-fuse.ts';
+import { isLazyName, lazyHeadPath, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { RangeClient } from './range-client.ts';
 
 const ROOT_NODE = 1;
 const RETRY_MS = 100;
+/**
+ * The programs that send a file to another host. If Glance has lost an image, Nova copies its base file with them, and
+ * keeps a copy that has broken off. They create the copy after they have opened the file, so they get only complete ones.
+ */
+const COPIERS = new Set(['scp', 'sftp-server', 'sshd', 'sshd-session', 'rsync']);
 const readFile = promisify(fs.read);
 
 interface LazyDirectoryDeps {
@@ -76,6 +82,11 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       const seconds = clock.wallMs() / 1000;
       if (path !== undefined && fs.existsSync(path)) fs.lutimesSync(path, seconds, seconds);
     },
+    open(node, request) {
+      const file = find(node);
+      if (!file || only !== undefined || !COPIERS.has(describeTask(request.thread)?.program ?? '')) return undefined;
+      return awaitComplete(deps, file, request);
+    },
     read(node, request) {
       const file = find(node);
       if (!file) throw new Error('an open lazy file was released before it was complete');
@@ -87,6 +98,8 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
         file.raw !== undefined &&
         fs.readSync(file.raw, scratch, 0, length, request.offset) === length
       )
+        return scratch.subarray(0, length);
+      if (file.raw === undefined && readHead(directory, file.name, scratch.subarray(0, length), request.offset))
         return scratch.subarray(0, length);
       return readWithRetries(deps, file, { ...request, length });
     },
@@ -110,11 +123,38 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
   };
 }
 
+/** Returns whether the head of the file has filled `target`. */
+function readHead(directory: string, name: string, target: Uint8Array, offset: number): boolean {
+  const fd = offset < maxLazyRangeBytes ? openIfThere(lazyHeadPath(directory, name)) : undefined;
+  if (fd === undefined) return false;
+  try {
+    return fs.readSync(fd, target, 0, target.length, offset) === target.length;
+  } finally {
+    fs.closeSync(fd);
+  }
+}
+
+async function awaitComplete(
+  { clock, logger, directory }: LazyDirectoryDeps,
+  { name, timeoutMs }: LazyFile,
+  { waitedMs, killed }: FuseRequest,
+): Promise<void> {
+  const endMs = clock.now() + timeoutMs - waitedMs;
+  for (;;) {
+    const isReleased = !fs.existsSync(lazyInfoPath(directory, name));
+    if (fs.existsSync(lazyRawPath(directory, name))) return;
+    if (isReleased || clock.now() >= endMs) break;
+    await clock.sleep(RETRY_MS, killed);
+  }
+  logger.error('a copy to another host is refused, because the file is not complete', { name });
+  throw new Error('the lazy file is not complete');
+}
+
 /** Tries the complete file and the daemon until the file's timeout. */
 async function readWithRetries(
   { clock, logger, daemon, directory }: LazyDirectoryDeps,
   file: LazyFile,
-  { offset, length, waitedMs }: FuseRead,
+  { offset, length, waitedMs, killed }: FuseRead,
 ): Promise<Uint8Array> {
   const { name } = file;
   let reason = 'no host has sent these bytes';
@@ -140,8 +180,9 @@ async function readWithRetries(
   };
   try {
     if (openRaw() !== undefined) return await readRaw();
-    return await within(clock, file.timeoutMs - waitedMs, undefined, retryUntilComplete);
+    return await within(clock, file.timeoutMs - waitedMs, killed.signal, retryUntilComplete);
   } catch (error) {
+    killed.signal.throwIfAborted();
     if (file.isLogged !== true) logger.error('a read fails with an I/O error', { name, offset, length, reason, error });
     file.isLogged = true;
     throw error;

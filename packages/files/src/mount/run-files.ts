@@ -3,61 +3,83 @@ import { closeSync, constants, openSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import process from 'node:process';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { callLibc } from '@quarry/runtime/linux';
 import { removeDeadMounts } from '../fuse/fuse-mount.ts';
 import { createBaseDirectory, ensureDirectory } from '../protocol/create-base-directory.ts';
 import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../protocol/lazy-protocol.ts';
 import { createMount, inheritMount, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
-import type { KeptMount } from './kept-mount.ts';
+import type { KeptMount, MountSource } from './kept-mount.ts';
 
 export interface FilesDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Called only for a new mount, so that broken settings do not stop a restart while guests wait. */
+  /** An error stops only a new mount, and no restart for which guests wait. */
   readonly readSettings: () => FilesSettings;
 }
 
 export interface FilesSettings {
   /** Nova's directory of instances. */
   readonly instancesPath: string;
-  /** The control socket and the data directory of the daemon. */
+  /** The control socket and the user of the daemon. */
   readonly controlSocket: string;
-  readonly dataDirectory: string;
+  readonly user: MountSource['user'];
 }
 
 /**
  * Serves until the signal aborts. It never unmounts, because a restart must not disturb the guests.
  * @throws MountError
  */
-export async function runFiles({ clock, logger, readSettings }: FilesDeps, { signal }: Abortable): Promise<void> {
+export async function runFiles(deps: FilesDeps, { signal }: Abortable): Promise<void> {
+  const { clock, logger, readSettings } = deps;
   refuseUnfitHost();
   const inherited = inheritMount();
   if (inherited) enter(inherited.source.directory);
-  const mount = inherited ?? (await mountAnew(readSettings()));
+  const mount = inherited ? withCurrentDaemon(inherited, deps) : await mountAnew(readSettings());
   const { directory, user } = mount.source;
-  process.setgroups?.([]);
-  process.setgid?.(user.gid);
-  process.setuid?.(user.uid);
-  logger.info(inherited ? 'continues to serve lazy files' : 'serves lazy files', { path: lazyMountPath(directory) });
-  await serveMount({ clock, logger }, mount, { directory: '.', signal });
+  const path = lazyMountPath(directory);
+  dropRoot(user);
+  logger.info(inherited ? 'continues to serve lazy files' : 'serves lazy files', { path });
+  await serveMount({ clock, logger }, mount, { directory: '.', path, signal });
 }
 
-async function mountAnew({ instancesPath, controlSocket, dataDirectory }: FilesSettings): Promise<KeptMount> {
+/** The operator may have moved the data directory of the daemon, and its socket with it. */
+function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps): KeptMount {
+  try {
+    const socket = resolve(lazySocketPath(readSettings().controlSocket));
+    return { ...mount, source: { ...mount.source, socket } };
+  } catch (error) {
+    logger.warn('cannot read the settings, and keeps the earlier ones', { error });
+    return mount;
+  }
+}
+
+/** Becomes the owner of the directory, which a `chown` may have changed. The saved user id can still open the daemon's socket. */
+function dropRoot(daemon: MountSource['user']): void {
+  const owner = statSync('.');
+  const { uid, gid } = owner.uid === 0 ? daemon : owner;
+  process.setgroups?.([]);
+  process.setgid?.(gid === 0 ? daemon.gid : gid);
+  callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, daemon.uid);
+}
+
+async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings): Promise<KeptMount> {
   const directory = novaLazyDirectory(resolve(instancesPath));
   const socket = resolve(lazySocketPath(controlSocket));
-  // The daemon owns its data directory, and only its user can open its socket.
-  const { uid, gid } = statSync(dataDirectory);
-  await createBaseDirectory(dirname(directory), uid);
+  await createBaseDirectory(dirname(directory), user.uid);
+  const novaUid = statSync(instancesPath).uid;
   enter(directory);
-  if (statSync('.').uid !== uid)
-    throw new MountError('MOUNT_UNUSABLE', `${directory} must have the same owner as ${dataDirectory}`);
+  const owner = statSync('.');
+  const isOfNova = owner.uid !== 0 && owner.uid === novaUid;
+  if (!isOfNova && owner.uid !== user.uid)
+    throw new MountError('MOUNT_UNUSABLE', `${directory} must have the same owner as ${instancesPath}`);
   const path = lazyMountPath('.');
   if (removeDeadMounts(path))
     throw new MountError('MOUNT_EXISTS', `another process already serves ${lazyMountPath(directory)}`);
-  await ensureDirectory(path, { uid: 0, gid: 0 }, 0o755);
-  return createMount(path, { directory, socket, user: { uid, gid } });
+  await ensureDirectory(path, owner, 0o755);
+  return createMount(path, { directory, socket, user });
 }
 
-/** Nova and the daemon can change the path. From here on root uses relative paths, so no link leads it elsewhere. */
+/** Nova can change the path. From here on root uses relative paths, so no link leads it elsewhere. */
 function enter(directory: string): void {
   const fd = openSync(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
   process.chdir(`/proc/self/fd/${fd}`);

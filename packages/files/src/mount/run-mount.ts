@@ -47,7 +47,7 @@ export async function runMount(deps: MountDeps, givenPath: string, { signal }: A
   process.setgroups?.([]);
   process.setegid?.(user.gid);
   process.seteuid?.(user.uid);
-  await serveMount({ clock, logger }, mount, { directory, signal });
+  await serveMount({ clock, logger }, mount, { directory, path, signal });
   process.seteuid?.(0);
   try {
     // systemd sends the same signal for a restart as for a stop, so a file in use stays for the next process.

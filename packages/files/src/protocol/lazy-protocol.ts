@@ -1,9 +1,12 @@
 /**
- * What the daemon and the servers of lazy files (`quarry files`, `quarry mount`) agree on. A server has no state of its
- * own. It reads these files in the directory of lazy files:
+ * What the daemon and the servers of lazy files (`quarry files`, `quarry mount`) agree on. These files are in the
+ * directory of lazy files:
  *
  * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
  * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
+ * - `NAME.head` has the first bytes of the file, if its owner wants that. A server reads it without the daemon, too.
+ * - `NAME.state` is all that the daemon needs to fill the file, so the file outlasts the daemon's data directory.
+ * - `ID.readers` is the `ReaderReport` of one mount. Its server writes it.
  *
  * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
  * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
@@ -47,6 +50,10 @@ export const isLazyName = (name: string): boolean => /^[0-9a-f]{64}$/.test(name)
 export const novaLazyDirectory = (instancesPath: string): string => join(instancesPath, '_base', 'quarry');
 export const lazyInfoPath = (directory: string, name: string): string => join(directory, `${name}.json`);
 export const lazyRawPath = (directory: string, name: string): string => join(directory, `${name}.raw`);
+export const lazyHeadPath = (directory: string, name: string): string => join(directory, `${name}.head`);
+export const lazyStatePath = (directory: string, name: string): string => join(directory, `${name}.state`);
+/** The directory of lazy files for `quarry mount`. */
+export const mountsDirectory = (dataDirectory: string): string => join(dataDirectory, 'mounts');
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');

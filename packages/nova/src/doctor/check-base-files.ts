@@ -42,10 +42,10 @@ export async function checkBaseFiles(
     );
   if (!hasSeeder) add('this host trusts no seeder', 'Only seeders make guest views. Add one to trust.publishers.');
   const directory = ownDirectoryIn(baseDirectory);
-  await access(directory, constants.R_OK | constants.W_OK | constants.X_OK).catch((error: unknown) =>
+  await checkUsable(directory).catch((error: unknown) =>
     add(
-      `this daemon cannot write to ${directory} (${errorCode(error)})`,
-      'Run "systemctl restart quarry-node", which creates it. Check the mode of the directories above it.',
+      `this daemon cannot use ${directory} (${errorCode(error)})`,
+      'Run "systemctl restart quarry-node", which creates it. Its file system must have POSIX ACLs. Check the mode of the directories above it.',
     ),
   );
   const lazyProblems = isLazy ? [...(status?.lazyProblems ?? []), ...(await findMountProblems(host))] : [];
@@ -62,6 +62,16 @@ export async function checkBaseFiles(
   ];
   const message = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files`;
   return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', message, advice: '' }];
+}
+
+/** The placer creates the files. The daemon must list them, and its unit must not make them read-only. */
+async function checkUsable(directory: string): Promise<void> {
+  await access(directory, constants.R_OK | constants.X_OK);
+  const real = `${await realpath(directory)}/`;
+  const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n').map((line) => line.split(' '));
+  const above = mounts.filter(([, path]) => path !== undefined && real.startsWith(join(path, '/')));
+  const [, , , options = ''] = above.toSorted(([, a = ''], [, b = '']) => a.length - b.length).at(-1) ?? [];
+  if (options.split(',').includes('ro')) throw Object.assign(new Error('it is read-only'), { code: 'EROFS' });
 }
 
 async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<readonly HostProblem[]> {

@@ -48,7 +48,7 @@ function baseFilesAt(base: string): BaseFiles {
   };
 }
 
-/** The only directory of Nova that the daemon may write. */
+/** The only directory of Nova with files that the daemon may write. */
 export const ownDirectoryIn = (baseDirectory: string): string => join(baseDirectory, 'quarry');
 
 /** The target of a link in `_base` to a lazy file. It is relative, so that it also works in a container. */
@@ -66,6 +66,16 @@ export async function lazyNameAt(path: string): Promise<string | undefined> {
 export async function listBaseFiles(baseDirectory: string): Promise<readonly BaseFiles[]> {
   const names = (await readdir(baseDirectory)).flatMap((name) => /^[0-9a-f]{40}(?=[.]|$)/.exec(name) ?? []);
   return [...new Set(names)].map((name) => baseFilesAt(join(baseDirectory, name)));
+}
+
+/** The base files that are links, each with the name of its lazy file. */
+export async function listLazyLinks(baseDirectory: string): Promise<{ path: string; name: string }[]> {
+  const links = [];
+  for (const { base: path } of (await listBaseFiles(baseDirectory).catch(ignoreMissing)) ?? []) {
+    const name = await lazyNameAt(path);
+    if (name !== undefined) links.push({ path, name });
+  }
+  return links;
 }
 
 export interface InstanceFiles {

@@ -2,7 +2,9 @@ import { lstat, rename } from 'node:fs/promises';
 import { createKeyedSemaphore, syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
+import { changeName } from './change-name.ts';
 import { checkRaw } from './check-raw.ts';
+import { abandonLink, removeDeadLinks } from './dead-links.ts';
 import { OTHER_DOWNLOAD, removeDownloadLock } from './download-lock.ts';
 import { baseFilesOf, diskFormatOf, exists, findDisks, findInstancesOn, ignoreMissing } from './instance-files.ts';
 import {
@@ -70,6 +72,9 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
     addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
     replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
     checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
+    abandonLink: (link, options) => lock(link.image, () => abandonLink(nova, base.logger, link), options),
+    removeDeadLinks: () => removeDeadLinks(nova, base.logger),
+    changeName: (change) => changeName(nova, change),
     findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
 
     async status() {

@@ -8,6 +8,8 @@ import type { PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
 /** An `import` would load Node's own undici. */
 const http = process.getBuiltinModule('node:http');
 
+type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+
 /**
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
  * If the bytes to write cannot be read, their error is thrown.
@@ -17,7 +19,7 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     path: string,
     fields: Readonly<Record<string, string | number | boolean | undefined>>,
     { signal, onBuilt }: PlaceOptions = {},
-    bytes?: AsyncIterable<Uint8Array>,
+    bytes?: Parts,
   ) => {
     signal?.throwIfAborted();
     const query = new URLSearchParams();
@@ -67,13 +69,16 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
     replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),
     checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),
+    abandonLink: (link, abortOptions) => call('/abandon-link', { ...link }, abortOptions),
+    removeDeadLinks: (abortOptions) => call('/remove-dead-links', {}, abortOptions),
+    changeName: ({ content, ...change }, abortOptions) => call('/change-name', change, abortOptions, content),
     findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
     status: (abortOptions) => call('/status', {}, abortOptions),
   };
 }
 
 /** Sends the bytes until the placer answers, which it also does to refuse them. Rejects if they cannot be read. */
-async function send(request: ClientRequest, bytes: AsyncIterable<Uint8Array> = nothing()): Promise<void> {
+async function send(request: ClientRequest, bytes: Parts = []): Promise<void> {
   const ending = new AbortController();
   for (const event of ['response', 'close']) request.once(event, () => ending.abort());
   for await (const part of bytes) {
@@ -84,8 +89,6 @@ async function send(request: ClientRequest, bytes: AsyncIterable<Uint8Array> = n
   }
   request.end();
 }
-
-async function* nothing(): AsyncGenerator<Uint8Array> {}
 
 async function answerOf<Result>(request: ClientRequest, onBuilt: (() => void) | undefined): Promise<Result> {
   const [response] = (await once(request, 'response')) as [IncomingMessage];

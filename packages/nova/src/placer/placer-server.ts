@@ -26,6 +26,11 @@ const calls: Readonly<Record<string, Call>> = {
   '/replace-link': (placer, fields) => placer.replaceLink({ ...baseFileOf(fields), lazyName: fields.lazyName ?? '' }),
   '/check-link': (placer, { image = '', lazyName = '', mayRemove }) =>
     placer.checkLink({ image, lazyName, mayRemove: mayRemove === 'true' }),
+  '/abandon-link': (placer, { image = '', lazyName = '', isReplaceable }) =>
+    placer.abandonLink({ image, lazyName, isReplaceable: isReplaceable === 'true' }),
+  '/remove-dead-links': (placer) => placer.removeDeadLinks(),
+  '/change-name': (placer, { action = '', name = '', newName }, content) =>
+    placer.changeName({ action, name, newName, content }),
   '/find-instances': (placer, { image = '' }) => placer.findInstances(image),
   '/status': (placer) => placer.status(),
 };

@@ -1,11 +1,11 @@
-import type { LinkState } from '@quarry/files';
+import type { AbandonedLink, LinkState } from '@quarry/files';
 import { CodedError } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 
 /**
  * Writes into Nova's `instances_path` for the daemon, which has another user. `open-placer.ts` does the work in a small
  * process of Nova's user. `placer-client.ts` has the same methods, and calls that process. Names of files are those in
- * `_base/quarry`, where the daemon writes. Rejects with PlacerError.
+ * `_base/quarry`. Rejects with PlacerError.
  */
 export interface Placer {
   /** Reports what Nova's files show about instances before a download. */
@@ -33,9 +33,23 @@ export interface Placer {
   replaceLink(replacement: LinkReplacement, abortOptions?: AbortOptions): Promise<boolean>;
   /** Reports whether a disk names the link to a lazy file. With `mayRemove`, removes a link that Nova cannot need. */
   checkLink(link: LazyLink & { readonly mayRemove: boolean }, abortOptions?: AbortOptions): Promise<LinkState>;
+  /** See `LinkService.abandonLink`. Refuses while Nova has the lock of the file. */
+  abandonLink(link: LazyLink & { readonly isReplaceable: boolean }, options?: AbortOptions): Promise<AbandonedLink>;
+  /** Removes the links to lazy files that have lost their state, so that Nova fetches these images again. */
+  removeDeadLinks(abortOptions?: AbortOptions): Promise<void>;
+  /** Makes a call of `FileNames` in `_base/quarry`, where the daemon can only write the bytes of files. */
+  changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
   /** The instances whose disks are on the base file of an image. */
   findInstances(image: string, abortOptions?: AbortOptions): Promise<readonly string[]>;
   status(abortOptions?: AbortOptions): Promise<PlacerStatus>;
+}
+
+export interface NameChange {
+  /** A method of `FileNames`. */
+  readonly action: string;
+  readonly name: string;
+  readonly newName?: string | undefined;
+  readonly content?: AsyncIterable<Uint8Array> | Iterable<Uint8Array> | undefined;
 }
 
 export interface BaseDownload {

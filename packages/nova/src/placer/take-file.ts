@@ -24,7 +24,7 @@ export async function takeFile(
 ): Promise<void> {
   const files = baseFilesOf(nova, file.image);
   if (file.isLazy) await within(clock, FIRST_READ_MS, signal, (reading) => linkLazyFile(nova, file, files, reading));
-  else await takeCompleteFile(nova, file, files);
+  else await takeCompleteFile(nova, file, files, new Date(clock.wallMs()));
   await checkRaw(files.unfinished, { signal });
 }
 
@@ -35,6 +35,7 @@ async function takeCompleteFile(
   { baseDirectory }: NovaConfig,
   file: NamedFile,
   { unfinished }: BaseFiles,
+  now: Date,
 ): Promise<void> {
   if (!/^[.]?\w[\w.-]*$/.test(file.name)) throw badName(file.name);
   // A directory cannot replace a file. So the placer never has to delete a tree in which the daemon can plant links.
@@ -42,8 +43,11 @@ async function takeCompleteFile(
   await rename(join(ownDirectoryIn(baseDirectory), file.name), unfinished);
   await checkFile(unfinished, file);
   await using opened = await open(unfinished, 'r');
+  const { mode, uid } = await opened.stat();
   // Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`.
-  if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  if (((mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  // The store may have had the file for days, and Nova deletes unused base files by their age.
+  if (uid === process.geteuid?.()) await opened.utimes(now, now);
   await opened.sync();
 }
 

@@ -7,12 +7,18 @@ import type { Placer } from '../placer/placer.ts';
 /** Looks after the links in `_base` to lazy files. The label of each owner is the id of its image. */
 export function createLinkService(placer: Placer, logger: Logger): LinkService {
   return {
-    async replaceLink({ label: image, name: lazyName, path }, options) {
-      const rawBytes = (await stat(path)).size;
-      const isReplaced = await placer.replaceLink({ image, lazyName, name: basename(path), rawBytes }, options);
+    async replaceLink({ label: image, name: lazyName, path, isAbandoned }, options) {
+      const file = { image, name: basename(path), rawBytes: (await stat(path)).size };
+      const isReplaced = await placer.replaceLink({ ...file, lazyName }, options);
       if (isReplaced) logger.info('replaced the link to a lazy file with the complete base file', { image });
-      return isReplaced;
+      if (isReplaced || !isAbandoned) return isReplaced;
+      // Nova may have failed to fetch the image. This file is then the only copy.
+      if (await placer.addBase({ ...file, isLazy: false }, options)) return true;
+      if ((await placer.lookAtOriginal({ image }, options)).kind === 'file') return true;
+      throw new Error('Nova is still fetching the image itself');
     },
+    abandonLink: ({ label: image, name: lazyName, isReplaceable }, options) =>
+      placer.abandonLink({ image, lazyName, isReplaceable }, options),
     async checkLink({ label: image, name: lazyName, mayRemove }, options) {
       const state = await placer.checkLink({ image, lazyName, mayRemove }, options);
       if (state === 'removed') logger.info('removed the unused base file of a snapshot', { image });

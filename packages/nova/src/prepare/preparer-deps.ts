@@ -5,6 +5,7 @@ import type { Downloads } from '@quarry/download/records';
 import type { LazyFiles } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import type { Compute } from '@quarry/image';
+import type { FileNames } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { Placer } from '../placer/placer.ts';
 
@@ -14,6 +15,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly compute: Pick<Compute, 'blocks' | 'digests'>;
     readonly downloads: Downloads;
     readonly placer: Placer;
+    readonly fileNames: Pick<FileNames, 'remove'>;
     /** Undefined: no disks are prepared. */
     readonly nova: Pick<NovaApi, 'show'> | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;

@@ -1,4 +1,3 @@
-import { rm, utimes } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { receivedOf, type ImageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
@@ -10,6 +9,12 @@ import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import type { BaseFile } from '../placer/placer.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { downloadBaseFile, type WholeFileOptions } from './whole-base-file.ts';
+
+/**
+ * nova-compute inspects the first 256 KiB of a base file in its only thread, so that read must never wait. The kernel
+ * reads up to 256 KiB ahead.
+ */
+const HEAD_BYTES = 512 * 1024;
 
 export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly image: ImageRef;
@@ -61,12 +66,10 @@ async function placeWholeFile(
   const directory = novaLazyDirectory(deps.settings.instancesPath);
   const path = await downloadBaseFile(deps, view, { ...options, directory, prefill });
   try {
-    // The store may have had the file for days, and Nova deletes unused base files by their age.
-    const now = new Date(deps.clock.wallMs());
-    await utimes(path, now, now);
     await place(basename(path));
-  } finally {
-    await rm(path, { force: true });
+  } catch (error) {
+    await deps.fileNames.remove(path).catch(() => {}); // the store removes a name that no caller has taken
+    throw error;
   }
 }
 
@@ -85,7 +88,7 @@ async function placeLazyFile(
   if (lazyObstacle !== undefined) return decline(lazyObstacle);
   const owner = { directory: novaLazyDirectory(settings.instancesPath), label: image };
   const opened = await lazyFiles
-    .open(view, { ...owner, timeoutMs: settings.readTimeoutMs, idle, signal })
+    .open(view, { ...owner, timeoutMs: settings.readTimeoutMs, headBytes: HEAD_BYTES, idle, signal })
     .catch(decline);
   if (!opened) return false;
   try {

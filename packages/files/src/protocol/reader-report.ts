@@ -1,0 +1,84 @@
+/** Which processes read through a mount. Only its server sees them, so it writes them into a file for all others. */
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { readdir, readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import process from 'node:process';
+import { errorCode } from '@quarry/runtime';
+import { tryJson } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+
+const SUFFIX = '.readers';
+const pid = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
+
+/** `startTicks` tells two processes with one id apart. `instance` is the UUID of the guest, if the process is a QEMU. */
+const readerSchema = v.object({ pid, startTicks: v.number(), program: v.string(), instance: v.optional(v.string()) });
+
+const reportSchema = v.object({
+  bootId: v.string(),
+  /** Changes when the path is mounted anew, which cuts off the earlier readers. */
+  mountId: v.string(),
+  path: v.string(),
+  serverPid: pid,
+  readers: v.array(readerSchema),
+  /** The readers that have had an I/O error. `atMs` is the Unix time of the first one. */
+  failed: v.array(v.object({ ...readerSchema.entries, atMs: v.number() })),
+});
+
+export type Reader = v.InferOutput<typeof readerSchema>;
+export type ReaderReport = v.InferOutput<typeof reportSchema>;
+
+/** Each entry names a reader for operators, such as "instance 5c3f…". */
+export interface LazyReaders {
+  /** They need the server of their mount until they end, also if their file is complete. */
+  readonly open: readonly string[];
+  /** The part of `open` whose server does not run. */
+  readonly unserved: readonly string[];
+  readonly failed: readonly string[];
+}
+
+export const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
+
+export function readerReportPath(directory: string, mountPath: string): string {
+  return join(directory, createHash('sha256').update(mountPath).digest('hex').slice(0, 16) + SUFFIX);
+}
+
+/** Undefined if the report is missing or damaged, or is from before the last boot. */
+export async function readReaderReport(path: string): Promise<ReaderReport | undefined> {
+  const report = tryJson(reportSchema, await readFile(path, 'utf8').catch(() => '')); // a new mount has none
+  return report && report.bootId === readBootId() ? report : undefined;
+}
+
+/** The readers of all mounts that show files of these directories. */
+export async function findLazyReaders(directories: readonly string[]): Promise<LazyReaders> {
+  const found = { open: new Set<string>(), unserved: new Set<string>(), failed: new Set<string>() };
+  for (const { path, serverPid, readers, failed } of (await Promise.all(directories.map(readReports))).flat()) {
+    const isServed = isRunning(serverPid);
+    for (const reader of readers.filter((each) => isRunning(each.pid))) {
+      found.open.add(nameOf(reader, path));
+      if (!isServed) found.unserved.add(nameOf(reader, path));
+    }
+    for (const reader of failed) if (isServed || isRunning(reader.pid)) found.failed.add(nameOf(reader, path));
+  }
+  return { open: [...found.open], unserved: [...found.unserved], failed: [...found.failed] };
+}
+
+async function readReports(directory: string): Promise<ReaderReport[]> {
+  const names = await readdir(directory).catch(() => []); // most hosts have never had a mount
+  const reading = names.filter((name) => name.endsWith(SUFFIX)).map((name) => readReaderReport(join(directory, name)));
+  return (await Promise.all(reading)).filter((report) => report !== undefined);
+}
+
+function nameOf(reader: Reader, path: string): string {
+  if (reader.instance !== undefined) return `instance ${reader.instance}`;
+  return `${reader.program} (process ${reader.pid}) on ${path}`;
+}
+
+/** The daemon's unit hides other users' processes in /proc. */
+function isRunning(id: number): boolean {
+  try {
+    return process.kill(id, 0);
+  } catch (error) {
+    return errorCode(error) === 'EPERM';
+  }
+}

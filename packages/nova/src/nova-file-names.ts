@@ -1,0 +1,32 @@
+import { basename, dirname } from 'node:path';
+import { novaLazyDirectory } from '@quarry/files/protocol';
+import { createFileNames, within, type Clock, type FileNames } from '@quarry/runtime';
+import type { NameChange, Placer } from './placer/placer.ts';
+
+/** A placer that hangs must not stop the store's work on other files for ever. */
+const CALL_MS = 60_000;
+
+/** Has the placer change the names in `_base/quarry`, and changes all others in this process. Paths are absolute. */
+export function createNovaFileNames(
+  { placer, clock }: { readonly placer: Pick<Placer, 'changeName'>; readonly clock: Clock },
+  instancesPath: string,
+): FileNames {
+  const send = (action: keyof FileNames, path: string, more: Partial<NameChange> = {}): Promise<void> =>
+    within(clock, CALL_MS, undefined, (options) => placer.changeName({ action, name: basename(path), ...more }, options));
+  const ofNova: FileNames = {
+    create: (path) => send('create', path),
+    replace: (path, content) => send('replace', path, { content: [content] }),
+    link: (path, newPath) => send('link', path, { newName: basename(newPath) }),
+    rename: (path, newPath) => send('rename', path, { newName: basename(newPath) }),
+    remove: (path) => send('remove', path),
+  };
+  const own = createFileNames();
+  const namesAt = (path: string): FileNames => (dirname(path) === novaLazyDirectory(instancesPath) ? ofNova : own);
+  return {
+    create: (path) => namesAt(path).create(path),
+    replace: (path, content) => namesAt(path).replace(path, content),
+    link: (path, newPath) => namesAt(path).link(path, newPath),
+    rename: (path, newPath) => namesAt(path).rename(path, newPath),
+    remove: (path) => namesAt(path).remove(path),
+  };
+}
