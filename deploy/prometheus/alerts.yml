@@ -132,6 +132,18 @@ groups:
             1. The console lists the failed downloads of all hosts.
             2. Run `quarry explain IMAGE@HOST` for one of them. It shows the error.
 
+      - alert: QuarryGuestReadsFail
+        expr: quarry_lazy_failed_reader > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: A guest on {{ $labels.instance }} has I/O errors on a lazy file
+          description: Reads of {{ $labels.reader }} have failed, or their server does not run.
+          runbook: |
+            1. Run `quarry status` on the host. `journalctl -u quarry-files` has the cause.
+            2. Start what is missing: `quarry-files`, `quarry-node` or a seeder.
+            3. Hard-reboot the instance, so that it checks its file systems. That ends this alert.
+
       - alert: QuarryFetchStands
         expr: quarry_fetch_missing_bytes > 0 and changes(quarry_fetch_missing_bytes[5m]) == 0
         for: 5m

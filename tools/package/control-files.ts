@@ -44,8 +44,14 @@ if [ -d /run/systemd/system ]; then
 fi
 for old in /usr/lib/quarry/lib.??????; do [ "$old" = "$code" ] || rm -rf "$old"; done`;
 
-/** Shell commands for before the removal. */
-export const beforeRemove = `# This comes first, because the unmount ends quarry-files.
+/** Shell commands for before the removal. They fail, and change nothing, while anything needs Quarry. */
+export const beforeRemove = `for_each_daemon() {
+    for settings in /etc/quarry/quarry.toml /etc/quarry/seeder.toml; do
+        [ ! -e $settings ] || quarry "$1" --config $settings > /dev/null || exit 1
+    done
+}
+for_each_daemon dependents
+# This comes before the unmount, which ends quarry-files.
 services=$(for unit in ${UNITS}; do
     if systemctl is-enabled -q $unit 2>/dev/null; then echo "enable $unit"; fi
     if systemctl is-active -q $unit 2>/dev/null; then echo "start $unit"; fi
@@ -57,7 +63,7 @@ unmount_lazy_files() {
     done
 }
 if ! unmount_lazy_files; then
-    echo 'Guests still use lazy files of Quarry. Run "quarry drain", then stop or hard-reboot these guests.' >&2
+    echo 'A program still has a lazy file of Quarry open. "quarry status" names it.' >&2
     exit 1
 fi
 if [ -d /run/systemd/system ]; then
@@ -65,7 +71,10 @@ if [ -d /run/systemd/system ]; then
     systemctl disable --now quarry-files.service || true
     unmount_lazy_files || true
     systemctl disable --now quarry-gateway.socket quarry-node.service quarry-seeder.service quarry-placer.socket || true
-fi
+fi`;
+
+/** Shell commands for when the daemons have stopped. They follow `beforeRemove`. */
+export const afterStop = `for_each_daemon remove-images
 rm -rf /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
 
 /** The control files of a .deb by name. */
@@ -89,7 +98,8 @@ ${description.replaceAll(/^/gm, ' ')}
     conffiles: '/etc/quarry/quarry.toml\n/etc/quarry/seeder.toml\n',
     postinst: `#!/bin/sh
 set -e
-[ "$1" = configure ] || exit 0
+# A removal that was refused late has already stopped the services.
+[ "$1" = configure ] || [ -e ${REMOVED} ] || exit 0
 ${afterInstall}
 `,
     prerm: `#!/bin/sh
@@ -107,12 +117,13 @@ signal_all() {
     done
     return $found
 }
-signal_all TERM || exit 0
+signal_all TERM || true
 for _ in $(seq 60); do
-    signal_all 0 || exit 0
+    signal_all 0 || break
     sleep 1
 done
 signal_all KILL || true
+${afterStop}
 `,
     postrm: `#!/bin/sh
 set -e

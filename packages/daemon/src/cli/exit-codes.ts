@@ -11,7 +11,7 @@ export const exitCodes = {
     code: 5,
     doc: 'data, a signature or a hash is wrong, or the seeder is not trusted',
   },
-  conflict: { code: 6, doc: 'a conflict: the store is in use, the destination exists, or the port is taken' },
+  conflict: { code: 6, doc: 'a conflict: Quarry or its store is in use, the destination exists, or the port is taken' },
   disk: { code: 7, doc: 'the local disk is full, or a file may not be read or written' },
   interrupted: { code: 130, doc: 'stopped by Ctrl-C or SIGTERM before the work was done' },
 } as const;
@@ -20,6 +20,7 @@ type ExitName = keyof typeof exitCodes;
 
 /** Maps error codes to exit codes. The first matching pattern wins. */
 const patterns: readonly (readonly [RegExp, ExitName])[] = [
+  [/^CLI_IN_USE$/, 'conflict'],
   [/^CLI_(INCOMPLETE|NOT_CONNECTED)$/, 'unavailable'],
   [
     /^(CONFIG_|CLI_|SWARM_BAD_IDENTITY)|BAD_(ADDRESS|NAME|REQUEST|URL|POLICY|CREDENTIALS)$|NO_LISTING$|BAD_RANGE$|AMBIGUOUS$|OPENSTACK_FILE$|^CONTROL_(TOO_LARGE|NO_ROUTE)$/,

@@ -12,7 +12,7 @@ import { finiteOrNull } from '../common/call-types.ts';
 import type { BannedPeer, ClusterReport, DrainSummary } from '../common/call-types.ts';
 import type { ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
-import { lazyFileLines } from './lazy-file-lines.ts';
+import { lazyFileLines, lazyReaderLines } from './lazy-file-lines.ts';
 
 /** The text of `--help` for each limit. */
 const limitHelp: readonly (readonly [keyof Limits, string])[] = [
@@ -87,7 +87,7 @@ export function addDrain(cli: Cli): void {
       await clock.sleep(ROUND_MS, { signal });
       summary = await send(api.continueDrain, { node });
     }
-    terminal.result(summary, drainText);
+    terminal.result(summary, (shown) => [drainText(shown), ...lazyReaderLines(shown.lazyReaders)].join('\n'));
     if (wait && !summary.isSafe)
       throw new CliError(
         'CLI_INCOMPLETE',

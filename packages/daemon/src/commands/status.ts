@@ -7,7 +7,8 @@ import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
 import * as api from '../control/control-api.ts';
 import { showHealth } from '../features/doctor/index.ts';
-import { lazyFileLines } from './lazy-file-lines.ts';
+import { lazyFindings } from '../common/lazy-findings.ts';
+import { lazyFileLines, lazyHostLines, lazyReaderLines } from './lazy-file-lines.ts';
 
 /** Glance may be slow to answer a health check. */
 const HEALTH_MS = 3000;
@@ -91,7 +92,7 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
     ...section('Now', activityLines(status)),
-    ...section('Lazy', lazyFileLines(status.lazyFiles)),
+    ...section('Lazy', [...lazyFileLines(status.lazyFiles), ...lazyReaderLines(status.lazyReaders), ...lazyHostLines(status.lazyHosts)]),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
     ...section('Shelved', readinessLines(status)),
     ...section('Tracker', [trackerText(status)]),
@@ -209,7 +210,9 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   const { warnings, offenders, skipped, control, leaving } = status;
   // Each offender is listed below, with its name.
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
-  const findings = (health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check));
+  // The result of the health check may be older than an I/O error.
+  listed.push('lazy files');
+  const findings = [...lazyFindings(status.lazyFiles, status.lazyReaders), ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check))];
   const found: Problem[] = [
     ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
     // without a connection, the daemon and the health check both report the reason

@@ -3,6 +3,7 @@ import type { Limits, RunningSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
+import type { LazyReaders } from '@quarry/files/protocol';
 import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
@@ -123,6 +124,9 @@ export interface DaemonStatus {
   readonly activity: ActivitySummary;
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
+  readonly lazyReaders: LazyReaders;
+  /** The names of the hosts whose lazy files need this seeder. */
+  readonly lazyHosts: readonly string[];
   /** Downloads that ended today. */
   readonly today: TotalsOfToday;
   /** What is wrong with this daemon or its host, in sentences. */
@@ -260,6 +264,7 @@ export interface DrainSummary {
   readonly orphanPacks: number;
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
+  readonly lazyReaders: LazyReaders;
 }
 
 /** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */

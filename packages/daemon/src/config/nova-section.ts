@@ -5,6 +5,7 @@ export interface NovaSection {
   readonly url: string;
   readonly baseFiles: 'auto' | 'whole' | 'lazy';
   readonly instancesPath: string;
+  readonly placer: string;
 }
 
 /** The configuration must have the settings of all features. */

@@ -1,11 +1,13 @@
 /** Gives the package `files` the settings, images and metrics of this daemon. */
-import { join } from 'node:path';
+import { writeFile } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
 import type { ImageFileDeps } from '@quarry/download';
 import { openLazyFiles } from '@quarry/files';
 import type { LazyFilesHost, LazyImages, LazyObserver, OpenLazyFiles } from '@quarry/files';
-import { lazySocketPath } from '@quarry/files/protocol';
-import { messageOf } from '@quarry/runtime';
+import { lazySocketPath, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { exists, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
+import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
 import { readDiskRoom } from '../images/store-budget.ts';
 import type { Core } from './node.ts';
@@ -13,15 +15,36 @@ import type { Core } from './node.ts';
 type Parts = Omit<Core, 'lazyFiles'> & ImageFileDeps;
 
 export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Promise<OpenLazyFiles> {
-  const ports = { host: hostOf(parts), images: imagesOf(parts), observer: observerOf(parts) };
+  const ports = { host: await hostOf(parts), images: imagesOf(parts), observer: observerOf(parts) };
   const lazyFiles = await openLazyFiles({ ...parts, ...ports }, lifecycle);
-  parts.metrics.onScrape(() => parts.metrics.set('quarry_lazy_incomplete_files', lazyFiles.countIncomplete()));
+  const { metrics } = parts;
+  metrics.onScrape(async () => {
+    metrics.set('quarry_lazy_incomplete_files', lazyFiles.countIncomplete());
+    const { failed, unserved } = await lazyFiles.findReaders();
+    metrics.clear('quarry_lazy_failed_reader');
+    for (const reader of [...failed, ...unserved]) metrics.set('quarry_lazy_failed_reader', 1, { reader });
+  });
   return lazyFiles;
 }
 
-function hostOf({ config, operator }: Parts): LazyFilesHost {
+/**
+ * The daemon that has made Nova's lazy files completes them, also after the operator has removed `[nova]`. Another
+ * daemon on the same machine leaves them alone.
+ */
+async function findDirectories({ config, logger }: Parts): Promise<string[]> {
+  const { dataDirectory } = config.node;
+  const nova = novaSectionOf(config);
+  const mark = join(dataDirectory, 'writes-base-files');
+  if (writesNovaFiles(nova))
+    await writeFile(mark, '').catch((error: unknown) => logger.debug('cannot mark the data directory', { error }));
+  else if (!(await exists(mark))) return [mountsDirectory(dataDirectory)];
+  return [mountsDirectory(dataDirectory), novaLazyDirectory(resolve(nova.instancesPath))];
+}
+
+async function hostOf(parts: Parts): Promise<LazyFilesHost> {
+  const { config, operator } = parts;
   return {
-    stateDirectory: join(config.node.dataDirectory, 'lazy'),
+    directories: await findDirectories(parts),
     async listen(answer, { maxConnections }) {
       const path = lazySocketPath(config.control.socket);
       const server = http.createServer({ keepAliveTimeout: 0 }, answer);

@@ -50,6 +50,8 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
   return [
     routeOf(api.showStatus, async ({ signal }): Promise<DaemonStatus> => {
       const lazyFiles = await deps.lazyFiles.list({ signal });
+      const lazyReaders = await deps.lazyFiles.findReaders();
+      const lazyPins = deps.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
       const readiness = await deps.shelved.readiness();
       const figures = swarm.figures();
       const { transfer } = figures;
@@ -78,6 +80,8 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         uptimeMs: clock.now() - startedMs,
         activity: activitySummary(deps),
         lazyFiles,
+        lazyReaders,
+        lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
         readiness,
         today: deps.dailyTotals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),

@@ -1,9 +1,10 @@
 import { access, readdir, realpath, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createIdentity, loadClusterKey, loadIdentity, SwarmError } from '@quarry/network';
 import type { Identity } from '@quarry/network';
+import { createNovaFileNames, createPlacerClient } from '@quarry/nova';
 import {
   errorCode,
   isDiskFault,
@@ -22,6 +23,7 @@ import { DaemonError } from '../common/daemon-error.ts';
 import { sparePath } from '../common/spare-path.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
+import { novaSectionOf } from '../config/nova-section.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
 
 /** The parts that every part of the daemon uses. */
@@ -71,7 +73,11 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
       'store',
       fault && `the store does not work, so Nova gets its images from Glance until it does: ${fault}`,
     );
+  const nova = novaSectionOf(config);
+  const placer = createPlacerClient({ socketPath: nova.placer });
+  const fileNames = createNovaFileNames({ placer, clock }, resolve(nova.instancesPath));
   const storeDeps = {
+    fileNames,
     clock,
     logger: base.logger,
     onFault,
@@ -89,6 +95,8 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
     signer,
     clusterKey,
     storeDirectory,
+    placer,
+    fileNames,
     store: store.packs,
     catalog: store.images,
     /** Whether records of images were lost with the index of the store: some packs then belong to no known image. */

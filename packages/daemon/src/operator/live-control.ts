@@ -40,7 +40,7 @@ export function openLiveControl(deps: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
-  readonly lazyFiles: Pick<LazyFiles, 'list'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
   readonly warnings: Warnings;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -77,7 +77,8 @@ export function openLiveControl(deps: {
     async drain(options) {
       const progress = await deps.evacuation.round(options);
       const lazyFiles = await deps.lazyFiles.list(options);
-      return { isSafe: progress.solePacks === 0 && lazyFiles.length === 0, ...progress, lazyFiles };
+      const lazyReaders = await deps.lazyFiles.findReaders();
+      return { isSafe: progress.solePacks === 0 && lazyFiles.length === 0, ...progress, lazyFiles, lazyReaders };
     },
     findPeer,
     logger,

@@ -6,6 +6,7 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { verifyStore } from '../../control/control-api.ts';
+import { lazyFindings } from '../../common/lazy-findings.ts';
 import { query, work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
@@ -40,6 +41,7 @@ export const doctor: Feature = {
     let last: { readonly atMs: number; readonly health: Promise<HealthSummary> } | undefined;
 
     node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
+    node.addCheck('lazy files', async (options) => lazyFindings(await node.lazyFiles.list(options), await node.lazyFiles.findReaders()));
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(showHealth, () => {
       if (!last || clock.now() - last.atMs > MAX_AGE_MS) last = { atMs: clock.now(), health: examine(false) };

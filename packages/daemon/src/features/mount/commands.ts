@@ -1,24 +1,26 @@
 /** Connects `quarry files` and `quarry mount` to the settings, the terminal and the daemon. */
-import { lstatSync } from 'node:fs';
+import { lstatSync, statSync } from 'node:fs';
 import type { MountedFile } from '@quarry/files/protocol';
 import { runFiles } from '@quarry/files/run-files';
 import type { FilesSettings } from '@quarry/files/run-files';
 import { formatBytes } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
+import { findUser } from '../../common/find-user.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { openMounted, releaseMounted } from './api.ts';
 
 const LOG = { level: 'info', format: 'auto' } as const;
 
-export async function serveFiles({ clock, signal, config }: Session): Promise<void> {
+export async function serveFiles({ clock, signal, config }: Session, user: string | undefined): Promise<void> {
   const readSettings = (): FilesSettings => {
     const all = config();
     const { node, control } = all;
+    const { uid, gid } = user === undefined ? statSync(node.dataDirectory) : findUser(user);
     return {
       instancesPath: novaSectionOf(all).instancesPath,
       controlSocket: control.socket,
-      dataDirectory: node.dataDirectory,
+      user: { uid, gid },
     };
   };
   await runFiles({ clock, logger: createLog(LOG), readSettings }, { signal });

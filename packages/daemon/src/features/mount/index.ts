@@ -1,7 +1,7 @@
 /** Shows lazy files to hypervisors through FUSE: `quarry files` to Nova, and `quarry mount` to all others. */
 import { badOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
-import type { Cli } from '../../cli/feature-cli.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { duration } from '../../config/value-kind.ts';
 import { textOf } from '../../control/control-call.ts';
 import type { Feature } from '../../node/node.ts';
@@ -46,8 +46,11 @@ function addCommands(cli: Cli): void {
   const filesCommand = cli.program
     .command('files')
     .description('Serve the lazy base files of Nova, as root')
+    .option('--user <name>', 'User of the daemon. Default: the owner of its data directory')
     .addHelpText('after', examples('systemctl enable --now quarry-files', 'sudo quarry files'));
-  cli.run(filesCommand, async (session) => await (await import('./commands.ts')).serveFiles(session), {
-    hasAllSettings: true,
-  });
+  const serve = async (session: Session, { user }: { readonly user?: string }): Promise<void> => {
+    const { serveFiles } = await import('./commands.ts');
+    await serveFiles(session, user);
+  };
+  cli.run(filesCommand, serve, { hasAllSettings: true });
 }

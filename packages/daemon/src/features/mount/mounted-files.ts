@@ -6,7 +6,7 @@ import type { ImageRef } from '@quarry/content';
 import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/download';
 import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
-import { lazySocketPath } from '@quarry/files/protocol';
+import { lazySocketPath, mountsDirectory } from '@quarry/files/protocol';
 import type { MountedFile } from '@quarry/files/protocol';
 import { createSemaphore, makeDirectory, replaceFile } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -34,7 +34,7 @@ interface MountedFiles {
 
 export function createMountedFiles(node: MountDeps): MountedFiles {
   const { config, lazyFiles } = node;
-  const directory = join(config.node.dataDirectory, 'mounts');
+  const directory = mountsDirectory(config.node.dataDirectory);
   const oneAtATime = createSemaphore(1);
   /** Has the name of the lazy file of a path. A killed command cannot release its file, but the next one there does. */
   const notePath = (path: string): string => join(directory, `${digestHex(digestOf(Buffer.from(path)))}.mount`);

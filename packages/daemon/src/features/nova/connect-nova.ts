@@ -4,7 +4,7 @@ import process from 'node:process';
 import type { ImageRef, Manifest } from '@quarry/content';
 import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import { isAllPresent } from '@quarry/image';
-import { checkBaseFiles, checkDisks, createLinkService, createPlacerClient, createPreparer } from '@quarry/nova';
+import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
 import { planMsFor, refuseStaleDisk, type PreparerObserver } from '@quarry/nova';
 import { createNovaApi } from '@quarry/nova/host';
 import { trustHostAuthorities } from '@quarry/runtime';
@@ -19,7 +19,7 @@ type NovaNode = Node<typeof settings, typeof novaMetrics>;
 export async function connectNova(node: NovaNode): Promise<void> {
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
-  const placer = createPlacerClient({ socketPath: node.settings.placer });
+  const { placer } = node;
   node.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
   node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
@@ -29,8 +29,8 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const baseDirectory = join(instancesPath, '_base');
   // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
-  // The first instance need not wait until systemd has started the placer. The doctor reports a failure.
-  node.onStart(() => void placer.status().catch(() => {}));
+  // This also starts the placer, so the first instance need not wait for that. The doctor reports a failure.
+  node.onStart(() => void placer.removeDeadLinks().catch(() => {}));
   const isLazy = baseFiles === 'lazy';
   const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
   node.addCheck('base files', (options) => checkBaseFiles(placer, { isLazy, baseDirectory, hasSeeder }, options));
@@ -40,7 +40,6 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const preparer = createPreparer({
     ...node,
     ...unlessCutOff(node.swarm),
-    placer,
     nova,
     isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node),

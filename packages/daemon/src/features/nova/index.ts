@@ -35,7 +35,9 @@ function addCommands(cli: Cli): void {
   cli.run(command, async (session, options: { readonly user: string; readonly link: string }) => {
     const given = novaSectionOf(session.config());
     const { provideBaseDirectory } = await import('@quarry/nova/host');
-    await provideBaseDirectory(resolve(given.instancesPath, '_base'), { ...options, isOn: writesNovaFiles(given) });
+    const { findUser } = await import('../../common/find-user.ts');
+    const daemon = { uid: findUser(options.user).uid, link: options.link, isOn: writesNovaFiles(given) };
+    await provideBaseDirectory(resolve(given.instancesPath, '_base'), daemon);
   });
 }
 

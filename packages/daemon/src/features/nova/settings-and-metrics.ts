@@ -29,9 +29,9 @@ export const settings = {
   },
   readTimeoutMs: {
     kind: duration,
-    default: 300_000,
+    default: 24 * 3_600_000,
     flag: 'unshelve-read-timeout',
-    doc: 'A guest gets an I/O error if no source sends a block of a lazy base file within this time.',
+    doc: 'A guest gets an I/O error if no source sends a block of a lazy base file within this time. The default outlasts a repair of the controller.',
   },
   instancesPath: {
     kind: text,

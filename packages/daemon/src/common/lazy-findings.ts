@@ -1,0 +1,28 @@
+import type { LazyFileSummary } from '@quarry/files';
+import type { LazyReaders } from '@quarry/files/protocol';
+import type { Finding } from '@quarry/summaries';
+
+/** What is wrong with the lazy files of a host, for `status` and `doctor`. */
+export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserved }: LazyReaders): Finding[] {
+  const findings: Finding[] = [];
+  const add = (level: Finding['level'], message: string, advice: string): void =>
+    void findings.push({ check: 'lazy files', level, message, advice });
+  if (failed.length > 0)
+    add(
+      'error',
+      `I/O errors on a lazy file have hit ${failed.join(', ')}`,
+      '"journalctl -u quarry-files" has the cause. Repair it, then hard-reboot each of these instances.',
+    );
+  if (unserved.length > 0)
+    add(
+      'error',
+      `no process serves the lazy files of ${unserved.join(', ')}`,
+      'Run "systemctl start quarry-files", or "quarry mount" again. Until then, reads wait or fail.',
+    );
+  for (const { name, instances, problem } of files) {
+    const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';
+    if (problem !== null)
+      add('warning', `the lazy file of ${name}${users} is not being filled: ${problem}`, 'Check that a seeder runs.');
+  }
+  return findings;
+}

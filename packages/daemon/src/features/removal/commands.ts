@@ -1,0 +1,86 @@
+import { readdir, readFile, rm, stat } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
+import process from 'node:process';
+import { findLazyReaders, lazyMountPath, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
+import { errorCode, exists, within } from '@quarry/runtime';
+import { CliError } from '../../cli/cli-error.ts';
+import type { Session } from '../../cli/feature-cli.ts';
+import type { DaemonStatus } from '../../common/call-types.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import { showStatus } from '../../control/control-api.ts';
+import { removeStateOfStore } from '../../node/data-version.ts';
+
+const STATUS_MS = 20_000;
+
+/** Reads Nova's files, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
+export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
+  const instancesPath = resolve(novaSectionOf(session.config()).instancesPath);
+  const lines = [
+    ...(await findLazyInstances(instancesPath)).map(
+      (instance) => `instance ${instance}: its base file is not complete. "quarry drain" waits for it`,
+    ),
+    ...(await findLazyReaders([novaLazyDirectory(instancesPath)])).open.map(
+      (reader) => `${reader}: it reads through quarry-files. Stop, hard-reboot or migrate it`,
+    ),
+  ];
+  if (!isOnlyFiles) {
+    for (const path of await listMounts()) if (!isOfFiles(path)) lines.push(`mount ${path}: end its "quarry mount"`);
+    for (const host of (await findStatus(session))?.lazyHosts ?? [])
+      lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);
+  }
+  if (lines.length > 0) throw new CliError('CLI_IN_USE', 'Quarry is still needed on this host', { details: { lines } });
+}
+
+/** Keeps the keys and the settings. @throws CliError CLI_IN_USE */
+export async function removeImages(session: Session): Promise<void> {
+  const config = session.config();
+  const { dataDirectory } = config.node;
+  const instancesPath = resolve(novaSectionOf(config).instancesPath);
+  await refuseDependents(session, { isOnlyFiles: false });
+  if ((await findStatus(session)) || (await listMounts()).length > 0)
+    throw new CliError('CLI_IN_USE', 'Quarry still runs. Stop its services, and unmount _base/quarry/lazy');
+  if (await exists(instancesPath)) await asOwnerOf(instancesPath, () => removeOwnFiles(instancesPath));
+  const store = join(dataDirectory, 'store');
+  if (await exists(join(store, 'FORMAT')))
+    await asOwnerOf(dataDirectory, async () => {
+      await removeStateOfStore(dataDirectory);
+      await rm(mountsDirectory(dataDirectory), { recursive: true, force: true });
+      // The store may be a disk of its own. FORMAT stays, so that this can be repeated after a crash.
+      const names = (await readdir(store)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
+      for (const name of names) await rm(join(store, name), { recursive: true, force: true });
+    });
+  session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
+}
+
+/** The owner of a directory can put links into it. So root does not delete there with its own rights. */
+async function asOwnerOf(directory: string, work: () => Promise<void>): Promise<void> {
+  if (process.geteuid?.() !== 0) return await work();
+  const { uid, gid } = await stat(directory);
+  process.setgroups?.([]);
+  process.setegid?.(gid);
+  process.seteuid?.(uid);
+  try {
+    await work();
+  } finally {
+    process.seteuid?.(0);
+    process.setegid?.(0);
+  }
+}
+
+/** Undefined if no daemon runs. */
+async function findStatus({ send, clock, signal }: Session): Promise<DaemonStatus | undefined> {
+  try {
+    return await within(clock, STATUS_MS, signal, (options) => send(showStatus, {}, options));
+  } catch (error) {
+    if (errorCode(error) === 'CONTROL_NO_DAEMON') return undefined;
+    throw error;
+  }
+}
+
+const isOfFiles = (path: string): boolean => path.endsWith(lazyMountPath('/quarry'));
+
+async function listMounts(): Promise<string[]> {
+  const table = await readFile('/proc/self/mounts', 'utf8').catch(() => ''); // a chroot has no /proc, and no mounts
+  return Array.from(table.matchAll(/^\S+ (\S+) fuse[.]quarry /gm), ([, path = '']) => path.replaceAll('\\040', ' '));
+}

@@ -1,0 +1,28 @@
+/** Keeps an operator from taking Quarry away below a guest. The packages and `quarry-files.service` run these commands. */
+import { examples } from '../../cli/command-help.ts';
+import type { Feature } from '../../node/node.ts';
+
+export const removal: Feature = {
+  name: 'removal',
+  async open() {},
+  addCommands(cli) {
+    const dependents = cli.program
+      .command('dependents')
+      .description('Name what needs Quarry on this host, and fail if anything does')
+      .option('--files', 'Only what needs quarry-files')
+      .addHelpText('after', examples('sudo quarry dependents', 'sudo quarry dependents -c /etc/quarry/seeder.toml'));
+    cli.run(dependents, async (session, { files = false }: { readonly files?: boolean }) => {
+      const { refuseDependents } = await import('./commands.ts');
+      await refuseDependents(session, { isOnlyFiles: files });
+      session.terminal.result({ dependents: [] }, () => `Nothing needs ${files ? 'quarry-files' : 'Quarry'} here.`);
+    });
+    const remove = cli.program
+      .command('remove-images')
+      .description('Delete all images of a stopped Quarry, and no file that Nova uses')
+      .addHelpText('after', examples('sudo quarry remove-images', 'sudo quarry remove-images --data /srv/quarry'));
+    cli.run(remove, async (session) => {
+      const { removeImages } = await import('./commands.ts');
+      await removeImages(session);
+    });
+  },
+};
