@@ -383,3 +383,14 @@ tests:
         eval_time: 8h
         exp_samples:
           - { labels: '{alertname="QuarryVersionsDiffer"}', value: 1 }
+
+  - name: a guest has had an I/O error, and another one has only seen a restart of quarry-files
+    interval: 1m
+    input_series:
+      - { series: 'quarry_lazy_failed_reader{job="quarry",instance="a",reader="instance 1"}', values: "1x5" }
+      - { series: 'quarry_lazy_failed_reader{job="quarry",instance="a",reader="instance 2"}', values: "_x5 1" }
+    promql_expr_test:
+      - expr: count by (alertname, reader) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="QuarryGuestReadsFail",reader="instance 1"}', value: 1 }

@@ -1,4 +1,5 @@
 // `quarry files` with real FUSE. The test plays the daemon, so that it can be slow, wrong or away.
+import { once } from 'node:events';
 import { constants, existsSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { createServer } from 'node:http';
@@ -7,13 +8,16 @@ import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
-import { lazyInfoPath, lazyRawPath } from '../../packages/files/src/protocol/lazy-protocol.ts';
+import { findLazyReaders, lazyHeadPath, lazyInfoPath, lazyRawPath } from '../../packages/files/src/protocol/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
 import type { FuseHost, FuseService } from './support/fuse-host.ts';
 import { until } from './support/until.ts';
 
+/** The user of the daemon. */
 const NOBODY = 65_534;
+const NOVA = 65_533;
+const INSTANCE = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 const DIRECT = constants.O_RDONLY | constants.O_DIRECT;
 const [name, otherName] = ['a1'.repeat(32), 'b2'.repeat(32)];
 const random = createSeededRandom(49);
@@ -47,6 +51,8 @@ describeIf(missingForFuse, 'quarry files', () => {
     directory = join(root, 'instances/_base/quarry');
     for (const made of ['instances', 'data']) await fs.mkdir(join(root, made));
     await fs.chown(join(root, 'data'), NOBODY, NOBODY);
+    await fs.chmod(join(root, 'data'), 0o700);
+    await fs.chown(join(root, 'instances'), NOVA, NOVA);
     const settings = `[node]\ndataDirectory = "${root}/data"\n[nova]\ninstancesPath = "${root}/instances"\n`;
     await fs.writeFile(join(root, 'quarry.toml'), settings);
     [answer, requests] = [(response, bytes) => response.end(bytes), 0];
@@ -162,7 +168,7 @@ describeIf(missingForFuse, 'quarry files', () => {
   test('Nova, libvirt and QEMU can use a file, and cannot change it', async () => {
     await announce();
     await fs.utimes(lazyInfoPath(directory, name), 1, 1);
-    await fs.chown(lazyInfoPath(directory, name), NOBODY, NOBODY);
+    await fs.chown(lazyInfoPath(directory, name), NOVA, NOVA);
     await fs.utimes(file, new Date(), new Date());
     await fs.chown(file, 107, 107).then(() => fs.chmod(file, 0o600));
     const { size, mode, uid, mtimeMs } = await fs.stat(file);
@@ -170,8 +176,8 @@ describeIf(missingForFuse, 'quarry files', () => {
     await expect(fs.open(file, 'r+')).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.truncate(file)).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.open(file, constants.O_RDONLY | constants.O_TRUNC)).rejects.toMatchObject({ code: 'EROFS' });
-    await expect(fs.readdir(join(file, '..'))).rejects.toMatchObject({ code: 'EACCES' });
-    expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:(\s65534){4}$/m);
+    expect(await fs.readdir(join(file, '..'))).toEqual([]);
+    expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s65533\s65533\s65534\s65533$/m);
 
     await fs.writeFile(join(root, 'truth'), truth, { mode: 0o644 });
     const compare = [
@@ -188,6 +194,95 @@ describeIf(missingForFuse, 'quarry files', () => {
       code: 0,
     });
   });
+
+  /** Returns a path that runs `program` under another name. */
+  const disguise = async (program: string, as: string): Promise<string> => {
+    await fs.symlink(program, join(root, as));
+    return join(root, as);
+  };
+  const runAs = (uid: number, script: string) =>
+    host.run('setpriv', `--reuid=${uid}`, `--regid=${uid}`, '--clear-groups', 'sh', '-c', `cd ${directory}; ${script}`);
+
+  test('the daemon writes bytes and no names, and a change of all owners changes nothing', async () => {
+    await Promise.all([announce(), complete()]);
+    await using handle = await fs.open(file, DIRECT);
+    expect(await runAs(NOVA, 'touch a.image')).toMatchObject({ code: 0 });
+    // The report of the readers is replaced by a rename, which chown must not meet.
+    await until(async () => (await findLazyReaders([directory])).open.length === 1);
+    expect(await host.run('chown', '-R', '4242:4242', join(root, 'instances'))).toEqual({ code: 0, output: '' });
+    await fs.rm(join(root, 'data'), { recursive: true });
+    await service.restart('SIGTERM');
+    await expectRead(handle, 4096, 4096);
+    expect(await runAs(NOBODY, 'ls && echo bytes > a.image')).toMatchObject({ code: 0 });
+    for (const script of ['ln -s /etc b.raw', 'rm -f a.image', 'mv a.image b.image'])
+      expect((await runAs(NOBODY, script)).output, script).toContain('Permission denied');
+    expect((await runAs(107, 'cat a.image')).output).toContain('Permission denied');
+  });
+
+  test.for([512, 4096, 65_536])('Nova inspects a file in steps of %i bytes without the daemon', async (step) => {
+    await announce();
+    await fs.writeFile(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
+    answer = () => {};
+    await using handle = await fs.open(file);
+    for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
+  });
+
+  test.for(['SIGKILL', 'SIGTERM'] as const)('%s ends a reader that waits, which is no I/O error', async (signal) => {
+    await announce();
+    answer = () => {};
+    const reader = host.spawn('dd', `if=${join(directory, 'lazy', name)}`, 'iflag=direct', 'bs=4096');
+    await until(() => requests === 1);
+    await service.restart('SIGKILL');
+    await until(async () => (await findLazyReaders([directory])).open.length === 1);
+    reader.kill(signal);
+    await once(reader, 'exit');
+    expect(await findLazyReaders([directory])).toMatchObject({ open: [], failed: [] });
+  });
+
+  test.for([true, false])('a copy to another host is whole, or is never begun. Complete: %s', async (isCompleted) => {
+    await announce();
+    const copy = join(root, 'copy');
+    const copier = host.spawn(
+      await disguise('/bin/dd', 'sftp-server'),
+      `if=${join(directory, 'lazy', name)}`,
+      `of=${copy}`,
+      'bs=1M',
+    );
+    const ended = once(copier, 'exit');
+    await until(async () => (await fs.readFile(`/proc/${copier.pid}/comm`, 'utf8')) === 'sftp-server\n');
+    await service.restart('SIGKILL');
+    await (isCompleted ? complete() : fs.rm(lazyInfoPath(directory, name)));
+    await ended;
+    expect([copier.exitCode === 0, existsSync(copy), requests]).toEqual([isCompleted, isCompleted, 0]);
+    if (isCompleted) expect((await fs.readFile(copy)).equals(truth)).toBe(true);
+  });
+
+  test.for(['a timeout', 'a new mount'])(
+    'a guest is named until it ends, also its I/O error after %s',
+    async (cause) => {
+      await announce(100);
+      answer = () => {};
+      const script = `exec 3< ${join(directory, 'lazy', name)}; read go; read bytes <&3; read end`;
+      const guest = host.spawn(await disguise('/bin/sh', 'qemu-kvm'), '-c', script, '-uuid', INSTANCE);
+      const named = [`instance ${INSTANCE}`];
+      const readers = () => expect.poll(() => findLazyReaders([directory]));
+      const dependents = () => host.run(...quarry, 'dependents', ...words().slice(1));
+      await readers().toEqual({ open: named, unserved: [], failed: [] });
+      expect(await dependents()).toMatchObject({ code: 6, output: expect.stringContaining(INSTANCE) });
+      if (cause === 'a timeout') guest.stdin?.write('\n');
+      else {
+        await service.stop();
+        await readers().toMatchObject({ unserved: named });
+        service = await host.startService(...words());
+      }
+      await readers().toMatchObject({ failed: named });
+      await service.restart('SIGKILL');
+      await readers().toMatchObject({ unserved: [], failed: named });
+      guest.kill('SIGKILL');
+      await readers().toEqual({ open: [], unserved: [], failed: [] });
+      expect(await dependents()).toMatchObject({ code: 0 });
+    },
+  );
 
   test('replaces a dead mount, and refuses a live one and a link', async () => {
     await announce();

@@ -171,6 +171,8 @@ describeIf(missing, 'the packages', () => {
     await system.run('dpkg', '-r', 'quarry');
     await Promise.all([giving.ended, taking.ended]);
     expect(existsSync(join(system.root, 'etc/quarry/quarry.toml'))).toBe(true);
+    const stored = (await system.files()).filter((file) => /^\/var\/lib\/quarry\/.*store\//.test(file));
+    expect(stored.map((file) => basename(file))).toEqual(['FORMAT', 'FORMAT']);
     await system.run('dpkg', '-P', 'quarry');
     const left = (await system.files()).filter((file) => !before.includes(file) && !file.startsWith('/srv/images'));
     // dpkg and useradd keep what they had before
@@ -182,7 +184,7 @@ describeIf(missing, 'the packages', () => {
     expect(left.filter((file) => file.includes('quarry'))).toEqual([]);
   });
 
-  test('the RPM installs the same daemon, keeps changed settings in an upgrade, and keeps data when it is removed', async () => {
+  test('the RPM installs the same daemon, keeps changed settings in an upgrade, and keeps keys when it is removed', async () => {
     const system = await cleanSystem;
     const rpm = async (...words: readonly string[]): Promise<string> =>
       (await run('rpm', ['--root', system.root, '--dbpath', '/var/lib/rpm', ...words])).stdout;

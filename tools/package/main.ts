@@ -3,7 +3,15 @@ import { createHash } from 'node:crypto';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative, resolve } from 'node:path';
-import { afterInstall, afterStop, beforeRemove, controlFiles, description, maintainer, summary } from './control-files.ts';
+import {
+  afterInstall,
+  afterStop,
+  beforeRemove,
+  controlFiles,
+  description,
+  maintainer,
+  summary,
+} from './control-files.ts';
 import { filesBelow, root, withStagedFiles, write, zip } from './stage-files.ts';
 
 const debArchitectures: Readonly<Record<string, string>> = { x64: 'amd64', arm64: 'arm64' };

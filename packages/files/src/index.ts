@@ -6,6 +6,13 @@
  *   fuse/       a FUSE server that survives being killed
  */
 export type { LazyFilesHost, LazyImages, LazyObserver } from './lazy/lazy-deps.ts';
-export type { AbandonedLink, IdleOptions, LazyFiles, LazyFileSummary, LinkService, LinkState } from './lazy/lazy-port.ts';
+export type {
+  AbandonedLink,
+  IdleOptions,
+  LazyFiles,
+  LazyFileSummary,
+  LinkService,
+  LinkState,
+} from './lazy/lazy-port.ts';
 export { openLazyFiles, type OpenLazyFiles } from './lazy/open-lazy-files.ts';
 export { readLazyOwners } from './lazy/lazy-state.ts';

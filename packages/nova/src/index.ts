@@ -9,6 +9,7 @@ export { checkDisks } from './doctor/check-disks.ts';
 export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
 export { createNovaFileNames } from './nova-file-names.ts';
 export { createPlacerClient } from './placer/placer-client.ts';
+export type { Placer } from './placer/placer.ts';
 export { createLinkService } from './prepare/link-service.ts';
 export type { PreparerObserver } from './prepare/preparer-deps.ts';
 export { createPreparer } from './prepare/preparer.ts';

@@ -12,7 +12,9 @@ export async function findLazyInstances(instancesPath: string): Promise<string[]
   const nova = pathsOf(instancesPath);
   const linked = (await listLazyLinks(nova.baseDirectory)).map(({ path }) => path);
   // The link of an abandoned file is gone.
-  const owned = (await readLazyOwners(ownDirectoryIn(nova.baseDirectory))).map((image) => baseFilesOf(nova, image).base);
+  const owned = (await readLazyOwners(ownDirectoryIn(nova.baseDirectory))).map(
+    (image) => baseFilesOf(nova, image).base,
+  );
   const instances = new Set<string>();
   for (const base of new Set([...linked, ...owned])) {
     if ((await lstat(base).catch(ignoreMissing))?.isFile()) continue;

@@ -12,7 +12,9 @@ export function createNovaFileNames(
   instancesPath: string,
 ): FileNames {
   const send = (action: keyof FileNames, path: string, more: Partial<NameChange> = {}): Promise<void> =>
-    within(clock, CALL_MS, undefined, (options) => placer.changeName({ action, name: basename(path), ...more }, options));
+    within(clock, CALL_MS, undefined, (options) =>
+      placer.changeName({ action, name: basename(path), ...more }, options),
+    );
   const ofNova: FileNames = {
     create: (path) => send('create', path),
     replace: (path, content) => send('replace', path, { content: [content] }),

@@ -9,9 +9,11 @@ import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
+import { findLazyInstances, removeOwnFiles } from '../src/lazy-instances.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import type { PlacerProcess } from '../src/placer/open-placer.ts';
 import type { Placement } from '../src/placer/placer.ts';
+import { createLinkService } from '../src/prepare/link-service.ts';
 import { createNovaHost, instance, original as image } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
@@ -55,6 +57,57 @@ test('the doctor names what keeps a host from whole or lazy base files', async (
   expect(await check(false, true, { usesRsync: true })).toBe('this host is fit for whole base files');
   expect(await check(false, false, { locksFiles: false })).toMatch(/disable_process_locking.*\n.*trusts no seeder/);
   expect(await check(true, true, { usesRsync: true })).toMatch(/rsync.*\n.*no FUSE\n.*nothing is mounted/);
+});
+
+test('the daemon can change no name outside of its directory, and not the mount point', async () => {
+  await fs.writeFile(join(own, '../other.file'), 'of Nova');
+  const before = await fs.readdir(host.nova.instancesPath, { recursive: true });
+  for (const action of ['create', 'replace', 'link', 'rename', 'remove'])
+    for (const name of ['', '.', '..', 'lazy', '../other.file', 'lazy/a.b', 'a.b/../../other.file', 'a.b\n']) {
+      const changes = [{ action, name, newName: 'b.raw' }];
+      if (action === 'link' || action === 'rename') changes.push({ action, name: file.name, newName: name });
+      for (const change of changes)
+        await expect(placer.changeName(change)).rejects.toMatchObject({ code: 'PLACER_BAD_REQUEST' });
+    }
+  expect(await fs.readdir(host.nova.instancesPath, { recursive: true })).toEqual(before);
+});
+
+describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () => {
+  const options = { signal: new AbortController().signal };
+  beforeEach(async () => {
+    await placer.addBase({ image, ...file, name: lazyName, isLazy: true });
+    await host.spawn();
+    const { head } = encodeDisk({ virtualBytes: raw.length, backingFile: base, data: new Uint32Array() });
+    await fs.writeFile(host.disk, head);
+    await write(`${lazyName}.state`, Buffer.from(JSON.stringify({ record: '', manifest: '', owners: [[image, 0]] })));
+  });
+
+  test('goes when its file has lost its state, and not before', async () => {
+    await placer.removeDeadLinks();
+    expect(await namesInBase()).toEqual([basename(base)]);
+    await fs.rm(join(own, `${lazyName}.state`));
+    expect(await findLazyInstances(host.nova.instancesPath)).toEqual([instance]);
+    await placer.removeDeadLinks();
+    expect(await namesInBase()).toEqual([]);
+  });
+
+  test('is abandoned only if Nova can fetch the image, and the instance still gets the complete file', async () => {
+    const abandon = (isReplaceable: boolean) => placer.abandonLink({ image, lazyName, isReplaceable });
+    expect([await abandon(false), await namesInBase()]).toEqual([{ path: base, isUsed: true }, [basename(base)]]);
+    expect([await abandon(true), await namesInBase()]).toEqual([{ path: base, isUsed: true }, []]);
+    expect(await findLazyInstances(host.nova.instancesPath)).toEqual([instance]);
+
+    const complete = { label: image, name: lazyName, directory: own, path: join(own, file.name), isAbandoned: true };
+    const replace = () => createLinkService(placer, silentLogger).replaceLink(complete, options);
+    const unlock = await lock();
+    await expect(replace()).rejects.toThrow('still fetching');
+    await Promise.all([unlock(), write(file.name)]);
+    expect([await replace(), await findLazyInstances(host.nova.instancesPath)]).toEqual([true, []]);
+    await fs.symlink(`quarry/lazy/${lazyName}`, host.base(randomUUID()));
+    await removeOwnFiles(host.nova.instancesPath);
+    expect(await fs.readdir(host.nova.baseDirectory)).toEqual([basename(base)]);
+    expect((await fs.readFile(base)).equals(raw)).toBe(true);
+  });
 });
 
 describeWith(['qemu-utils', 'python3'], 'a base file', () => {

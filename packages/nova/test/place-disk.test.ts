@@ -8,7 +8,7 @@ import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute, ingestImage } from '@quarry/image';
-import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
+import { createSeededRandom, createFileNames, silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -138,6 +138,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       downloads: createDownloadTable({ clock: systemClock }),
       compute,
       placer,
+      fileNames: createFileNames(),
       nova: undefined,
       lazyFiles: {
         async open({ manifest: { id: name } }, { directory }) {

@@ -5,11 +5,11 @@ import { constants, open, stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { chunkOffset, hasChunk, NOWHERE } from '@quarry/content';
 import type { PackDescriptor, PackId, PackStore, StoredImage } from '@quarry/content';
-import { fileState, formatBytes, syncDirectory } from '@quarry/runtime';
+import { CodedError, fileState, formatBytes, syncDirectory } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { checkPresent, completeImage, findMissingBytes, hasImageBytes, lostChunksError } from './complete-image.ts';
 import type { ImageJob } from './complete-image.ts';
-import { ioError, StoreError } from './errors.ts';
+import { ioError, isDiskFull, StoreError } from './errors.ts';
 import { loseSource } from './leave-source.ts';
 import { bytesOfRun, chunksOfRun, finishedState, imageSource, isFilling } from './pack-source.ts';
 import { stopWriters } from './pack-table.ts';
@@ -52,6 +52,8 @@ export function createImageFiles(
         return await sweeper.lock(prefix, () => work({ image, directory, prefix, packs, check }));
       } catch (error) {
         check();
+        // The process that owns the names may be away, which is no fault of the disk.
+        if (error instanceof CodedError && !isDiskFull(error)) throw error;
         throw ioError(error, `writing an image file in ${directory}`, { directory });
       } finally {
         for (const pack of packs.values()) lifecycle.leave(pack);

@@ -35,7 +35,7 @@ fetch_base() {
 # Removes all images from Nova's cache and from Quarry's store. The host must have no instances.
 empty_caches() {
   stop_node "$1"
-  on "$1" rm -rf /var/lib/quarry/{store,lazy*}
+  on "$1" rm -rf /var/lib/quarry/store
   on "$1" find $INSTANCES/_base -xdev -ignore_readdir_race '(' -type f -o -type l ')' -delete
   start_node "$1"
   wait_for_node "$1"

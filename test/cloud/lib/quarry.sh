@@ -138,3 +138,11 @@ move_prepared() { shelve "$1"; unshelve_prepared "$1" "$2"; }
 
 # move SERVER HOST: shelves, unshelves and checks the guest. Nova may download the whole snapshot.
 move() { shelve "$1"; unshelve "$1" "$2"; check_guest "$1"; }
+
+# prints PATTERN HOST COMMAND...: shows the output of a command, and returns whether it has the pattern.
+prints() {
+  local text
+  text=$(on "${@:2}" 2>&1) || true
+  echo "$text"
+  grep -q "$1" <<< "$text"
+}

@@ -216,19 +216,19 @@ lazy_drain_and_turn_off() {
   local id image drain
   image=$(image_for_slow_hosts c1)
   id=$(create "$image" c1)
-  on c1 quarry doctor --quick --verbose | tee /dev/stderr | grep -qi 'lazy' || fail "doctor ignores lazy files"
-  on c1 quarry status | tee /dev/stderr | grep -q "${id:0:8}" || fail "status does not name the instance"
+  prints lazy c1 quarry doctor --quick --verbose || fail "doctor ignores lazy files"
+  prints "$id" c1 quarry status || fail "status does not name the instance"
   on c1 quarry drain --yes &
   drain=$!
   if within 10 test ! -d /proc/$drain; then fail "drain did not wait for the lazy file"; fi
   fast_link c1
   wait $drain
   is_complete c1 "$image" || fail "drain ended before the file was complete"
-  if on c1 quarry status | grep "${id:0:8}"; then fail "status still names the instance"; fi
   on c1 quarry undrain
   use_mode off
   stop_node c1
   hard_reboot "$id"
+  on c1 quarry dependents
   check_base c1 "$image" padded.raw
 }
 

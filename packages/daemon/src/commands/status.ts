@@ -92,7 +92,11 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
     ...section('Now', activityLines(status)),
-    ...section('Lazy', [...lazyFileLines(status.lazyFiles), ...lazyReaderLines(status.lazyReaders), ...lazyHostLines(status.lazyHosts)]),
+    ...section('Lazy', [
+      ...lazyFileLines(status.lazyFiles),
+      ...lazyReaderLines(status.lazyReaders),
+      ...lazyHostLines(status.lazyHosts),
+    ]),
     ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
     ...section('Shelved', readinessLines(status)),
     ...section('Tracker', [trackerText(status)]),
@@ -212,7 +216,10 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
   // The result of the health check may be older than an I/O error.
   listed.push('lazy files');
-  const findings = [...lazyFindings(status.lazyFiles, status.lazyReaders), ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check))];
+  const findings = [
+    ...lazyFindings(status.lazyFiles, status.lazyReaders),
+    ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check)),
+  ];
   const found: Problem[] = [
     ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
     // without a connection, the daemon and the health check both report the reason

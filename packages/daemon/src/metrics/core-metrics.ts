@@ -62,7 +62,10 @@ export const coreMetrics = {
   quarry_banned_peers: gauge('Banned hosts.'),
   quarry_paused: gauge('1 if an operator paused reads from Glance, otherwise 0.'),
   quarry_lazy_incomplete_files: gauge('Lazy files that are not complete. Their instances depend on the cluster.'),
-  quarry_lazy_failed_reader: gauge('1 for each instance or program that has had an I/O error on a lazy file, or has lost its server.', 'reader'),
+  quarry_lazy_failed_reader: gauge(
+    '1 for each instance or program that has had an I/O error on a lazy file, or has lost its server.',
+    'reader',
+  ),
   quarry_lazy_read_wait_seconds_total: counter('Time for which reads of lazy files have waited for other hosts.'),
   quarry_pins: gauge('Pins on this host, by owner: operator, rule, prefetch, shelve, drain, lazy, rehearsal.', 'owner'),
   quarry_incomplete_pins: gauge('Pins on this host whose download runs or has failed, by owner.', 'owner'),

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createIdentity, loadClusterKey, loadIdentity, SwarmError } from '@quarry/network';
 import type { Identity } from '@quarry/network';
-import { createNovaFileNames, createPlacerClient } from '@quarry/nova';
+import { createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
 import {
   errorCode,
   isDiskFault,
@@ -74,7 +74,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
       fault && `the store does not work, so Nova gets its images from Glance until it does: ${fault}`,
     );
   const nova = novaSectionOf(config);
-  const placer = createPlacerClient({ socketPath: nova.placer });
+  const placer: Placer = createPlacerClient({ socketPath: nova.placer });
   const fileNames = createNovaFileNames({ placer, clock }, resolve(nova.instancesPath));
   const storeDeps = {
     fileNames,

@@ -16,6 +16,8 @@ const otherId = `12D3KooW${'b'.repeat(44)}`;
 const newNode: DaemonStatus = {
   versions: [],
   lazyFiles: [],
+  lazyReaders: { open: [], unserved: [], failed: [] },
+  lazyHosts: [],
   version: '0.1.0',
   host: 'compute-07',
   nodeId: ownId,

@@ -20,7 +20,14 @@ const PROT_READ_WRITE = 3;
 const MAP_SHARED = 1;
 
 /** A read or an open that has no answer yet. An open has no range. `sinceMs` is the uptime at its arrival. */
-export type RequestRow = readonly [opcode: number, node: number, thread: number, sinceMs: number, offset: number, length: number];
+export type RequestRow = readonly [
+  opcode: number,
+  node: number,
+  thread: number,
+  sinceMs: number,
+  offset: number,
+  length: number,
+];
 type HandleRow = readonly [node: number, process: number];
 
 /** Rows by key. A key is never 0. A change is complete or absent, whenever the process is killed. */

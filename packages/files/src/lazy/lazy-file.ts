@@ -63,6 +63,7 @@ export class LazyFile {
   /** Runs from the first attempt to fill the file until it is complete or closed. */
   #download: RunningDownload | undefined;
   #hasBegun = false;
+  #hasReplacedLinks = false;
   /** When the first round since the last chunk failed for lack of a source. */
   #noSourceSinceMs: number | undefined;
   #keptView: KeptView | undefined;
@@ -97,6 +98,11 @@ export class LazyFile {
     return owners.keys().every((label) => idleOwners.includes(label));
   }
 
+  /** Whether an owner waits for chunks, or for the complete file to replace its link. */
+  get isPending(): boolean {
+    return !this.isIdle && !(this.isComplete && this.#hasReplacedLinks);
+  }
+
   /** Resolves to whether the chunks outlast a deletion of the image. Afterwards the owner survives a crash. */
   async add({ label, timeoutMs, idle }: NewOwner, options: Abortable): Promise<boolean> {
     const { view, directory, owners } = this.state;
@@ -106,7 +112,10 @@ export class LazyFile {
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
-    const writing = this.#deps.fileNames.replace(lazyInfoPath(directory, this.#name), Buffer.from(JSON.stringify(info)));
+    const writing = this.#deps.fileNames.replace(
+      lazyInfoPath(directory, this.#name),
+      Buffer.from(JSON.stringify(info)),
+    );
     const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
     await Promise.allSettled([writing, beginning]);
     await writing;
@@ -204,7 +213,10 @@ export class LazyFile {
       const path = this.#pathFor(label);
       // Linux refuses the link if libvirt has changed the file's owner.
       if (!(await exists(path))) await fileNames.link(raw, path).catch(() => this.#copyTo(path, options));
-      const isReplaced = await linkService?.replaceLink({ name: this.#name, directory, label, path, isAbandoned }, options);
+      const isReplaced = await linkService?.replaceLink(
+        { name: this.#name, directory, label, path, isAbandoned },
+        options,
+      );
       if (!isReplaced && clock.wallMs() - openedAtMs < LINK_WITHIN_MS) return;
       await clock.sleep(LINGER_MS, options);
       this.#done.set(label, openedAtMs);
@@ -215,6 +227,7 @@ export class LazyFile {
       ...releasing,
       ...Array.from(linkService ? this.state.owners : [], replacing),
     ]);
+    this.#hasReplacedLinks = results.every(({ status }) => status === 'fulfilled');
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 

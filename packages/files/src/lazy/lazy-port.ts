@@ -109,7 +109,7 @@ export interface LazyFiles {
   /** Registers the link service of a directory. Without one, an owner remains until `release`. */
   onComplete(directory: string, linkService: LinkService): void;
   release(name: string, owner: LazyOwner): Promise<void>;
-  /** The files that are being filled. */
+  /** The files that are being filled, or have not replaced their links yet. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
   findReaders(): Promise<LazyReaders>;
 }

@@ -106,7 +106,11 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       }),
     findReaders: () => findLazyReaders(host.directories),
     list: (options = {}) =>
-      Promise.all(incomplete().map((file) => describe(deps, file, linkServices.get(file.state.directory), options))),
+      Promise.all(
+        [...files.values()]
+          .filter(({ isPending }) => isPending)
+          .map((file) => describe(deps, file, linkServices.get(file.state.directory), options)),
+      ),
   };
 }
 

@@ -11,22 +11,33 @@ import * as v from 'valibot';
 const SUFFIX = '.readers';
 const pid = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 
-/** `startTicks` tells two processes with one id apart. `instance` is the UUID of the guest, if the process is a QEMU. */
-const readerSchema = v.object({ pid, startTicks: v.number(), program: v.string(), instance: v.optional(v.string()) });
+export interface Reader {
+  readonly pid: number;
+  /** Distinguishes two processes with one id. */
+  readonly startTicks: number;
+  readonly program: string;
+  /** The UUID of the guest, if the process is a QEMU. */
+  readonly instance?: string | undefined;
+}
 
-const reportSchema = v.object({
-  bootId: v.string(),
+export interface ReaderReport {
+  readonly bootId: string;
   /** Changes when the path is mounted anew, which cuts off the earlier readers. */
-  mountId: v.string(),
-  path: v.string(),
+  readonly mountId: string;
+  readonly path: string;
+  readonly serverPid: number;
+  readonly readers: readonly Reader[];
+  /** The readers that have had an I/O error. `atMs` is the Unix time of the first one. */
+  readonly failed: readonly (Reader & { readonly atMs: number })[];
+}
+
+const readerSchema = v.object({ pid, startTicks: v.number(), program: v.string(), instance: v.optional(v.string()) });
+const reportSchema = v.object({
+  ...v.entriesFromList(['bootId', 'mountId', 'path'], v.string()),
   serverPid: pid,
   readers: v.array(readerSchema),
-  /** The readers that have had an I/O error. `atMs` is the Unix time of the first one. */
   failed: v.array(v.object({ ...readerSchema.entries, atMs: v.number() })),
 });
-
-export type Reader = v.InferOutput<typeof readerSchema>;
-export type ReaderReport = v.InferOutput<typeof reportSchema>;
 
 /** Each entry names a reader for operators, such as "instance 5c3f…". */
 export interface LazyReaders {

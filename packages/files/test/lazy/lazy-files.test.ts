@@ -22,16 +22,27 @@ beforeAll(async () => {
 const open = async ({ daemon, directory }: LazyHost, opened: View, label = 'base'): Promise<string> =>
   (await daemon.files.open(opened, { directory, label, timeoutMs: 1000 })).name;
 const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 100_000, interval: 5 });
+const statesOf = async ({ directory }: LazyHost): Promise<string[]> =>
+  (await readdir(directory)).filter((name) => name.endsWith('.state'));
 const untilGone = (host: LazyHost): Promise<void> =>
-  until(async () => expect([await readdir(join(host.root, 'lazy')), await host.daemon.files.list()]).toEqual([[], []]));
+  until(async () => expect([await statesOf(host), await host.daemon.files.list()]).toEqual([[], []]));
 async function expectNothingKept({ daemon, directory, world }: LazyHost): Promise<void> {
   expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
-  expect((await readdir(directory)).filter((name) => /\.(json|link)$/.test(name))).toEqual([]);
+  expect((await readdir(directory)).filter((name) => /\.(json|link|head|state)$/.test(name))).toEqual([]);
 }
 
 test('each read has the bytes of the view, and each owner gets the file, whatever happens in between', async () => {
   const read = fc.record({ offset: fc.nat(view.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
-  const trouble = fc.constantFrom('restart', 'delete', 'evict', 'isStoreFailing', 'isPlacerAway', 'seeder', 'mayFill');
+  const trouble = fc.constantFrom(
+    'restart',
+    'wipe',
+    'delete',
+    'evict',
+    'isStoreFailing',
+    'isPlacerAway',
+    'seeder',
+    'mayFill',
+  );
   const steps = fc.array(fc.tuple(trouble, read), { minLength: 4, maxLength: 8 });
   const check = fc.asyncProperty(steps, async (all) => {
     await using host = await createLazyHost(seeder);
@@ -40,6 +51,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
     await open(host, view, 'two');
     for (const [step, { offset, length }] of all) {
       if (step === 'restart') await host.restart();
+      else if (step === 'wipe') await host.restart({ isWiped: true });
       else if (step === 'delete') await removeImage(host.daemon, view.record.ref);
       else if (step === 'evict') await host.daemon.store.evict(0);
       else if (step === 'seeder') world.isSeederAway = true;
@@ -73,8 +85,8 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
   expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
   await expect(host.read(name, view.bytes.length, 2)).rejects.toThrow('416');
-  const [state = ''] = await readdir(join(host.root, 'lazy'));
-  expect((await stat(join(host.root, 'lazy', state))).mode & 0o77).toBe(0);
+  const [state = ''] = await statesOf(host);
+  expect((await stat(join(host.directory, state))).mode & 0o77).toBe(0);
   await until(async () => expect(host.world.isFilling).toBe(true));
   expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
 
@@ -215,3 +227,37 @@ test.for(['the download', 'a read'])('the seeders get a report when %s finds no 
   world.isSeederAway = false;
   await reading;
 });
+
+test('a file is read and filled after the host has lost its store', async () => {
+  await using host = await createLazyHost(seeder);
+  const { directory } = host;
+  const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, headBytes: 100 });
+  await host.restart({ isWiped: true });
+  expect(await readFile(join(directory, `${name}.head`))).toEqual(view.bytes.subarray(0, 100));
+  expect(await host.read(name, 7, 200)).toEqual(view.bytes.subarray(7, 207));
+  host.world.mayFill = true;
+  await untilGone(host);
+  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  await expectNothingKept(host);
+});
+
+test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
+  'a file without a source loses its link after 15 minutes, and ends when %s',
+  async (end) => {
+    await using host = await createLazyHost(seeder);
+    const { world } = host;
+    Object.assign(world, { isSourceLost: true, isLinkUsed: true, mayFill: true });
+    const name = await open(host, view);
+    await until(async () => expect(world.abandonedAtMs).toBeDefined());
+    expect(world.abandonedAtMs).toBeGreaterThanOrEqual(15 * 60_000);
+    await host.restart();
+    await expect(open(host, view)).rejects.toMatchObject({ code: 'LAZY_NO_PEERS' });
+
+    if (end === 'Nova fetches it') await writeFile(join(host.root, 'fetched-again'), view.bytes);
+    world.isSourceLost = end !== 'the source returns';
+    world.isLinkUsed = end !== 'no disk names it';
+    await untilGone(host);
+    await expectNothingKept(host);
+    if (world.isLinkUsed) expect((await readFile(join(host.directory, `${name}.raw`))).equals(view.bytes)).toBe(true);
+  },
+);

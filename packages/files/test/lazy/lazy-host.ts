@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import type { PackStore } from '@quarry/content';
 import { removeImage } from '@quarry/image';
-import { createLifecycle, systemClock } from '@quarry/runtime';
+import { CodedError, createFileNames, createLifecycle, systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
@@ -15,12 +15,6 @@ import { createDownloadTable } from '@quarry/download/records';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
 import { listenAt } from './listen-at.ts';
 import { readLazy } from './read-lazy.ts';
-
-/** Only pauses are shorter. No test depends on their length. */
-const clock: Clock = {
-  ...systemClock,
-  sleep: (ms, abortOptions) => systemClock.sleep(ms / 50, abortOptions),
-};
 
 export type LazyHost = Awaited<ReturnType<typeof createLazyHost>>;
 
@@ -32,6 +26,11 @@ export async function createLazyHost(seeder: TestNode) {
   const world = {
     mayFill: false,
     isSeederAway: false,
+    /** No host has the chunks. Each fetch then gives up after five minutes of the clock. */
+    isSourceLost: false,
+    skippedMs: 0,
+    /** The value of `skippedMs` when the links were first abandoned. */
+    abandonedAtMs: undefined as number | undefined,
     isStoreFailing: false,
     isPlacerAway: false,
     isKept: true,
@@ -48,6 +47,12 @@ export async function createLazyHost(seeder: TestNode) {
     reported: new Set<string>(),
     /** For each fetch in the background, the numbers of its chunks within their packs. */
     fetches: [] as number[][],
+  };
+  /** Pauses are shorter. No test depends on their length. */
+  const clock: Clock = {
+    ...systemClock,
+    now: () => systemClock.now() + world.skippedMs,
+    sleep: (ms, abortOptions) => systemClock.sleep(ms / 50, abortOptions),
   };
   const orFail =
     <Args extends unknown[], T>(call: (...args: Args) => Promise<T>) =>
@@ -67,6 +72,10 @@ export async function createLazyHost(seeder: TestNode) {
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
       const isBackground = options?.priority === 'background';
       const chunks = wants.flatMap((want) => [...chunksOf(want.chunks)]);
+      if (world.isSourceLost) {
+        world.skippedMs += 5 * 60_000;
+        throw new CodedError('SWARM_NO_SOURCE', 'no host has the chunks');
+      }
       world.isFilling ||= isBackground;
       while ((isBackground && !world.mayFill) || world.isSeederAway) {
         if (world.mayFill || !isBackground) options?.onNoSource?.();
@@ -82,8 +91,9 @@ export async function createLazyHost(seeder: TestNode) {
       {
         ...deps,
         swarm: { ...deps.swarm, fetch, reportNoSource },
+        fileNames: createFileNames(),
         host: {
-          stateDirectory: join(root, 'lazy'),
+          directories: [directory],
           listen: listenAt(join(root, 'lazy.sock')),
           findFreeBytes: async () => world.freeBytes,
           isDraining: () => world.isDraining,
@@ -113,6 +123,10 @@ export async function createLazyHost(seeder: TestNode) {
         if (world.isLinkUsed) return 'used';
         return mayRemove ? 'removed' : 'unused';
       },
+      async abandonLink() {
+        world.abandonedAtMs ??= world.skippedMs;
+        return { path: join(root, 'fetched-again'), isUsed: world.isLinkUsed };
+      },
       findInstances: async ({ label }) => [`instance of ${label}`],
     });
     files.start();
@@ -124,8 +138,9 @@ export async function createLazyHost(seeder: TestNode) {
     world,
     daemon: await start(),
     read: (name: string, offset: number, length: number) => readLazy(join(root, 'lazy.sock'), { name, offset, length }),
-    async restart(): Promise<void> {
+    async restart({ isWiped = false } = {}): Promise<void> {
       await host.daemon.close();
+      if (isWiped) await rm(join(root, 'store'), { recursive: true });
       host.daemon = await start();
     },
     async [Symbol.asyncDispose](): Promise<void> {

@@ -41,7 +41,9 @@ export const doctor: Feature = {
     let last: { readonly atMs: number; readonly health: Promise<HealthSummary> } | undefined;
 
     node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
-    node.addCheck('lazy files', async (options) => lazyFindings(await node.lazyFiles.list(options), await node.lazyFiles.findReaders()));
+    node.addCheck('lazy files', async (options) =>
+      lazyFindings(await node.lazyFiles.list(options), await node.lazyFiles.findReaders()),
+    );
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(showHealth, () => {
       if (!last || clock.now() - last.atMs > MAX_AGE_MS) last = { atMs: clock.now(), health: examine(false) };
