@@ -33,12 +33,15 @@ describeIf(missingForFuse, 'quarry files', () => {
   let requests = 0;
 
   const words = (): string[] => ['files', '--config', join(root, 'quarry.toml')];
+  /** Writes a file as the placer does. */
+  const put = async (path: string, content: string | Buffer): Promise<void> => {
+    await fs.writeFile(`${path}.new`, content);
+    await fs.chown(`${path}.new`, NOVA, NOVA);
+    await fs.rename(`${path}.new`, path);
+  };
   const announce = (timeoutMs = 600_000, which = name): Promise<void> =>
-    fs.writeFile(lazyInfoPath(directory, which), JSON.stringify({ bytes: truth.length, timeoutMs }));
-  const complete = (which = name): Promise<void> =>
-    fs
-      .writeFile(join(directory, 'new'), truth)
-      .then(() => fs.rename(join(directory, 'new'), lazyRawPath(directory, which)));
+    put(lazyInfoPath(directory, which), JSON.stringify({ bytes: truth.length, timeoutMs }));
+  const complete = (which = name): Promise<void> => put(lazyRawPath(directory, which), truth);
   const expectRead = async (handle: fs.FileHandle, offset: number, length: number): Promise<void> => {
     const { buffer, bytesRead } = await handle.read(Buffer.alloc(length), 0, length, offset);
     const isRight = buffer.subarray(0, bytesRead).equals(truth.subarray(offset, offset + length));
@@ -146,7 +149,7 @@ describeIf(missingForFuse, 'quarry files', () => {
 
   test('a complete file that is too short gives an error, and no zeros', async () => {
     await announce();
-    await fs.writeFile(lazyRawPath(directory, name), truth.subarray(0, 100_000));
+    await put(lazyRawPath(directory, name), truth.subarray(0, 100_000));
     await expect(fs.readFile(file)).rejects.toMatchObject({ code: 'EIO' });
   });
 
@@ -168,7 +171,6 @@ describeIf(missingForFuse, 'quarry files', () => {
   test('Nova, libvirt and QEMU can use a file, and cannot change it', async () => {
     await announce();
     await fs.utimes(lazyInfoPath(directory, name), 1, 1);
-    await fs.chown(lazyInfoPath(directory, name), NOVA, NOVA);
     await fs.utimes(file, new Date(), new Date());
     await fs.chown(file, 107, 107).then(() => fs.chmod(file, 0o600));
     const { size, mode, uid, mtimeMs } = await fs.stat(file);
@@ -221,7 +223,7 @@ describeIf(missingForFuse, 'quarry files', () => {
 
   test.for([512, 4096, 65_536])('Nova inspects a file in steps of %i bytes without the daemon', async (step) => {
     await announce();
-    await fs.writeFile(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
+    await put(lazyHeadPath(directory, name), truth.subarray(0, 512 * 1024));
     answer = () => {};
     await using handle = await fs.open(file);
     for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
