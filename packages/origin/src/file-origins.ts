@@ -5,7 +5,7 @@ import { imageRef, isGlanceId } from '@quarry/content';
 import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
-import { foreignFile, openImageFile, rangeOf, readImageFile } from './image-file.ts';
+import { closeImageFile, foreignFile, openImageFile, rangeOf, readImageFile, waitIn } from './image-file.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
@@ -28,11 +28,12 @@ export function createDirectoryOrigin({ clock }: { readonly clock: Clock }, opti
   const { directory } = options;
 
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
-    const { handle, ...file } = await openImageFile(directory, fileNameOf(ref, directory), call);
-    await handle.close();
+    const file = await openImageFile(directory, fileNameOf(ref, directory), call);
+    await closeImageFile(file, call);
     const extension = extname(ref).slice(1).toLowerCase();
     const format = FORMATS.has(extension) ? extension : undefined;
-    return { ref, name: ref, ...file, hash: undefined, format };
+    const { imageBytes, version, writtenAtMs } = file;
+    return { ref, name: ref, imageBytes, version, writtenAtMs, hash: undefined, format };
   };
 
   return createFileOrigin(clock, options, { kind: 'directory', fileNameOf, describe });
@@ -72,7 +73,7 @@ export function createGlanceStoreOrigin(
       return record;
     });
     if (!('handle' in file)) return file;
-    await file.handle.close();
+    await closeImageFile(file, call);
     const { imageBytes, version, writtenAtMs } = file;
     if (!record) return { ref, name: ref, imageBytes, hash: undefined, format: undefined, version, writtenAtMs };
     if (imageBytes !== record.imageBytes) throw sizeError(record, imageBytes, directory);
@@ -142,7 +143,7 @@ function createFileOrigin(
       return scope.stream(signal, async function* read(call) {
         const file = await openImageFile(directory, fileNameOf(image.ref, directory), call);
         if (file.version !== foreignFile(directory, image).state) {
-          await file.handle.close();
+          await closeImageFile(file, call);
           throw changedError(image);
         }
         yield* readImageFile(file, image, range, call, pool);
@@ -151,11 +152,11 @@ function createFileOrigin(
     canRange: () => true,
     holesOf: (image, { signal } = {}) =>
       scope.run(signal, async (call) => {
-        const { handle } = await openImageFile(directory, fileNameOf(image.ref, directory), call);
+        const file = await openImageFile(directory, fileNameOf(image.ref, directory), call);
         try {
-          return await findHoles(handle, call);
+          return await findHoles(file.handle, call);
         } finally {
-          await handle.close();
+          await closeImageFile(file, call);
         }
       }),
     fileOf: (image) => foreignFile(directory, image),
@@ -208,7 +209,7 @@ function isFatal(error: unknown): boolean {
 async function entriesOf(directory: string, call: Call): Promise<Dirent[]> {
   let entries: Dirent[];
   try {
-    entries = await call.wait(readdir(directory, { withFileTypes: true }), `listing ${directory}`);
+    entries = await waitIn(directory, () => readdir(directory, { withFileTypes: true }), `listing ${directory}`, call);
   } catch (cause) {
     if (call.signal.aborted || cause instanceof OriginError) throw cause;
     const message = `cannot list the directory ${directory}. Check that it is mounted and that the user of Quarry may read it`;

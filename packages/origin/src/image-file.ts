@@ -2,7 +2,7 @@ import { constants } from 'node:fs';
 import { open, realpath, type FileHandle } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import type { ByteRange, ForeignFile, OriginImage } from '@quarry/content';
-import { allocateBlock, errorCode, fileState, type BufferPool } from '@quarry/runtime';
+import { allocateBlock, errorCode, fileState, inForeignDirectory, type BufferPool } from '@quarry/runtime';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError } from './options.ts';
 
@@ -14,8 +14,28 @@ export interface ImageFileState {
   readonly writtenAtMs: number;
 }
 
-export interface ImageFile extends ImageFileState {
+interface OpenFile {
+  readonly directory: string;
   readonly handle: FileHandle;
+}
+
+export interface ImageFile extends ImageFileState, OpenFile {}
+
+/** Like `call.wait`, for a system call in `directory`. It does not start after the caller has given up. */
+export async function waitIn<T>(directory: string, work: () => Promise<T>, what: string, call: Call): Promise<T> {
+  const givenUp = new AbortController();
+  try {
+    return await call.wait(inForeignDirectory(directory, work, givenUp), what);
+  } catch (error) {
+    givenUp.abort(error);
+    throw error;
+  }
+}
+
+/** Never rejects. If the file system hangs, the file is closed later. */
+export async function closeImageFile({ directory, handle }: OpenFile, call: Call): Promise<void> {
+  const closed = inForeignDirectory(directory, () => handle.close());
+  await call.wait(closed, directory).catch(() => {}); // the file was only read
 }
 
 /** Returns the file of an image that was described from a file. The version of the image ends with that of the file. */
@@ -35,16 +55,16 @@ export async function openImageFile(directory: string, name: string, call: Call)
   const what = join(directory, name);
   let root: string;
   try {
-    root = await call.wait(realpath(directory), what);
+    root = await waitIn(directory, () => realpath(directory), what, call);
   } catch (cause) {
     if (errorCode(cause) !== 'ENOENT') throw fileError(cause, directory, { directory });
     // The whole directory is missing, not only the image. The file system may be mounted later.
     const message = `the directory ${directory} does not exist. Check that it is mounted`;
     throw new OriginError('ORIGIN_UNAVAILABLE', message, { details: { directory }, cause, canRetry: true });
   }
-  let handle: FileHandle | undefined;
+  let opening: Promise<FileHandle> | undefined;
   try {
-    const path = await call.wait(realpath(join(root, name)), what);
+    const path = await waitIn(directory, () => realpath(join(root, name)), what, call);
     if (dirname(path) !== root) {
       throw new OriginError(
         'ORIGIN_NOT_FOUND',
@@ -53,15 +73,11 @@ export async function openImageFile(directory: string, name: string, call: Call)
       );
     }
     // Without O_NONBLOCK, opening a FIFO would wait for a writer.
-    const opening = open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
-    handle = await call.wait(opening, what).catch((error: unknown) => {
-      opening.then((late) => late.close()).catch(() => {}); // the caller has given up
-      throw error;
-    });
-    const state = await stateOf(handle, what, call);
-    return { handle, ...state };
+    const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
+    const file = { directory, handle: await waitIn(directory, () => (opening = open(path, flags)), what, call) };
+    return { ...file, ...(await stateOf(file, what, call)) };
   } catch (cause) {
-    await handle?.close();
+    opening?.then((handle) => closeImageFile({ directory, handle }, call)).catch(() => {}); // it was never open
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
   }
 }
@@ -71,24 +87,25 @@ export async function openImageFile(directory: string, name: string, call: Call)
  * @throws OriginError ORIGIN_CHANGED, ORIGIN_TRUNCATED, ORIGIN_STALLED, ORIGIN_UNAVAILABLE
  */
 export async function* readImageFile(
-  { handle, imageBytes, version }: ImageFile,
+  file: ImageFile,
   image: OriginImage,
   { offset, length }: CheckedRange,
   call: Call,
   pool?: BufferPool,
 ): AsyncGenerator<Uint8Array, void, undefined> {
+  const { directory, handle, imageBytes, version } = file;
   const what = `reading image ${image.ref}`;
   const details = { ref: image.ref, imageBytes };
   const end = offset + length;
-  let pending: Promise<unknown> | undefined;
+  let isReading = false;
   try {
     for (let at = offset; at < end; ) {
       call.signal.throwIfAborted();
       const buffer = pool?.take() ?? allocateBlock(Math.min(originDefaults.fileBufferBytes, end - at));
-      const reading = handle.read(buffer, 0, Math.min(buffer.length, end - at), at);
-      pending = reading;
-      const { bytesRead } = await call.wait(reading, what);
-      pending = undefined;
+      const read = () => handle.read(buffer, 0, Math.min(buffer.length, end - at), at);
+      isReading = true;
+      const { bytesRead } = await waitIn(directory, read, what, call);
+      isReading = false;
       if (bytesRead === 0) {
         throw new OriginError(
           'ORIGIN_TRUNCATED',
@@ -102,7 +119,7 @@ export async function* readImageFile(
       yield bytesRead === buffer.length ? buffer : buffer.subarray(0, bytesRead);
     }
     // If the file has changed during the read, the data may be a mixture of both versions.
-    if ((await stateOf(handle, what, call)).version !== version) {
+    if ((await stateOf(file, what, call)).version !== version) {
       throw new OriginError('ORIGIN_CHANGED', `${what}: another program wrote to the file while Quarry read it`, {
         details,
       });
@@ -110,15 +127,14 @@ export async function* readImageFile(
   } catch (cause) {
     throw call.signal.aborted ? call.signal.reason : fileError(cause, what, details);
   } finally {
-    const closed = handle.close();
+    const closed = closeImageFile(file, call);
     // A read that hangs in the kernel also blocks the close, so nothing waits for it.
-    if (pending) closed.catch(() => {});
-    else await closed;
+    if (!isReading) await closed;
   }
 }
 
-async function stateOf(handle: FileHandle, what: string, call: Call): Promise<ImageFileState> {
-  const stat = await call.wait(handle.stat({ bigint: true }), what);
+async function stateOf({ directory, handle }: OpenFile, what: string, call: Call): Promise<ImageFileState> {
+  const stat = await waitIn(directory, () => handle.stat({ bigint: true }), what, call);
   if (!stat.isFile()) throw new OriginError('ORIGIN_NOT_FOUND', `${what} is not a regular file`);
   return { imageBytes: Number(stat.size), version: fileState(stat), writtenAtMs: Number(stat.mtimeMs) };
 }

@@ -20,6 +20,7 @@ export {
   syncDirectory,
 } from './files.ts';
 export type { FileHole } from './files.ts';
+export { inForeignDirectory } from './foreign-directory.ts';
 export { trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { withShortStrings } from './short-strings.ts';

@@ -45,7 +45,7 @@ export function finishedState(state: string, packCount: number): string {
   return `${FINISHED}${packCount}:${state}`;
 }
 
-export function isFinished(source: PackSource | undefined): boolean {
+export function isFinished(source: ForeignFile | undefined): boolean {
   return source?.state.startsWith(FINISHED) === true;
 }
 

@@ -1,11 +1,12 @@
 import { constants, fstat } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import type { ForeignFile } from '@quarry/content';
-import { errorCode, fileState } from '@quarry/runtime';
+import { errorCode, fileState, inForeignDirectory } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { readFully } from './handle-pool.ts';
-import { isUnchanged } from './pack-source.ts';
+import { isFinished, isUnchanged } from './pack-source.ts';
 
 /** Reads packs in files that other programs can change, replace or delete. */
 export interface SourceFiles {
@@ -22,6 +23,7 @@ export interface SourceFiles {
 }
 
 interface OpenFile {
+  readonly source: ForeignFile;
   readonly opening: Promise<FileHandle | undefined>;
   users: number;
   /** Whether to close the file after its last use. */
@@ -34,13 +36,14 @@ const UNAVAILABLE = new Set(['ENOENT', 'ENOTDIR', 'ESTALE', 'EACCES', 'EPERM']);
 
 export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceFiles {
   const openFiles = new Map<string, OpenFile>();
-  const closing = new Set<Promise<void>>();
+  /** The running closes, each with its path. */
+  const closing = new Map<Promise<void>, string>();
 
   const closeUnused = (file: OpenFile): void => {
     if (!file.isOld || file.users > 0) return;
     // The file was only read, and its users got the error of opening it.
-    const closed = file.opening.then((handle) => handle?.close()).catch(() => {});
-    closing.add(closed);
+    const closed = file.opening.then((handle) => handle && callOn(file.source, () => handle.close())).catch(() => {});
+    closing.set(closed, file.source.path);
     void closed.then(() => closing.delete(closed));
   };
   const retire = (path: string, file: OpenFile): void => {
@@ -49,10 +52,11 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
     file.isOld = true;
     closeUnused(file);
   };
-  const find = (path: string): OpenFile => {
+  const find = (source: ForeignFile): OpenFile => {
+    const { path } = source;
     const known = openFiles.get(path);
     if (known) return known;
-    const file: OpenFile = { opening: openSource(path), users: 0, isOld: false };
+    const file: OpenFile = { source, opening: callOn(source, () => openSource(path)), users: 0, isOld: false };
     openFiles.set(path, file);
     clock.after(KEEP_OPEN_MS, () => retire(path, file));
     return file;
@@ -62,12 +66,13 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
    * name another file now.
    */
   const using = async <T>(
-    path: string,
+    source: ForeignFile,
     work: (handle: FileHandle) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
+    const { path } = source;
     for (;;) {
       const wasOpen = openFiles.has(path);
-      const file = find(path);
+      const file = find(source);
       file.users += 1;
       try {
         const handle = await file.opening;
@@ -86,24 +91,29 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
   };
   return {
     use: (file, work) =>
-      using(file.path, async (handle) => ((await isSame(handle, file)) ? await work(handle) : undefined)),
+      using(file, async (handle) => ((await callOn(file, () => isSame(handle, file))) ? await work(handle) : undefined)),
     async read(file, position, into) {
-      const bytesRead = await using(file.path, async (handle) => {
-        const bytes = await readFully(handle, into, position);
-        return (await isSame(handle, file)) ? bytes : undefined;
+      const bytesRead = await using(file, async (handle) => {
+        const bytes = await callOn(file, () => readFully(handle, into, position));
+        return (await callOn(file, () => isSame(handle, file))) ? bytes : undefined;
       });
       return bytesRead ?? 0;
     },
     async forget(path) {
       const file = openFiles.get(path);
       if (file) retire(path, file);
-      await Promise.all(closing);
+      await Promise.all(closing.keys().filter((closed) => closing.get(closed) === path));
     },
     async close() {
       for (const [path, file] of openFiles) retire(path, file);
-      await Promise.all(closing);
+      await Promise.all(closing.keys());
     },
   };
+}
+
+/** A finished image file is on a disk of this host. A file of the origin can be on a share that hangs. */
+function callOn<T>(source: ForeignFile, work: () => Promise<T>): Promise<T> {
+  return isFinished(source) ? work() : inForeignDirectory(dirname(source.path), work);
 }
 
 async function openSource(path: string): Promise<FileHandle | undefined> {

@@ -3,6 +3,8 @@
  * same in every directory, mount and container, and need no configuration file of OpenStack.
  */
 import { realpath } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { inForeignDirectory } from '@quarry/runtime';
 import { DaemonError } from './daemon-error.ts';
 
 const UUID = '[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}';
@@ -29,7 +31,7 @@ export function recogniseOpenStackFile(path: string): string | undefined {
  */
 export async function refuseOpenStackFile(name: string, path: string | undefined): Promise<void> {
   // A path that cannot be resolved cannot be read either. Reading it reports the error.
-  const target = path === undefined ? name : await realpath(path).catch(() => path);
+  const target = path === undefined ? name : await inForeignDirectory(dirname(path), () => realpath(path)).catch(() => path);
   for (const file of [target, name]) {
     const what = recogniseOpenStackFile(file);
     if (what === undefined) continue;

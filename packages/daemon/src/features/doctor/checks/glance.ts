@@ -1,7 +1,7 @@
 import { access, constants, readdir, readFile } from 'node:fs/promises';
 import { json } from 'node:stream/consumers';
 import type { Finding } from '@quarry/summaries';
-import { requestOverHttp, errorCode, formatRate, messageOf, type Abortable } from '@quarry/runtime';
+import { requestOverHttp, errorCode, formatRate, inForeignDirectory, isTimeout, messageOf, unlessAborted, within, type Abortable } from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
@@ -138,18 +138,31 @@ async function query(
   return { status: answer.status, date: [answer.headers.date].flat()[0] };
 }
 
+/** Shorter than the time for which `quarry status` waits for all checks. */
+const DIRECTORY_TIMEOUT_MS = 2000;
+
 /** Checks origins that are directories. The check `glance` covers Glance and web servers. */
-export async function checkOrigin({ config }: ExaminedHost): Promise<readonly Finding[]> {
-  const { ok, error } = findingsOf('origin');
+export async function checkOrigin({ config, clock }: ExaminedHost): Promise<readonly Finding[]> {
+  const { ok, warning, error } = findingsOf('origin');
   const { kind, path } = config.origin;
   if (kind === 'none') return [ok('this host has no origin of its own. It downloads images that other hosts have')];
   if (kind !== 'directory' && kind !== 'glance-store') return [];
-  try {
+  const readNames = async (): Promise<readonly string[]> => {
     const names = await readdir(path);
     const [first] = names;
     if (first !== undefined) await access(`${path}/${first}`, constants.R_OK);
+    return names;
+  };
+  try {
+    const names = await within(clock, DIRECTORY_TIMEOUT_MS, undefined, (abortOptions) =>
+      unlessAborted(inForeignDirectory(path, readNames, abortOptions), abortOptions),
+    );
     return [ok(`the image directory ${path} is readable (${names.length} entries)`)];
   } catch (cause) {
+    if (isTimeout(cause)) {
+      const message = `the image directory ${path} does not answer, so this host sends only what it has stored`;
+      return [warning(message, 'Check its file server or its disk.')];
+    }
     const code = errorCode(cause) ?? String(cause);
     const advice =
       code === 'ENOENT'

@@ -1,0 +1,45 @@
+import { execFileSync } from 'node:child_process';
+import { closeSync, openSync } from 'node:fs';
+import type * as Files from 'node:fs/promises';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { imageRef } from '@quarry/content';
+import { systemClock } from '@quarry/runtime';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { createDirectoryOrigin } from '../src/index.ts';
+import { makeScratchDirectory } from './support/scratch.ts';
+
+// A call on the share first opens a FIFO. That keeps a thread in the kernel, as a silent file server does.
+vi.mock('node:fs/promises', async (original) => {
+  const files = await original<typeof Files>();
+  const hanging =
+    (call: (path: string, options: never) => Promise<unknown>) => async (path: string, options: never) => {
+      if (path.endsWith('/share')) await (await files.open(`${path}.fifo`)).close();
+      return await call(path, options);
+    };
+  return { ...files, readdir: hanging(files.readdir), realpath: hanging(files.realpath) };
+});
+
+test('a directory that hangs stops no work on other files, and is read again when it answers', async () => {
+  const scratch = await makeScratchDirectory();
+  onTestFinished(() => scratch.remove());
+  const share = join(scratch.path, 'share');
+  await mkdir(share);
+  await writeFile(join(share, 'a.raw'), 'a');
+  execFileSync('mkfifo', [`${share}.fifo`]);
+  onTestFinished(() => closeSync(openSync(`${share}.fifo`, 'r+')));
+  const originOf = (directory: string, idleTimeoutMs = 60_000) =>
+    createDirectoryOrigin({ clock: systemClock }, { directory, idleTimeoutMs });
+
+  const hung = originOf(share, 1);
+  for (let i = 0; i < 8; i += 1) {
+    await expect(Array.fromAsync(hung.list())).rejects.toMatchObject({ code: 'ORIGIN_STALLED' });
+    await expect(hung.describe(imageRef('a.raw'))).rejects.toMatchObject({ code: 'ORIGIN_STALLED' });
+  }
+  await writeFile(join(scratch.path, 'b.raw'), 'b');
+  expect(await originOf(scratch.path).describe(imageRef('b.raw'))).toMatchObject({ imageBytes: 1 });
+
+  const writer = openSync(`${share}.fifo`, 'r+');
+  onTestFinished(() => closeSync(writer));
+  expect(await Array.fromAsync(originOf(share).list())).toMatchObject([{ name: 'a.raw' }]);
+});
