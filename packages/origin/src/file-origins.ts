@@ -6,6 +6,7 @@ import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@q
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
 import { closeImageFile, foreignFile, openImageFile, rangeOf, readImageFile, waitIn } from './image-file.ts';
+import { isListed } from './is-listed.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
@@ -15,9 +16,6 @@ export interface DirectoryOriginOptions {
   readonly idleTimeoutMs?: number;
 }
 
-/** Names of files that are often next to images, such as checksums. */
-const NO_IMAGE =
-  /(^|[.])(readme|(md5|sha\d+)(sums?)?|txt|md|log|json|ya?ml|toml|conf|xml|html?|pdf|sh|py|manifest|asc|sig|gpg|torrent)$/i;
 const FORMATS = new Set(['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx', 'iso']);
 
 /**
@@ -182,7 +180,7 @@ async function* listFiles(
       onSkipped?.({ name, reason: 'this is a directory. To seed its images, add it to the command as well' });
       continue;
     }
-    if (NO_IMAGE.test(name)) {
+    if (!isListed(name)) {
       onSkipped?.({ name, reason: 'this is not a disk image. To seed it anyway, name the file in the command' });
       continue;
     }

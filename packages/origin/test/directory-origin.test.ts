@@ -76,11 +76,15 @@ describe('a directory of images', () => {
     }
   });
 
-  test('does not offer files that often lie beside images', async () => {
-    for (const name of ['a.qcow2', 'a.qcow2.sha256', 'SHA256SUMS', 'notes.txt']) await writeFile(at(name), name);
+  test('offers images with their checksums and signatures, but no documents, settings or keys', async () => {
+    const images = ['a.qcow2', 'gentoo-openrc.img', 'vmlinuz', 'turnkey'];
+    const checksums = ['a.qcow2.sha256', 'a.qcow2.asc', 'SHA256SUMS', 'SHA256SUMS.gpg', 'md5sum.txt', 'f-CHECKSUM'];
+    const keys = ['cluster.key', 'tls.pem', 'private.asc', 'secring.gpg', 'id_ed25519'];
+    const others = [...keys, 'notes.txt', 'openrc', 'openrc.bak', 'admin-openrc', 'admin-openrc.sh~', 'clouds.yaml'];
+    for (const name of [...images, ...checksums, ...others]) await writeFile(at(name), name);
     const skipped: string[] = [];
-    expect(await names(({ name }) => skipped.push(name))).toEqual(['a.qcow2']);
-    expect(skipped).toEqual(['SHA256SUMS', 'a.qcow2.sha256', 'notes.txt']);
+    expect(await names(({ name }) => skipped.push(name))).toEqual([...images, ...checksums].toSorted());
+    expect(skipped).toEqual(others.toSorted());
     expect((await origin.describe(imageRef('notes.txt'))).imageBytes).toBe(9);
   });
 
