@@ -19,8 +19,8 @@ interface ContentVersionsDeps {
   readonly catalog: Pick<ImageCatalog, 'findManifest'>;
 }
 
-/** More than the images that fit into the list of a seeder. */
-const MAX_REMEMBERED = 8192;
+/** Maximum number of cached versions. Others are calculated again. */
+const MAX_REMEMBERED = 65_536;
 
 export function createContentVersions(deps: ContentVersionsDeps): VersionOf {
   const versions = new Map<ManifestId, string>();

@@ -5,15 +5,17 @@ import { join } from 'node:path';
 import { asImage, imageRef, isGlanceId, publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Abortable, AbortOptions } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import { pageOf, readPages } from '../cluster/report-pages.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
+import type { PublicEntry } from './public-list.ts';
 
 /** Names and tags of images. They come from lists of images and from answers of Glance, and survive a restart. */
 export interface ImageLabels {
@@ -93,6 +95,7 @@ export interface ImageNames {
   learn(abortOptions: AbortOptions): Promise<void>;
   /**
    * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.
+   * A name that has a URL means the same image as that URL.
    * Returns `text` if no image fits, because Glance may know more. `isLocal`: looks only at images of this node.
    * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit, or if only images of users have the name.
    */
@@ -115,8 +118,6 @@ export function matchImages<Image extends Pick<NamedImage, 'image' | 'name'>>(
   return ways.find((found) => found.length > 0) ?? [];
 }
 
-/** Maximum number of names in one answer. A name has at most 255 characters. */
-const MAX_NAMES = 2000;
 /** Maximum age of what the seeders answered. */
 const MAX_AGE_MS = 10_000;
 
@@ -125,6 +126,7 @@ export function createImageNames(deps: {
   readonly labels: ImageLabels;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport' | 'findRecords' | 'listRecords'>;
   readonly memberReports: MemberReports;
+  readonly findPublic: (name: string, abortOptions: Abortable) => Promise<readonly Pick<PublicEntry, 'record'>[]>;
   readonly trustsPeer: (peer: string) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -132,11 +134,13 @@ export function createImageNames(deps: {
   const { catalog, labels, swarm, clock, logger } = deps;
   let learnedAtMs = -Infinity;
 
-  const publicNames = async (): Promise<readonly SentName[]> => {
+  const publicNames = async (query: unknown): Promise<unknown> => {
     const refs = new Set<string>();
     for await (const { ref, domain } of catalog.listRecords()) if (domain === publicDomain) refs.add(ref);
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
-    return named.slice(0, MAX_NAMES).map(([ref, name, , isOfUser = false]) => [imageRef(ref), name, isOfUser]);
+    // The names of operators come first, so that users cannot delay them.
+    const entries = new Map(named.map(([ref, name, , isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]));
+    return pageOf(entries, query);
   };
   deps.memberReports.provide('names', publicNames, { isForAll: true });
 
@@ -148,11 +152,19 @@ export function createImageNames(deps: {
       seeders,
       { clock, signal },
       async ({ peer }, abortOptions) => {
-        const answer = await swarm.requestReport(peer, 'names', {}, abortOptions);
-        for (const [ref, name, isOfUser] of namesIn(answer)) labels.note(ref, { ...labels.of(ref), name, isOfUser });
+        const pages = readPages(namesPage, (query) => swarm.requestReport(peer, 'names', query, abortOptions));
+        for await (const { images } of pages)
+          for (const [ref, name, isOfUser] of namesIn(images)) labels.note(ref, { ...labels.of(ref), name, isOfUser });
       },
       ({ peer }, error) => logger.debug('a seeder did not send names of images', { peer, code: errorCode(error) }),
     );
+  };
+
+  /** Labels can be old, and include hidden images. They decide only if the public list has no single answer. */
+  const findByUrl = async (text: string, signal = new AbortController().signal): Promise<string | undefined> => {
+    const found = await deps.findPublic(text, { signal }).catch(() => []); // no seeder answers
+    signal.throwIfAborted();
+    return found.length === 1 ? found[0]?.record.ref : undefined;
   };
 
   return {
@@ -166,6 +178,8 @@ export function createImageNames(deps: {
         if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
         await learn({ signal });
         records.push(...(await swarm.listRecords({ signal })));
+        const byUrl = records.some((record) => isGlanceId(record.ref)) && (await findByUrl(text, signal));
+        if (byUrl) return byUrl;
       }
       const sizes = new Map(records.map(({ ref: image, imageBytes }) => [image, imageBytes]));
       const images = [...sizes].map(([image, imageBytes]) => ({ image, name: labels.of(image).name, imageBytes }));
@@ -221,11 +235,12 @@ function ambiguous(text: string, images: readonly NamedImage[], what = `${images
 
 type SentName = readonly [image: ImageRef, name: string, isOfUser: boolean];
 
-/** Parses an answer and skips invalid entries. */
-function namesIn(answer: unknown): readonly SentName[] {
-  if (!Array.isArray(answer)) return [];
+const namesPage = v.object({ images: v.array(v.unknown()), next: v.optional(v.string()) });
+
+/** Parses a page and skips invalid entries. */
+function namesIn(entries: readonly unknown[]): readonly SentName[] {
   const schema = v.tuple([v.pipe(v.string(), v.check(isGlanceId)), v.string(), v.unknown()]);
-  const names = answer.slice(0, MAX_NAMES).filter((entry) => v.is(schema, entry));
+  const names = entries.filter((entry) => v.is(schema, entry));
   return names.map(([ref, name, isOfUser]) => [imageRef(ref), name, isOfUser === true]);
 }
 

@@ -6,13 +6,15 @@
 import { decodeImageRecord, encodeImageRecord, isGlanceId, isGuestView, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, OriginImage, Signer } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { errorCode, normalName, unlessAborted, within } from '@quarry/runtime';
+import { errorCode, messageOf, normalName, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { SeededImages } from '@quarry/seeder/signing';
 import * as v from 'valibot';
 import type { MemberReports } from '../cluster/member-reports.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import { isLaterPage, pageOf, readPages } from '../cluster/report-pages.ts';
 import { DaemonError } from '../common/daemon-error.ts';
+import type { Warnings } from '../common/warnings.ts';
 import type { VersionOf } from './content-versions.ts';
 import { createVersionDates } from './version-dates.ts';
 
@@ -38,6 +40,7 @@ export interface PublicListDeps {
   readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport'>;
   readonly memberReports: Pick<MemberReports, 'provide'>;
   readonly trustsPeer: (peer: string) => boolean;
+  readonly warnings: Pick<Warnings, 'set'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -49,16 +52,22 @@ const ANSWER_MS = 10_000;
 const KEEP_FILES_MS = 3_600_000;
 /** A host that has just started waits this long for its first seeder. */
 const CONNECT_MS = 5000;
-/** Maximum size of the entries of one list. An answer to a peer has at most 1 MiB. */
-const MAX_LIST_BYTES = 1_000_000;
+const WARNING_TOPIC = 'public-images';
+/** Only a request makes a new list, so the warning about a failed list must end by itself. */
+const WARNING_MS = 600_000;
 /** A name has at most 255 characters, and more when it is decomposed. */
 const MAX_NAME_LENGTH = 1024;
 
 /** A name, a record in base64, and a version. */
 const sentEntry = v.tuple([v.string(), v.string(), v.pipe(v.string(), v.regex(/^[0-9a-f]{64}$/))]);
 /** `isComplete` is false while the seeder still reads its files. */
-const sentList = v.object({ images: v.array(sentEntry), isComplete: v.boolean() });
-type SentList = v.InferOutput<typeof sentList>;
+const sentPage = v.object({ images: v.array(sentEntry), isComplete: v.boolean(), next: v.optional(v.string()) });
+
+interface OwnList {
+  /** By id. */
+  readonly images: ReadonlyMap<string, v.InferOutput<typeof sentEntry>>;
+  readonly isComplete: boolean;
+}
 
 /**
  * Returns a function that finds the public image with an id, or else those with a name. It rejects with
@@ -68,8 +77,8 @@ export function createPublicList(
   deps: PublicListDeps,
 ): (name: string, abortOptions: Abortable) => Promise<PublicEntry[]> {
   const { self, swarm, clock, logger } = deps;
-  const ownList = self.role === 'seeder' ? cached(clock, (abortOptions) => listOwn(deps, abortOptions)) : undefined;
-  if (ownList) deps.memberReports.provide('public', (_, abortOptions) => ownList(abortOptions), { isForAll: true });
+  const ownList = self.role === 'seeder' ? createOwnPages(deps) : undefined;
+  if (ownList) deps.memberReports.provide('public', ownList, { isForAll: true });
   const findSeeders = (): string[] => [
     ...(ownList ? [self.peer] : []),
     ...swarm.members().flatMap(({ peer }) => (deps.trustsPeer(peer) ? peer : [])),
@@ -84,15 +93,15 @@ export function createPublicList(
     const listed: ListedEntry[] = [];
     const ask = async (seeder: string): Promise<void> => {
       const member = swarm.members().find(({ peer }) => peer === seeder);
-      const sent = await (member
-        ? swarm.requestReport(member.peer, 'public', {}, abortOptions)
-        : ownList?.(abortOptions));
-      const { images, isComplete } = v.parse(sentList, sent);
-      for (const [name, encoded, version] of images) {
+      const request = (query: object) =>
+        member ? swarm.requestReport(member.peer, 'public', query, abortOptions) : ownList?.(query, abortOptions);
+      // A part of the list could hide that two images have the same name.
+      const pages = await Array.fromAsync(readPages(sentPage, request));
+      for (const [name, encoded, version] of pages.flatMap(({ images }) => images)) {
         const record = decodeImageRecord(Buffer.from(encoded, 'base64'));
         listed.push({ name: normalName(name), record, version, seeder, listedMs: clock.now() });
       }
-      if (isComplete) complete.add(seeder);
+      if (pages.every(({ isComplete }) => isComplete)) complete.add(seeder);
     };
     const missed = (error: unknown): void => logger.debug('a seeder sent no public images', { code: errorCode(error) });
     await Promise.all(findSeeders().map((seeder) => ask(seeder).catch(missed)));
@@ -107,7 +116,7 @@ export function createPublicList(
     const isComplete = await refresh(abortOptions);
     const found = selectPublic(name, entries);
     if (found.length > 0 || isComplete) return found;
-    const message = 'no seeder has listed the public images. Try again later, or run "quarry doctor" on the seeder';
+    const message = 'no seeder has listed the public images. Try again later, or run "quarry status" on the seeder';
     throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', message, { canRetry: true });
   };
 }
@@ -121,8 +130,28 @@ function selectPublic(text: string, entries: readonly PublicEntry[]): PublicEntr
   return [...new Map(oldestFirst.map((entry) => [entry.record.ref, entry])).values()];
 }
 
+/** Answers the report `public`. Only a request for the first page asks Glance. */
+function createOwnPages(deps: PublicListDeps): (query: unknown, abortOptions: Abortable) => Promise<unknown> {
+  let latest: OwnList | undefined;
+  const list = cached(deps.clock, async (abortOptions) => {
+    try {
+      latest = await listOwn(deps, abortOptions);
+      deps.warnings.set(WARNING_TOPIC, undefined);
+      return latest;
+    } catch (error) {
+      const message = `cannot list the public images, so their URLs fail: ${messageOf(error)}. Check Glance`;
+      deps.warnings.set(WARNING_TOPIC, message, { forMs: WARNING_MS });
+      throw error;
+    }
+  });
+  return async (query, abortOptions) => {
+    const { images, isComplete } = latest && isLaterPage(query) ? latest : await list(abortOptions);
+    return { ...pageOf(images, query), isComplete };
+  };
+}
+
 /** The images of this seeder that are public and active in Glance now. Without Glance: the files that it seeds. */
-async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<SentList> {
+async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<OwnList> {
   const { glance, seededImages, catalog, signer } = deps;
   const isComplete = glance !== undefined || seededImages.isComplete;
   const offered: readonly (Partial<OriginImage> & { readonly ref: ImageRef })[] = glance
@@ -130,28 +159,22 @@ async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<S
     : [...new Set(Array.from(seededImages.references, ({ ref }) => ref))].map((ref) => ({ ref }));
   const listed: Record<'ref' | 'name' | 'record' | 'version', string>[] = [];
   const missingNames = new Set<string>();
-  let bytes = 0;
   for (const { ref, name = ref, hash, imageBytes } of offered) {
-    const records = bytes > MAX_LIST_BYTES ? [] : await catalog.findRecords(ref, abortOptions);
+    const records = await catalog.findRecords(ref, abortOptions);
     const own = records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
     const isCurrent = !glance || (own?.imageBytes === imageBytes && own?.hash?.value === hash?.value);
     const isUsable = own?.domain === publicDomain && isCurrent && !isGuestView(ref);
     const version = isUsable && (await deps.versionOf(own, abortOptions));
     const entry = isUsable &&
       version && { ref, name, version, record: Buffer.from(encodeImageRecord(own)).toString('base64') };
-    if (entry) bytes += Buffer.byteLength(JSON.stringify(entry));
-    if (entry && bytes <= MAX_LIST_BYTES) listed.push(entry);
+    if (entry) listed.push(entry);
     else missingNames.add(normalName(name));
   }
   // The owner of a public image can rename it. It must not take the name of an image that the seeder has not read.
-  return {
-    images: listed.map(({ ref, name, record, version }) => [
-      missingNames.has(normalName(name)) ? ref : name,
-      record,
-      version,
-    ]),
-    isComplete: isComplete && bytes <= MAX_LIST_BYTES,
-  };
+  const images: OwnList['images'] = new Map(
+    listed.map(({ ref, name, record, version }) => [ref, [missingNames.has(normalName(name)) ? ref : name, record, version]]),
+  );
+  return { images, isComplete };
 }
 
 /** Runs `read` once for all callers, and repeats its result or error for `FRESH_MS`. No caller can abort it. */

@@ -18,8 +18,8 @@ interface VersionDate {
   readonly notBeforeMs: number;
 }
 
-/** More than the images that fit into the list of a seeder. */
-const MAX_REMEMBERED = 8192;
+/** Maximum number of remembered dates. Other images have the date of their record. */
+const MAX_REMEMBERED = 65_536;
 const SECOND_MS = 1000;
 
 /** Returns a function that gets the entries of all seeders, and adds to each the date of its image (Unix ms). */

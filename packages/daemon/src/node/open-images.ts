@@ -73,6 +73,7 @@ export async function openImages(
   const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
+  const findPublic = createPublicList({ ...deps, glance, seededImages, versionOf: createContentVersions(deps) });
 
   swarm.handle({
     mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
@@ -91,7 +92,7 @@ export async function openImages(
     origin,
     originReads,
     seededImages,
-    findPublic: createPublicList({ ...deps, glance, seededImages, versionOf: createContentVersions(deps) }),
+    findPublic,
     glance,
     skipped,
     ...reading,
@@ -105,7 +106,7 @@ export async function openImages(
     seeding: seeder?.seeding,
     viewMaker: seeder?.viewMaker,
     demand,
-    names: createImageNames({ ...deps, labels }),
+    names: createImageNames({ ...deps, labels, findPublic }),
     /** Called when an image is requested on this host. */
     noteRequested: (ref: ImageRef): void => {
       images.noteRequested(ref);

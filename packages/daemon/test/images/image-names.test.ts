@@ -24,7 +24,7 @@ interface Host {
 }
 
 /** A host with these images, by id. It asks `seeder` for what it does not know. */
-async function host(images: Readonly<Record<string, string>>, seeder?: Host): Promise<Host> {
+async function host(images: Readonly<Record<string, string>>, seeder?: Host, urls: Readonly<Record<string, string>> = {}): Promise<Host> {
   const clock = createVirtualClock();
   const catalog = createMemoryImageCatalog();
   const labels = createImageLabels();
@@ -41,6 +41,7 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
     memberReports,
     clock,
     logger: silentLogger,
+    findPublic: async (name) => (urls[name] ? [{ record: sampleRecord({ ref: urls[name] }) }] : []),
     trustsPeer: (peer) => peer === SEEDER,
     swarm: {
       members: () => (seeder ? [memberOf(SEEDER, '', 'seeder')] : []),
@@ -113,4 +114,17 @@ test('an id wins over a name, and a name over the first characters of an id', ()
   ];
   const found = (text: string): readonly string[] => matchImages(text, images).map(({ image }) => image);
   expect([found('a'), found('abd'), found('ab'), found('q')]).toEqual([['a'], ['abc'], ['abc', 'abde'], []]);
+});
+
+test('a node learns all names, also if they need several answers', async () => {
+  const images = Array.from({ length: 2100 }, (_, i) => [crypto.randomUUID(), `${i}`.padEnd(255, '検')] as const);
+  const node = await host({}, await host(Object.fromEntries(images)));
+  await node.names.learn({});
+  expect(node.labels.all()).toHaveLength(images.length);
+});
+
+test('a name means the image of its URL, also after another image was hidden or renamed', async () => {
+  const seeder = await host({ [DEBIAN]: 'debian', [OTHER_DEBIAN]: 'debian', [UBUNTU]: 'latest' });
+  const { names } = await host({}, seeder, { debian: OTHER_DEBIAN, latest: DEBIAN });
+  expect([await names.find('debian', {}), await names.find('latest', {})]).toEqual([OTHER_DEBIAN, DEBIAN]);
 });

@@ -1,0 +1,43 @@
+/**
+ * Sends a list of any length as a report. A page begins after a key and not at a position, so that a change of the list
+ * between two pages hides no other entry.
+ */
+import * as v from 'valibot';
+import { MAX_REPORT_BYTES } from './peer-call-messages.ts';
+
+/** Leaves room for the other fields of a report. */
+const MAX_PAGE_BYTES = MAX_REPORT_BYTES - 16_384;
+
+const laterPage = v.object({ after: v.string() });
+
+export function isLaterPage(query: unknown): query is { readonly after: string } {
+  return v.is(laterPage, query);
+}
+
+/** Returns the page that a peer's `query` requests. `next` is missing on the last page. */
+export function pageOf<Entry>(entries: ReadonlyMap<string, Entry>, query: unknown): { images: Entry[]; next?: string } {
+  const after = isLaterPage(query) ? query.after : '';
+  const images: Entry[] = [];
+  let bytes = 0;
+  let lastKey = after;
+  for (const [key, entry] of [...entries].filter(([key]) => key > after).sort(([a], [b]) => (a < b ? -1 : 1))) {
+    bytes += Buffer.byteLength(JSON.stringify(entry)) + 1;
+    if (bytes > MAX_PAGE_BYTES) return { images, next: lastKey };
+    images.push(entry);
+    lastKey = key;
+  }
+  return { images };
+}
+
+/** Requests all pages. `request` needs a time limit, because the peer decides their number. */
+export async function* readPages<Page extends { readonly next?: string | undefined }>(
+  schema: v.GenericSchema<unknown, Page>,
+  request: (query: object) => Promise<unknown> | undefined,
+): AsyncGenerator<Page, void, undefined> {
+  let after: string | undefined;
+  do {
+    const page = v.parse(schema, await request({ after }));
+    yield page;
+    after = page.next;
+  } while (after !== undefined);
+}
