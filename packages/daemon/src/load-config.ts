@@ -108,7 +108,7 @@ function finish(config: Config): Config {
   if (caFile !== '' && !isReadable(caFile)) {
     throw badValue(
       'origin.caFile',
-      `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file with certificates in PEM form`,
+      `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file or directory with certificates in PEM form`,
     );
   }
   if (config.watch.everyMs > 0 && !['glance', 'glance-store', 'directory'].includes(kind))

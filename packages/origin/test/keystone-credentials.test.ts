@@ -28,9 +28,9 @@ describe('credentials', () => {
       authUrl: 'https://controller:5000/v3',
       identity: {
         methods: ['password'],
-        password: { user: { name: 'quarry', domain: { name: 'Default' }, password: PASSWORD } },
+        password: { user: { name: 'quarry', domain: { id: 'default' }, password: PASSWORD } },
       },
-      scope: { project: { name: 'service', domain: { name: 'Default' } } },
+      scope: { project: { name: 'service', domain: { id: 'default' } } },
       who: 'user quarry',
     });
   });
@@ -52,7 +52,7 @@ export OS_PASSWORD=sec#ret # do not share
 export OS_AUTH_URL=https://10.0.0.250:5000/v3
 export OS_CACERT=${path}
 `);
-    const user = { name: 'admin', domain: { name: 'Default' }, password: 'sec#ret' };
+    const user = { name: 'admin', domain: { id: 'default' }, password: 'sec#ret' };
     expect(await readCredentials(path, {})).toMatchObject({
       authUrl: 'https://10.0.0.250:5000/v3',
       identity: { password: { user } },
@@ -63,6 +63,20 @@ export OS_CACERT=${path}
   });
 
   test.each([
+    ['OS_DEFAULT_DOMAIN=d', { project: { name: 'service', domain: { id: 'd' } } }],
+    ['OS_DOMAIN_NAME=d', { project: { name: 'service', domain: { name: 'd' } } }],
+    ['OS_PROJECT_ID=p OS_AUTH_TYPE=password OS_APPLICATION_CREDENTIAL_SECRET=old', { project: { id: 'p' } }],
+    ['unset OS_PROJECT_NAME; OS_SYSTEM_SCOPE=all', { system: { all: true } }],
+    ['unset OS_PROJECT_NAME; OS_DOMAIN_ID=d', { domain: { id: 'd' } }],
+    ['unset OS_PROJECT_NAME; OS_TRUST_ID=t', { 'OS-TRUST:trust': { id: 't' } }],
+  ])('with %s have the scope that the openstack command requests', async (line, scope) => {
+    await write(LINES + line);
+    expect((await readCredentials(path, {})).scope).toEqual(scope);
+  });
+
+  test.each([
+    [`${LINES}OS_AUTH_TYPE=v3oidcpassword`, 'OS_AUTH_TYPE must be'],
+    [`${LINES}OS_PASSWORD=$'hunter2'`, 'needs a shell'],
     ['OS_PASSWORD=x', 'OS_AUTH_URL is missing'],
     ['hunter2', 'OS_AUTH_URL is missing'],
     [`${LINES}OS_PASSWORD=$(cat hunter2)`, 'line 6 (OS_PASSWORD) needs a shell'],

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
-import { parseOpenrc } from '../src/keystone/keystone-credentials.ts';
+import { parseOpenrc } from '../src/keystone/parse-openrc.ts';
 
 /** What `sh` says the variable is after the script has run. */
 function byShell(script: string, name: string): string {
@@ -27,6 +27,12 @@ describe('an openrc file', () => {
     ['letters of any script', 'export OS_X=Überprüfung-検証'],
     ['set twice', 'OS_X=a\nOS_X=b'],
     ['a condition', 'export OS_X=a\nif [ -z "$OS_X" ]; then unset OS_X; fi'],
+    ['a command right after the value', 'export OS_X=a;export OS_Y=b'],
+    ['unset', 'for i in 1; do :; done\nA=a\nunset -v B A\nOS_X=${A-b}'],
+    ['a condition of several lines', 'OS_X=a\nif [ -z "$OS_X" ]; then\n  unset OS_X\nfi'],
+    ['defaults for an empty variable', 'A=\nOS_X=${A:-a}${A-b}'],
+    ['dollar signs that name nothing', 'OS_X="a$%b$"'],
+    ['readonly', 'readonly OS_X=a'],
     ['empty', 'OS_X='],
   ])('with %s has the value that a shell gives it', (_, script) => {
     expect(parseOpenrc(script).get('OS_X')?.value).toBe(byShell(script, 'OS_X'));

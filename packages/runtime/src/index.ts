@@ -21,7 +21,7 @@ export {
 } from './files.ts';
 export type { FileHole } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
-export { trustHostAuthorities } from './host-authorities.ts';
+export { readAuthorities, trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { withShortStrings } from './short-strings.ts';
 export { createAlarm, systemClock } from './clock.ts';

@@ -2,7 +2,6 @@
  * Opens the sources of images: the configured origin, Glance with the token of a caller, and files and directories
  * named by the user. The only place that knows all kinds of origin.
  */
-import { readFileSync } from 'node:fs';
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { asImage, imageRef } from '@quarry/content';
@@ -18,7 +17,7 @@ import {
   readCredentials,
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
-import { createLifecycle, messageOf, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, messageOf, readAuthorities, systemClock, systemRandom } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -258,11 +257,11 @@ export function tokenFrom(
 function authoritiesOf({ caFile }: Config['origin']): string | undefined {
   if (caFile === '') return undefined;
   try {
-    return readFileSync(caFile, 'utf8');
+    return readAuthorities(caFile);
   } catch (cause) {
     throw new ConfigError(
       'CONFIG_UNREADABLE',
-      `cannot read ${caFile} (origin.caFile). It must be a file with certificates in PEM format`,
+      `cannot read ${caFile} (origin.caFile, or OS_CACERT of the credentials): ${messageOf(cause)}`,
       { cause },
     );
   }

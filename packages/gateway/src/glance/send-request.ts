@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import http, { type ClientRequest, type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import { isIP, type LookupFunction } from 'node:net';
@@ -8,6 +7,8 @@ import {
   createLookup,
   createStallWatch,
   errorCode,
+  messageOf,
+  readAuthorities,
   readOverHttp,
   trustHostAuthorities,
   type Clock,
@@ -50,7 +51,7 @@ export function findGlance(
   const prefix = address.pathname.replace(/\/+$/, '');
   const isTls = address.protocol === 'https:';
   const host = address.hostname.replace(/^\[|\]$/g, '');
-  const ca = isTls && caFile !== undefined ? readAuthorities(caFile) : undefined;
+  const ca = isTls && caFile !== undefined ? authoritiesIn(caFile) : undefined;
   if (isTls && ca === undefined) trustHostAuthorities();
   return {
     ...deps,
@@ -284,11 +285,11 @@ function parseUrl(url: string): URL {
   return parsed;
 }
 
-function readAuthorities(caFile: string): Buffer {
+function authoritiesIn(caFile: string): string {
   try {
-    return readFileSync(caFile);
+    return readAuthorities(caFile);
   } catch (cause) {
-    throw new GatewayError('GATEWAY_BAD_ADDRESS', `cannot read the certificates in ${caFile}`, {
+    throw new GatewayError('GATEWAY_BAD_ADDRESS', `cannot read the certificates in ${caFile}: ${messageOf(cause)}`, {
       details: { caFile },
       cause,
     });

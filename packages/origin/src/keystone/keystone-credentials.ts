@@ -2,6 +2,10 @@ import { accessSync, constants, readFileSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { errorCode } from '@quarry/runtime';
 import { OriginError } from '../options.ts';
+import { parseOpenrc } from './parse-openrc.ts';
+
+const APPLICATION = 'v3applicationcredential';
+const AUTH_TYPES = ['password', 'v3password', APPLICATION];
 
 /** An account of Keystone. */
 export interface KeystoneCredentials {
@@ -34,8 +38,8 @@ export async function readCredentials(
 }
 
 /**
- * Reads the certificate authorities (PEM) from the file in `OS_CACERT`. Returns undefined if this host does not have
- * the file: Kolla writes the path of another host.
+ * Returns the file or directory in `OS_CACERT`. Returns undefined if this host does not have it: Kolla writes the path
+ * of another host.
  */
 export function authorityFileOf(
   path: string,
@@ -72,12 +76,20 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
     return value;
   };
   const authUrl = withVersion(get('OS_AUTH_URL'), where);
-  const domainOf = (part: 'USER' | 'PROJECT'): object => {
-    const id = find(`OS_${part}_DOMAIN_ID`);
-    return id === undefined ? { name: find(`OS_${part}_DOMAIN_NAME`) ?? 'Default' } : { id };
+  const domainIn = (prefix: string): object | undefined => {
+    const id = find(`${prefix}_ID`);
+    if (id !== undefined) return { id };
+    const name = find(`${prefix}_NAME`);
+    return name === undefined ? undefined : { name };
   };
-  const secret = find('OS_APPLICATION_CREDENTIAL_SECRET');
-  if (secret !== undefined) {
+  const domainOf = (part: 'USER' | 'PROJECT'): object => {
+    const named = domainIn(`OS_${part}_DOMAIN`) ?? domainIn('OS_DOMAIN') ?? domainIn('OS_DEFAULT_DOMAIN');
+    return named ?? { id: find('OS_DEFAULT_DOMAIN') ?? 'default' };
+  };
+  const type = find('OS_AUTH_TYPE') ?? (find('OS_APPLICATION_CREDENTIAL_SECRET') ? APPLICATION : 'password');
+  if (!AUTH_TYPES.includes(type)) throw bad(where, `OS_AUTH_TYPE must be one of ${AUTH_TYPES.join(', ')}`);
+  if (type === APPLICATION) {
+    const secret = get('OS_APPLICATION_CREDENTIAL_SECRET');
     const id = find('OS_APPLICATION_CREDENTIAL_ID');
     const name = id === undefined ? get('OS_APPLICATION_CREDENTIAL_NAME') : undefined;
     const credential = id === undefined ? { name, user: userOf(find, get, domainOf('USER')), secret } : { id, secret };
@@ -85,19 +97,23 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
     return { authUrl, identity, scope: undefined, who: `application credential ${id ?? name ?? ''}` };
   }
   const user = userOf(find, get, domainOf('USER'));
-  // Projects were called tenants before API v3.
-  const projectId = find('OS_PROJECT_ID') ?? find('OS_TENANT_ID');
-  const project =
-    projectId === undefined
-      ? {
-          name: find('OS_PROJECT_NAME') ?? find('OS_TENANT_NAME') ?? get('OS_PROJECT_NAME'),
-          domain: domainOf('PROJECT'),
-        }
-      : { id: projectId };
+  const findScope = (): object => {
+    const trust = find('OS_TRUST_ID');
+    if (trust !== undefined) return { 'OS-TRUST:trust': { id: trust } };
+    // Projects were called tenants before API v3.
+    const id = find('OS_PROJECT_ID') ?? find('OS_TENANT_ID');
+    if (id !== undefined) return { project: { id } };
+    const name = find('OS_PROJECT_NAME') ?? find('OS_TENANT_NAME');
+    if (name !== undefined) return { project: { name, domain: domainOf('PROJECT') } };
+    const domain = domainIn('OS_DOMAIN');
+    if (domain) return { domain };
+    if (find('OS_SYSTEM_SCOPE') === 'all') return { system: { all: true } };
+    throw bad(where, 'OS_PROJECT_NAME is missing');
+  };
   return {
     authUrl,
     identity: { methods: ['password'], password: { user: { ...user, password: get('OS_PASSWORD') } } },
-    scope: { project },
+    scope: findScope(),
     who: `user ${find('OS_USERNAME') ?? find('OS_USER_ID') ?? ''}`,
   };
 }
@@ -120,76 +136,4 @@ function bad(where: string, why: string, cause?: unknown): OriginError {
     details: { where },
     cause,
   });
-}
-
-/** A variable of an openrc file. `value` is undefined if only a shell can calculate it. */
-export interface OpenrcVariable {
-  readonly value: string | undefined;
-  /** First line: 1. */
-  readonly line: number;
-}
-
-/** A password with an apostrophe in single quotes. A shell would reject it, but some files contain it. */
-const APOSTROPHE = /^'([^'\n]*'[^'\n]*)'$/;
-/** One argument or assignment in a shell script. Quoted text may have several lines. */
-const WORD =
-  /(?:(?<==)'[^'\n]*'[^'\n]*'(?=\s*\n|\s*$)|\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|[^\s;'"\\]|;(?![\s;]|$))+/;
-const TOKEN = new RegExp(`(?<comment>#[^\\n]*)|(?<end>[\\n;])|\\\\\\n|(?<word>${WORD.source})|[^\\S\\n]+|.`, 'gy');
-const PART = /\\([\s\S])|'([^']*)'|"((?:\\[\s\S]|[^"\\])*)"|([^\\'"]+)|[\s\S]/g;
-const ASSIGNMENT = /^([A-Za-z_]\w*)=([\s\S]*)$/;
-
-/**
- * Parses the variables of an openrc file, as Horizon, Kolla and DevStack write it. The file is a shell script, but no
- * shell runs: this function knows quotes, escapes, comments, references to earlier variables and default values. It
- * ignores all other commands.
- */
-export function parseOpenrc(text: string): ReadonlyMap<string, OpenrcVariable> {
-  const variables = new Map<string, OpenrcVariable>();
-  let line = 1;
-  let isAssigning = true;
-  for (const { 0: token, groups = {} } of text
-    .replace(/^\uFEFF/, '')
-    .replaceAll('\r\n', '\n')
-    .matchAll(TOKEN)) {
-    const { end, word } = groups;
-    if (end !== undefined) isAssigning = true;
-    else if (word !== undefined && isAssigning) {
-      const [, name, raw] = ASSIGNMENT.exec(word) ?? [];
-      if (name !== undefined && raw !== undefined) variables.set(name, { value: valueOf(raw, variables), line });
-      else isAssigning = /^(export|declare|typeset|set|-[a-z]+)$/.test(word);
-    }
-    line += token.split('\n').length - 1;
-  }
-  return variables;
-}
-
-/** Returns the value of a word as in a shell. Undefined if it depends on a command or on unknown variables. */
-function valueOf(raw: string, known: ReadonlyMap<string, OpenrcVariable>): string | undefined {
-  const withApostrophe = APOSTROPHE.exec(raw);
-  if (withApostrophe) return withApostrophe[1];
-  let isKnown = true;
-  const expanded = (text: string): string =>
-    text.replace(
-      /\$(?:\{(\w+)(?::?-([^}$]*))?\}|(\w+))|[$`]/g,
-      (_, braced?: string, otherwise?: string, plain?: string) => {
-        const value = known.get(braced ?? plain ?? '')?.value ?? otherwise;
-        if (value === undefined) isKnown = false;
-        return value ?? '';
-      },
-    );
-  const value = raw.replace(
-    PART,
-    (part: string, escaped?: string, literal?: string, quoted?: string, bare?: string) => {
-      if (escaped !== undefined) return escaped === '\n' ? '' : escaped;
-      if (literal !== undefined) return literal;
-      if (bare !== undefined) return expanded(bare);
-      if (quoted === undefined) return part;
-      // In double quotes, a backslash escapes only these characters.
-      return quoted
-        .split(/(\\[$`"\\\n])/)
-        .map((piece, i) => (i % 2 === 0 ? expanded(piece) : piece.slice(1).replace('\n', '')))
-        .join('');
-    },
-  );
-  return isKnown ? value : undefined;
 }

@@ -1,7 +1,7 @@
-import { access, constants, readdir, readFile } from 'node:fs/promises';
+import { access, constants, readdir } from 'node:fs/promises';
 import { json } from 'node:stream/consumers';
 import type { Finding } from '@quarry/summaries';
-import { requestOverHttp, errorCode, formatRate, inForeignDirectory, isTimeout, messageOf, unlessAborted, within, type Abortable } from '@quarry/runtime';
+import { requestOverHttp, errorCode, formatRate, inForeignDirectory, isTimeout, messageOf, readAuthorities, unlessAborted, within, type Abortable } from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
@@ -32,7 +32,7 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
   if (url === '') return { kind: 'none' };
   try {
     const { caFile } = withAuthorities(config).origin;
-    const ca = caFile === '' ? undefined : await readFile(caFile, 'utf8');
+    const ca = caFile === '' ? undefined : readAuthorities(caFile);
     const beganMs = clock.now();
     const { status, date } = await query(url.endsWith('/') ? url : `${url}/`, {}, ca, signal);
     const tookMs = clock.now() - beganMs;
