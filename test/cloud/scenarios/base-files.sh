@@ -240,8 +240,9 @@ lazy_glance_client() {
   create "$image" c1
   check_lazy c1 "$image"
   fast_link c1
+  # With admin_token, openstack does not look up the version. Without /v2, Glance itself sends its list of versions.
   for client in "glance --os-image-url $GATEWAY image-download" \
-    "openstack --os-auth-type admin_token --os-token $(token) --os-endpoint $GATEWAY image save"; do
+    "openstack --os-auth-type admin_token --os-token $(token) --os-endpoint $GATEWAY/v2 image save"; do
     on c1 bash -c ". /shared/inside/common.sh; rm -f /tmp/image; $client --file /tmp/image $image"
     on c1 cmp /tmp/image /shared/padded.qcow2
   done
