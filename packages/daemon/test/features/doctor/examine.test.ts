@@ -5,11 +5,11 @@ import { createServer as createHttpsServer } from 'node:https';
 import { createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
+import { createVirtualClock, inForeignDirectory, systemClock } from '@quarry/runtime';
 import { SwarmError } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { checkDisk } from '../../../src/features/doctor/checks/disk.ts';
-import { checkBudget, describeGlance } from '../../../src/features/doctor/checks/glance.ts';
+import { checkBudget, checkOrigin, describeGlance } from '../../../src/features/doctor/checks/glance.ts';
 import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
 import type { MemberFacts } from '../../../src/features/doctor/host.ts';
@@ -49,6 +49,16 @@ describe('the doctor', () => {
 
     expect(await probe(glance)).toMatchObject({ kind: 'silent', why: 'DEPTH_ZERO_SELF_SIGNED_CERT' });
     expect(await probe({ ...glance, 'origin.caFile': certFile })).toMatchObject({ kind: 'answered', status: 300 });
+  });
+
+  test('names an image directory that hangs before status stops waiting', async () => {
+    const hung = Promise.withResolvers<void>();
+    onTestFinished(() => hung.resolve());
+    for (let i = 0; i < 4; i += 1) void inForeignDirectory(ward.directory, () => hung.promise);
+    const clock = createVirtualClock();
+    const found = checkOrigin({ ...ward.patient({ 'origin.kind': 'directory', 'origin.path': ward.directory }), clock });
+    await clock.advance(2500);
+    expect(await found).toMatchObject([{ level: 'warning', message: expect.stringContaining('does not answer') }]);
   });
 
   test('also runs the checks of other features', async () => {
