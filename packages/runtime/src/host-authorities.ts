@@ -24,7 +24,8 @@ const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
  * @throws the errors of the system; Error if there are none, because Node would then trust its own authorities
  */
 export function readAuthorities(path: string): string {
-  const hashedFiles = (): string[] => readdirSync(path).flatMap((name) => (HASHED_NAME.test(name) ? join(path, name) : []));
+  const hashedFiles = (): string[] =>
+    readdirSync(path).flatMap((name) => (HASHED_NAME.test(name) ? join(path, name) : []));
   const files = statSync(path).isDirectory() ? hashedFiles().filter(existsSync) : [path];
   const text = files.map((file) => readFileSync(file, 'utf8')).join('\n');
   if (text === '') throw new Error('it has no certificates. A directory needs "openssl rehash"');

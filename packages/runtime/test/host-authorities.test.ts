@@ -9,7 +9,8 @@ test('the authorities of a directory are those that OpenSSL finds there', async 
   onTestFinished(() => rm(directory, { recursive: true }));
   for (const name of ['root', 'issuing', 'other']) await writeFile(join(directory, name), name);
   expect(() => readAuthorities(directory)).toThrow('openssl rehash');
-  for (const [i, name] of ['root', 'issuing', 'removed'].entries()) await symlink(name, join(directory, `0123abcd.${i}`));
+  for (const [i, name] of ['root', 'issuing', 'removed'].entries())
+    await symlink(name, join(directory, `0123abcd.${i}`));
   expect(readAuthorities(directory)).toBe('root\nissuing');
   expect(readAuthorities(join(directory, 'other'))).toBe('other');
 });

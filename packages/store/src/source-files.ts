@@ -91,7 +91,9 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
   };
   return {
     use: (file, work) =>
-      using(file, async (handle) => ((await callOn(file, () => isSame(handle, file))) ? await work(handle) : undefined)),
+      using(file, async (handle) =>
+        (await callOn(file, () => isSame(handle, file))) ? await work(handle) : undefined,
+      ),
     async read(file, position, into) {
       const bytesRead = await using(file, async (handle) => {
         const bytes = await callOn(file, () => readFully(handle, into, position));

@@ -139,7 +139,9 @@ export function createImageNames(deps: {
     for await (const { ref, domain } of catalog.listRecords()) if (domain === publicDomain) refs.add(ref);
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
     // The names of operators come first, so that users cannot delay them.
-    const entries = new Map(named.map(([ref, name, , isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]));
+    const entries = new Map(
+      named.map(([ref, name, , isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]),
+    );
     return pageOf(entries, query);
   };
   deps.memberReports.provide('names', publicNames, { isForAll: true });

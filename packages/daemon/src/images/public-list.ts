@@ -172,7 +172,10 @@ async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<O
   }
   // The owner of a public image can rename it. It must not take the name of an image that the seeder has not read.
   const images: OwnList['images'] = new Map(
-    listed.map(({ ref, name, record, version }) => [ref, [missingNames.has(normalName(name)) ? ref : name, record, version]]),
+    listed.map(({ ref, name, record, version }) => [
+      ref,
+      [missingNames.has(normalName(name)) ? ref : name, record, version],
+    ]),
   );
   return { images, isComplete };
 }

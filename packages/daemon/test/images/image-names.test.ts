@@ -24,7 +24,11 @@ interface Host {
 }
 
 /** A host with these images, by id. It asks `seeder` for what it does not know. */
-async function host(images: Readonly<Record<string, string>>, seeder?: Host, urls: Readonly<Record<string, string>> = {}): Promise<Host> {
+async function host(
+  images: Readonly<Record<string, string>>,
+  seeder?: Host,
+  urls: Readonly<Record<string, string>> = {},
+): Promise<Host> {
   const clock = createVirtualClock();
   const catalog = createMemoryImageCatalog();
   const labels = createImageLabels();

@@ -8,8 +8,7 @@ export interface OpenrcVariable {
 /** A password with an apostrophe in single quotes. A shell would reject it, but some files contain it. */
 const APOSTROPHE = /^'([^'\n]*'[^'\n]*)'$/;
 /** One argument or assignment in a shell script. Quoted text may have several lines. */
-const WORD =
-  /(?:(?<==)'[^'\n]*'[^'\n]*'(?=\s*\n|\s*$)|\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|[^\s;'"\\])+/;
+const WORD = /(?:(?<==)'[^'\n]*'[^'\n]*'(?=\s*\n|\s*$)|\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|[^\s;'"\\])+/;
 const TOKEN = new RegExp(`(?<comment>#[^\\n]*)|(?<end>[\\n;])|\\\\\\n|(?<word>${WORD.source})|[^\\S\\n]+|.`, 'gy');
 const PART = /\\([\s\S])|'([^']*)'|"((?:\\[\s\S]|[^"\\])*)"|([^\\'"]+)|[\s\S]/g;
 const DECLARATION = /^(export|declare|typeset|readonly|set|-[a-z]+)$/;

@@ -56,7 +56,10 @@ describe('the doctor', () => {
     onTestFinished(() => hung.resolve());
     for (let i = 0; i < 4; i += 1) void inForeignDirectory(ward.directory, () => hung.promise);
     const clock = createVirtualClock();
-    const found = checkOrigin({ ...ward.patient({ 'origin.kind': 'directory', 'origin.path': ward.directory }), clock });
+    const found = checkOrigin({
+      ...ward.patient({ 'origin.kind': 'directory', 'origin.path': ward.directory }),
+      clock,
+    });
     await clock.advance(2500);
     expect(await found).toMatchObject([{ level: 'warning', message: expect.stringContaining('does not answer') }]);
   });

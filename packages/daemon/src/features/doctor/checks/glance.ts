@@ -1,7 +1,18 @@
 import { access, constants, readdir } from 'node:fs/promises';
 import { json } from 'node:stream/consumers';
 import type { Finding } from '@quarry/summaries';
-import { requestOverHttp, errorCode, formatRate, inForeignDirectory, isTimeout, messageOf, readAuthorities, unlessAborted, within, type Abortable } from '@quarry/runtime';
+import {
+  requestOverHttp,
+  errorCode,
+  formatRate,
+  inForeignDirectory,
+  isTimeout,
+  messageOf,
+  readAuthorities,
+  unlessAborted,
+  within,
+  type Abortable,
+} from '@quarry/runtime';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
