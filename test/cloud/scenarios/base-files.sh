@@ -241,8 +241,9 @@ lazy_glance_client() {
   check_lazy c1 "$image"
   fast_link c1
   # With admin_token, openstack does not look up the version. Without /v2, Glance itself sends its list of versions.
+  # It also rejects the variables of a password account.
   for client in "glance --os-image-url $GATEWAY image-download" \
-    "openstack --os-auth-type admin_token --os-token $(token) --os-endpoint $GATEWAY/v2 image save"; do
+    "env -i /usr/bin/openstack --os-auth-type admin_token --os-token $(token) --os-endpoint $GATEWAY/v2 image save"; do
     on c1 bash -c ". /shared/inside/common.sh; rm -f /tmp/image; $client --file /tmp/image $image"
     on c1 cmp /tmp/image /shared/padded.qcow2
   done
