@@ -82,8 +82,12 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
     const name = find(`${prefix}_NAME`);
     return name === undefined ? undefined : { name };
   };
+  // Projects were called tenants before API v3.
+  const projectId = find('OS_PROJECT_ID') ?? find('OS_TENANT_ID');
+  const projectName = projectId ? undefined : (find('OS_PROJECT_NAME') ?? find('OS_TENANT_NAME'));
   const domainOf = (part: 'USER' | 'PROJECT'): object => {
-    const named = domainIn(`OS_${part}_DOMAIN`) ?? domainIn('OS_DOMAIN') ?? domainIn('OS_DEFAULT_DOMAIN');
+    // Without a project, OS_DOMAIN_* is only the scope.
+    const named = domainIn(`OS_${part}_DOMAIN`) ?? (projectId || projectName ? domainIn('OS_DOMAIN') : undefined);
     return named ?? { id: find('OS_DEFAULT_DOMAIN') ?? 'default' };
   };
   const type = find('OS_AUTH_TYPE') ?? (find('OS_APPLICATION_CREDENTIAL_SECRET') ? APPLICATION : 'password');
@@ -100,11 +104,8 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
   const findScope = (): object => {
     const trust = find('OS_TRUST_ID');
     if (trust !== undefined) return { 'OS-TRUST:trust': { id: trust } };
-    // Projects were called tenants before API v3.
-    const id = find('OS_PROJECT_ID') ?? find('OS_TENANT_ID');
-    if (id !== undefined) return { project: { id } };
-    const name = find('OS_PROJECT_NAME') ?? find('OS_TENANT_NAME');
-    if (name !== undefined) return { project: { name, domain: domainOf('PROJECT') } };
+    if (projectId !== undefined) return { project: { id: projectId } };
+    if (projectName !== undefined) return { project: { name: projectName, domain: domainOf('PROJECT') } };
     const domain = domainIn('OS_DOMAIN');
     if (domain) return { domain };
     if (find('OS_SYSTEM_SCOPE') === 'all') return { system: { all: true } };
