@@ -31,8 +31,8 @@ export function recogniseOpenStackFile(path: string): string | undefined {
  */
 export async function refuseOpenStackFile(name: string, path: string | undefined): Promise<void> {
   // A path that cannot be resolved cannot be read either. Reading it reports the error.
-  const target =
-    path === undefined ? name : await inForeignDirectory(dirname(path), () => realpath(path)).catch(() => path);
+  const follow = (link: string) => inForeignDirectory(dirname(link), () => realpath(link)).catch(() => link);
+  const target = path === undefined ? name : await follow(path);
   for (const file of [target, name]) {
     const what = recogniseOpenStackFile(file);
     if (what === undefined) continue;
