@@ -126,8 +126,7 @@ async function findFiles(parts: PackStoreParts, { image, prefix, directory }: Im
 /** Returns a finished file that can get another name. An unfinished file comes first, because chunks arrive in it. */
 async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise<string | undefined> {
   if (found.some(({ condition }) => condition === 'filling')) return undefined;
-  const intact = found.find(({ condition }) => condition === 'intact');
-  if (intact) return intact.path;
+  // A bad disk changes no time, and an operator who has deleted a damaged file must not get it back.
   for (const { path } of found) if (await hasImageBytes(job, path)) return path;
   return undefined;
 }

@@ -1,4 +1,5 @@
 // Examples for image files. `agreement.test.ts` draws sequences of calls and crashes.
+import { execFileSync } from 'node:child_process';
 import { link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
@@ -112,6 +113,17 @@ test.each([
   const second = await take().catch(() => fetchAll().then(take));
   expect(await inodeOf(second)).not.toBe(await inodeOf(first));
   expect((await readFile(first)).equals(damaged)).toBe(true);
+});
+
+test('a file that the disk has damaged gets no other name after its owner has deleted it', async () => {
+  await fetchAll();
+  const first = await take();
+  const time = join(subject.directory, 'time');
+  execFileSync('touch', ['-r', first, time]); // `utimes` would round the nanoseconds
+  await overwrite(first, IN_GAP);
+  execFileSync('touch', ['-r', time, first]);
+  await rm(first);
+  await take();
 });
 
 test('the store never writes to a file with another name, whatever its records say', async () => {
