@@ -236,7 +236,7 @@ export interface OriginBudgetSummary {
 
 /** Changes by operators that are not in the configuration. */
 export interface ControlSummary {
-  /** Whether reads from the origin are paused, and a seeder sends nothing new. Survives restarts. */
+  /** Whether reads from the origin are paused, and a seeder sends only urgent chunks. Survives restarts. */
   readonly isPaused: boolean;
   /** Whether the node refuses new images. Survives restarts. */
   readonly isDraining: boolean;

@@ -19,7 +19,7 @@ export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   /** The limit that this host's tracker grants: its own. A node prefers the last one of a trusted seeder. */
   readonly ownLimit: () => OriginLimit;
   setLimit(limit: OriginLimit): void;
-  /** While the host is paused, its reads from the origin wait, and so does the sending of a seeder. */
+  /** While the host is paused, its reads from the origin wait, and a seeder sends only urgent chunks. */
   setPaused(isPaused: boolean): void;
   /** Bytes that this host has read from the origin since its start, with or without a limit. */
   originBytes(): number;

@@ -70,10 +70,13 @@ export function createQuotaRequests(
     const { bytesPerSecond } = limits.current();
     if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? limits.members() : 1));
   };
+  /** A guest waits for an urgent chunk, so a pause does not hold that back. */
+  const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
   /** Returns the number of bytes for which callers still wait. */
   const serveTakers = (isPaced: boolean): number => {
     let waitingBytes = 0;
-    for (const taker of demand.isPaused ? [] : demand.takers) {
+    for (const taker of demand.takers) {
+      if (!isServed(taker)) continue;
       if (taker.read?.hasSlot === false && demand.reads.has(taker.read)) continue;
       const bytes = isPaced ? credit.take(taker.bytes) : taker.bytes;
       if (isPaced) takenBytes += bytes;
@@ -96,7 +99,8 @@ export function createQuotaRequests(
     const waitingBytes = serveTakers(isPaced);
     const slots = all.filter((read) => read.hasSlot).length;
     const isSending = atMs - sentAtMs < SENDING_MS;
-    const isActive = isPaced && !isFallback() && !demand.isPaused && (slots > 0 || isSending || waitingBytes > 0);
+    const isStopped = demand.isPaused && waitingBytes === 0;
+    const isActive = isPaced && !isFallback() && !isStopped && (slots > 0 || isSending || waitingBytes > 0);
     const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
     totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
     const state = `${totalBytes} ${reads.map((read) => read.id).join()}`;
@@ -108,7 +112,7 @@ export function createQuotaRequests(
     // With fewer slots than members, an honest tracker can have a long queue.
     if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
     else starving = isActive && waitingBytes > 0 ? 1 : -1;
-    const isBusy = isLimit(limit) && !demand.isPaused && (demand.takers.size > 0 || isSending);
+    const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending);
     alarm.set(isBusy ? (Math.floor(atMs / POLL_MS) + 1) * POLL_MS : undefined);
     deps.onRefresh();
   };

@@ -335,6 +335,23 @@ describe('settings', () => {
     expect([running.bytes > before, added.isOpen, sentBytes > 0]).toEqual([true, true, true]);
   });
 
+  test.each([none, rate(MB)])('a paused seeder sends urgent chunks, within the limit %j', async (limit) => {
+    const { clock, seeder } = await startCluster(limit, 1);
+    seeder.quota.setPaused(true);
+    const send = (isUrgent: boolean) => {
+      const sent = { bytes: 0 };
+      void (async () => {
+        while (sent.bytes < 20 * MB) sent.bytes += await seeder.quota.sendQuota.take(MB / 10, { signal, isUrgent });
+      })();
+      return sent;
+    };
+    const [other, urgent] = [send(false), send(true)];
+    await clock.advance(10_000);
+    expect(other.bytes).toBe(0);
+    expect(urgent.bytes).toBeGreaterThan(5 * MB);
+    expect(urgent.bytes).toBeLessThan(11 * limit.bytesPerSecond);
+  });
+
   test('closing rejects the calls that wait, and later ones', async () => {
     const { quota } = addHost(createWiredHosts(), { ...none, reads: 1 });
     const opening = quota.openOriginRead();
