@@ -13,12 +13,13 @@ import type { RunningDownload } from '@quarry/download/records';
 import { dataBytesOf, type ImageRange } from '@quarry/image';
 import { codesOf, createSemaphore, exists, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { lazyHeadPath, lazyInfoPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
+import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
+import { restorePacks, savePacks } from './lazy-packs.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
 import { isHere, missingRangesOf } from './lazy-progress.ts';
-import { lazyId, shortDigest } from './lazy-state.ts';
+import { LAZY_PIN_PREFIX, lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 
 export interface LazyFileDeps extends LazyFilesDeps {
@@ -161,6 +162,7 @@ export class LazyFile {
     await this.#release();
     await fileNames.remove(lazyInfoPath(directory, this.#name));
     await fileNames.remove(lazyHeadPath(directory, this.#name));
+    await fileNames.remove(lazyPacksPath(directory, this.#name));
     // In the directory of a link service, `quarry files` removes it after its last reader.
     if (!this.#deps.linkServiceOf(directory)) await fileNames.remove(lazyRawPath(directory, this.#name));
     await this.#deps.states.remove(this.state);
@@ -282,12 +284,25 @@ export class LazyFile {
     // An idle file that can be filled from this host asks no seeder, which might have to copy the image to keep it.
     const hasAll = owner?.isLocal === true || this.state.copy !== undefined || isHere(store, view.manifest);
     if (!(this.isIdle && hasAll)) this.#keptView ??= images.keep(view);
-    await store.pin(view.manifest.packs, this.#pinReason());
+    await this.#pinHere(options);
     await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;
-    await (idle ?? this.#open()).describe(undefined, options);
+    const descriptorOf = await (idle ?? this.#open()).describe(undefined, options);
+    if (!idle) await this.#saving.run(() => savePacks(this.#deps, this.state, descriptorOf));
     this.#wasListed = true;
     this.#hasBegun = true;
     return this.#keptView;
+  }
+
+  /** A seeder that has lost the view requests its manifest and descriptors from this host. So the store needs both. */
+  async #pinHere(options: Abortable): Promise<void> {
+    const { store, images } = this.#deps;
+    const { view } = this.state;
+    const isStoreNew = this.#wasListed && !(await store.pins()).has(this.#pinReason());
+    await store.pin(view.manifest.packs, this.#pinReason());
+    await restorePacks(this.#deps, this.state, options);
+    if (!isStoreNew && this.#noSourceSinceMs === undefined) return;
+    if (!isStoreNew) await this.#noteDeletion();
+    if (!images.hasTombstone(view.record)) await listImage(this.#deps, view, options);
   }
 
   async #fill({ signal }: Abortable): Promise<void> {
@@ -350,7 +365,7 @@ export class LazyFile {
   }
 
   #pinReason(): string {
-    return `lazy:${lazyId(this.#name, this.state.directory)}`;
+    return LAZY_PIN_PREFIX + lazyId(this.#name, this.state.directory);
   }
 
   #save(change: Partial<LazyState>): Promise<void> {

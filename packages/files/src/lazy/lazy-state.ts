@@ -31,6 +31,9 @@ export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.f
 /** One view can have a lazy file in several directories. */
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
+/** The reason of a lazy file's pin in the store is this prefix and its id. */
+export const LAZY_PIN_PREFIX = 'lazy:';
+
 export interface LazyStates {
   /** Never rejects. A damaged state is renamed, so that the placer removes its links. */
   load(directory: string, onError: (error: unknown) => void): Promise<LazyState[]>;

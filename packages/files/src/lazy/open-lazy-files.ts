@@ -15,7 +15,7 @@ import type { LazyFileDeps } from './lazy-file.ts';
 import type { GuestView, LazyFiles, LazyFileSummary, LinkService } from './lazy-port.ts';
 import { isHere, progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
-import { createLazyStates, lazyId } from './lazy-state.ts';
+import { createLazyStates, LAZY_PIN_PREFIX, lazyId } from './lazy-state.ts';
 
 export interface OpenLazyFiles extends LazyFiles {
   /** Resumes the downloads of an earlier run. Call it after the link services have registered. */
@@ -65,9 +65,19 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   } catch (error) {
     warn(error);
   }
+  /** A data directory that was not mounted for a while has the pins of files that have ended meanwhile. */
+  const removeStalePins = async (): Promise<void> => {
+    for (const reason of (await deps.store.pins()).keys().filter((each) => each.startsWith(LAZY_PIN_PREFIX))) {
+      const id = reason.slice(LAZY_PIN_PREFIX.length);
+      await exclusively(id, async () => files.has(id) || (await deps.store.unpin(reason)));
+    }
+  };
 
   return {
-    start: () => files.forEach((file) => file.wake()),
+    start() {
+      for (const file of files.values()) file.wake();
+      removeStalePins().catch((error: unknown) => logger.debug('cannot check the pins of lazy files', { error }));
+    },
     countIncomplete: () => incomplete().length,
     async open(view, { directory, label, timeoutMs, headBytes, signal, onUnkept, idle }) {
       const name = view.manifest.id;

@@ -5,7 +5,7 @@
  * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
  * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
  * - `NAME.head` has the first bytes of the file, if its owner wants that. A server reads it without the daemon, too.
- * - `NAME.state` is all that the daemon needs to fill the file, so the file outlasts the daemon's data directory.
+ * - `NAME.state` and `NAME.packs` are all that the daemon needs to fill the file, so it outlasts the data directory.
  * - `ID.readers` is the `ReaderReport` of one mount. Its server writes it.
  *
  * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
@@ -51,6 +51,7 @@ export const novaLazyDirectory = (instancesPath: string): string => join(instanc
 export const lazyInfoPath = (directory: string, name: string): string => join(directory, `${name}.json`);
 export const lazyRawPath = (directory: string, name: string): string => join(directory, `${name}.raw`);
 export const lazyHeadPath = (directory: string, name: string): string => join(directory, `${name}.head`);
+export const lazyPacksPath = (directory: string, name: string): string => join(directory, `${name}.packs`);
 export const lazyStatePath = (directory: string, name: string): string => join(directory, `${name}.state`);
 /** The directory of lazy files for `quarry mount`. */
 export const mountsDirectory = (dataDirectory: string): string => join(dataDirectory, 'mounts');

@@ -1,7 +1,7 @@
 /** Nova never fetches an image again while its name exists in `_base`. So a link that leads nowhere must go. */
 import { rm } from 'node:fs/promises';
 import type { AbandonedLink } from '@quarry/files';
-import { lazyHeadPath, lazyInfoPath, lazyRawPath, lazyStatePath } from '@quarry/files/protocol';
+import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath, lazyStatePath } from '@quarry/files/protocol';
 import { syncDirectory, type Logger } from '@quarry/runtime';
 import { baseFilesOf, exists, findInstancesOn, lazyNameAt, listLazyLinks, ownDirectoryIn } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
@@ -32,7 +32,7 @@ export async function removeDeadLinks(nova: NovaPaths, logger: Logger): Promise<
     if ((await exists(lazyStatePath(directory, name))) || (await exists(lazyRawPath(directory, name)))) continue;
     await removeLink(nova, logger, link);
     // Without these files, running guests get an error instead of waiting in vain.
-    for (const pathOf of [lazyInfoPath, lazyHeadPath]) await rm(pathOf(directory, name), { force: true });
+    for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath]) await rm(pathOf(directory, name), { force: true });
   }
 }
 
