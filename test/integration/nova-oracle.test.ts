@@ -14,6 +14,7 @@ import { drawSteps } from '../oracle/draw-steps.ts';
 import type { Step } from '../oracle/model.ts';
 import { playStep } from '../oracle/play-step.ts';
 import type { Tally } from '../oracle/play-step.ts';
+import { withDeletedImage, withSnapshot } from '../oracle/repair-steps.ts';
 import { createPlainHosts, createQuarryHost, MODES } from '../oracle/start-hosts.ts';
 import type { Mode } from '../oracle/start-hosts.ts';
 import { startNovaCompute } from '../oracle/start-nova-compute.ts';
@@ -40,9 +41,15 @@ const NOVA_ALONE_EVERY = 5;
 /** A sequence uses one core. Runs with at least this number of sequences play two at a time. */
 const MIN_FOR_TWO_SITES = 12;
 
+const REPAIRS = {
+  'from Glance after all data directories were wiped': withSnapshot('wipe-all'),
+  'after its image was deleted and its host was wiped': withDeletedImage('wipe-host'),
+};
+
 const newTally = (): Tally => {
   const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0 };
-  return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0 };
+  const operated = { operations: 0, whileLazy: 0 };
+  return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0, ...operated };
 };
 
 /** Returns the first difference from the model and the steps that led to it. Undefined if there is no difference. */
@@ -65,7 +72,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('a seed gives the same steps on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(drawSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('97ab90d591f8d413');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
 });
 
 /** Returns a function that registers a service, which stops after the current suite. */
@@ -112,6 +119,13 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       await Promise.all(withQuarry.hosts.map((host) => host.start()));
     });
 
+    const repairs = seedsOf(mode) === USUAL_SEEDS.lazy ? Object.entries(REPAIRS) : [];
+    test.for(repairs)('a lazy file is filled %s', { concurrent: false }, async ([, steps]) => {
+      const tally = newTally();
+      expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
+      expect(tally.whileLazy).toBe(1);
+    });
+
     const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
     test.for(seeds)('seed %i leaves the disks that Nova alone makes', { concurrent: false }, async (seed) => {
       const steps = drawSteps(seed);
@@ -152,6 +166,7 @@ describeWithOpenStack('random actions and faults', () => {
         process.stdout.write(`${mode}, ${seeds.length} sequences from seed ${seeds[0]}: ${JSON.stringify(tally)}\n`);
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
+        if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
         expect(tally.refused).toBeGreaterThan(0);
         expect(tally.prepared).toBeGreaterThan(tally.unshelves / 2);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);

@@ -1,11 +1,14 @@
 // Draws the sequence of a seed. It depends only on the seed and the model, never on what happens during a run.
 import { createDraws } from '../corpus/draws.ts';
 import type { Draws } from '../corpus/draws.ts';
+import { addOperations } from './draw-operations.ts';
 import { applyStep, emptyModel, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
 import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
 
 /** A sequence ends with the first action that reaches this number of steps. Shelved instances are then unshelved. */
 const STEPS = 17;
+/** Operations restart daemons, which takes seconds. So most seeds of a run without variables have none. */
+const WITHOUT_OPERATIONS = [1, 4, 11, 15, 22];
 const MAX_INSTANCES = 3;
 const FLAVORS_MIB = [6, 8, 10];
 const CLUSTER_BYTES = 65_536;
@@ -19,7 +22,7 @@ export function drawSteps(seed: number): readonly Step[] {
   sequence.create();
   while (sequence.steps.length < STEPS) sequence.act();
   sequence.unshelveAll();
-  return sequence.steps;
+  return WITHOUT_OPERATIONS.includes(seed) ? sequence.steps : addOperations(sequence.steps, createDraws(seed, 1));
 }
 
 class Sequence {

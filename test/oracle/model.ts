@@ -61,8 +61,14 @@ export type Step = {
   | { do: 'rebuild'; instance: number; image: number }
   | { do: 'resize'; instance: number; flavorMib: number }
   | { do: 'migrate'; instance: number }
+  | { do: 'throttle' }
+  | { do: 'operate'; operation: Operation; host: HostIndex }
 );
 export type StepOf<Name extends Step['do']> = Extract<Step, { do: Name }>;
+
+/** See `operate.ts`. */
+export const OPERATIONS = ['wipe-host', 'unmount-host', 'wipe-seeder', 'wipe-all', 'chown', 'pause-seeder', 'stop-seeder', 'drain'] as const;
+export type Operation = (typeof OPERATIONS)[number];
 
 /** `compressed` is qcow2 as distributions ship it. */
 export const USUAL_FORMATS = ['raw', 'qcow2', 'compressed'] as const;
@@ -125,7 +131,7 @@ export function applyStep(model: Model, step: Step): Model {
   }
   if (step.do === 'delete') return { instances, images: without(step.image) };
   if (step.do === 'create') return { images, instances: [...instances, spawn(step.owner, step.image, step.flavorMib)] };
-  if (step.do === 'edit' || step.do === 'seed' || step.do === 'clean' || step.do === 'migrate') return model;
+  if (!('instance' in step) || step.do === 'migrate') return model;
 
   const instance = itemOf(instances, step.instance);
   const { owner, content } = instance;

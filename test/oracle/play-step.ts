@@ -15,6 +15,7 @@ import {
 } from './disk-files.ts';
 import { applyStep, itemOf } from './model.ts';
 import type { Claims, Fault, HostIndex, Model, Step, StepOf } from './model.ts';
+import { operate, throttle } from './operate.ts';
 import { runWithFault } from './run-with-fault.ts';
 import type { Outcome } from './run-with-fault.ts';
 import type { NovaCall } from './start-nova-compute.ts';
@@ -39,6 +40,9 @@ export interface Tally {
   refused: number;
   /** Unshelves that found a wrong byte in the base file of their original image. */
   damaged: number;
+  /** Actions of the operator, and those that found an incomplete lazy file. */
+  operations: number;
+  whileLazy: number;
 }
 
 /** One try of a step. `next` is the model after the step. */
@@ -51,7 +55,7 @@ interface Try {
 }
 
 /** The next step, or the end of the sequence, compares the files after these steps. */
-const AWAY_FROM_DISKS: readonly Step['do'][] = ['upload', 'seed', 'edit'];
+const AWAY_FROM_DISKS: readonly Step['do'][] = ['upload', 'seed', 'edit', 'throttle'];
 const DONE: Outcome = { error: undefined, isHit: false };
 
 /** Plays a step and compares the result with the model. A step may fail once, and only if its fault has hit. */
@@ -118,6 +122,13 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
       const call = { do: 'clean', servers } as const;
       return await runWithFault(world.site, { call, host: hosts[step.host], identity: cloud.nova });
     }
+    case 'throttle':
+      await throttle(world);
+      return DONE;
+    case 'operate':
+      attempt.tally.operations += 1;
+      if (await operate(world, step)) attempt.tally.whileLazy += 1;
+      return DONE;
     case 'write':
       await writeAsGuest(join(world.directoryOf(step.instance, hostOf(world, step)), 'disk'), step.extent, world.site);
       return DONE;

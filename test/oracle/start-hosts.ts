@@ -22,6 +22,10 @@ export interface Host {
   readonly instancesPath: string;
   /** The URL at which Nova finds Glance. */
   endpoint(): string;
+  /** Throws if the host has no running daemon. */
+  daemon(): GatewayNode;
+  /** Whether a base file can be lazy while a guest needs it. */
+  readonly isLazy: boolean;
   kill(victim: 'daemon' | 'placer' | 'files'): Promise<void>;
   /** Starts the daemon and the placer, if they do not run. */
   start(): Promise<void>;
@@ -47,6 +51,10 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
   const create = async (name: string): Promise<Host> => ({
     instancesPath: await makeInstancesPath(cluster, name),
     endpoint: () => glanceUrl,
+    daemon() {
+      throw new Error(`${name} has no daemon`);
+    },
+    isLazy: false,
     kill: nothing,
     start: nothing,
     stored: nothing,
@@ -101,6 +109,8 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   return {
     instancesPath,
     endpoint: () => `http://${gateway}`,
+    daemon,
+    isLazy: mode === 'lazy',
     async kill(victim) {
       if (victim === 'files' && files) return await files.restart('SIGKILL');
       await (victim === 'daemon' ? daemon().kill() : placer?.kill());

@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process';
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -58,6 +58,12 @@ export const daemonScript: string = process.env.QUARRY_TEST_DAEMON ?? mainScript
 /** `{ data: '/d', json: true }` → `--data /d --json`. */
 export function flagWords(flags: Readonly<Record<string, string | true>>): string[] {
   return Object.entries(flags).flatMap(([name, value]) => (value === true ? [`--${name}`] : [`--${name}`, value]));
+}
+
+/** Removes all that a stopped daemon has in its data directory, except its keys. */
+export async function wipeData(directory: string): Promise<void> {
+  for (const name of await readdir(directory))
+    if (!name.endsWith('.key')) await rm(join(directory, name), { recursive: true });
 }
 
 export async function createCluster({

@@ -1,0 +1,34 @@
+// Puts the operator's actions between the steps of the users. They have draws of their own, and leave the model as it is.
+import type { Draws } from '../corpus/draws.ts';
+import { itemOf, OPERATIONS } from './model.ts';
+import type { Step } from './model.ts';
+
+/** One in this number of such steps gets an operation. Most new lazy files come from `create`. */
+const ONE_IN: Partial<Record<Step['do'], number>> = {
+  create: 2,
+  migrate: 3,
+  resize: 3,
+  unshelve: 6,
+  rebuild: 6,
+  shelve: 12,
+};
+
+/** An operation follows a step that ran at a low download rate, so that it finds incomplete files. */
+export function addOperations(steps: readonly Step[], draws: Draws): Step[] {
+  const result: Step[] = [];
+  let due: Step | undefined;
+  for (const [index, step] of steps.entries()) {
+    const oneIn = ONE_IN[step.do];
+    if (oneIn !== undefined && draws.below(oneIn) === 0) {
+      const operation = itemOf(OPERATIONS, draws.below(OPERATIONS.length));
+      const anyHost = draws.below(2) === 0 ? 0 : 1;
+      due = { do: 'operate', operation, host: 'host' in step ? step.host : anyHost };
+      result.push({ do: 'throttle' });
+    }
+    result.push(due ? { ...step, staysLazy: true } : step);
+    if (!due || steps[index + 1]?.do === 'delete') continue;
+    result.push(due);
+    due = undefined;
+  }
+  return result;
+}

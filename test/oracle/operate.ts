@@ -1,0 +1,127 @@
+// What an operator does on an ordinary day. With Nova alone, none of it changes a disk.
+import { rename, rm } from 'node:fs/promises';
+import { runToEnd } from '@quarry/storm';
+import * as api from '../../packages/daemon/src/control/control-api.ts';
+import { wipeData } from '../integration/support/cluster.ts';
+import type { Seeder } from '../integration/support/glance-seeder.ts';
+import { until } from '../integration/support/until.ts';
+import { itemOf, MIB } from './model.ts';
+import type { Operation, StepOf } from './model.ts';
+import type { Host } from './start-hosts.ts';
+import type { World } from './world.ts';
+
+interface Scene {
+  readonly world: World;
+  readonly host: Host;
+  readonly seeder: Seeder;
+  /** Ends the limit on downloads, and reads all disks as their guests would. */
+  readonly compare: () => Promise<unknown>;
+}
+
+/** At this rate, the lazy file of an image stays incomplete for more than a second. */
+const THROTTLED_BYTES_PER_SECOND = MIB;
+/** The user of Nova in Kolla's containers. */
+const OTHER_OWNER = '42436:42436';
+
+/** Resolves to whether the host had an incomplete lazy file when the operation began. */
+export async function operate(world: World, { operation, host: index }: StepOf<'operate'>): Promise<boolean> {
+  const { seeder, hosts } = world.site;
+  if (!seeder) return false;
+  const host = hosts[index];
+  const wasLazy = (await listLazyImages(host)).length > 0;
+  const compare = async (): Promise<unknown> => {
+    await limitDownloads(hosts, null);
+    return await world.check();
+  };
+  await operations[operation]({ world, host, seeder, compare });
+  return wasLazy;
+}
+
+/** Limits the downloads of hosts with lazy base files until the next operation. */
+export async function throttle({ site }: World): Promise<void> {
+  await limitDownloads(site.hosts.filter(({ isLazy }) => isLazy), THROTTLED_BYTES_PER_SECOND);
+}
+
+const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
+  async 'wipe-host'({ host, compare }) {
+    await restartAfter(host, wipeData);
+    await compare();
+  },
+  /** The host runs without its data and its identity. Then the disk returns, with an outdated store. */
+  async 'unmount-host'({ host, compare }) {
+    await restartAfter(host, (directory) => rename(directory, `${directory}.away`));
+    await compare().finally(() =>
+      restartAfter(host, async (directory) => {
+        await rm(directory, { recursive: true });
+        await rename(`${directory}.away`, directory);
+      }),
+    );
+  },
+  'wipe-seeder': (scene) => wipeSeeder(scene, []),
+  'wipe-all': (scene) => wipeSeeder(scene, scene.world.site.hosts),
+  async chown({ host, compare }) {
+    // A file that Quarry renames meanwhile makes the command fail.
+    const chown = (owner: string) => until(() => runToEnd(['chown', '-R', owner, host.instancesPath]).then(() => true));
+    const isRoot = process.getuid?.() === 0;
+    if (isRoot) await chown(OTHER_OWNER);
+    await host.kill('files');
+    await host.start();
+    await compare().finally(() => isRoot && chown('0:0'));
+  },
+  async 'pause-seeder'({ seeder, compare }) {
+    const { client } = seeder.member();
+    await client.call(api.pause, {});
+    await compare().finally(() => client.call(api.resume, {}));
+  },
+  async 'stop-seeder'({ seeder, compare }) {
+    await seeder.kill();
+    const starting = seeder.start();
+    await Promise.all([starting, compare().finally(() => starting)]);
+  },
+  async drain({ world, host, compare }) {
+    const { client } = host.daemon();
+    try {
+      await client.call(api.drain, {});
+      await limitDownloads(world.site.hosts, null);
+      await until(async () => (await client.call(api.continueDrain, {})).lazyFiles.length === 0);
+      await compare();
+    } finally {
+      await client.call(api.undrain, {});
+    }
+  },
+};
+
+/** The bytes of a lazy file exist nowhere if the seeder loses them and Glance deletes them, in either order. */
+async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonly Host[]): Promise<void> {
+  const ids = world.imageIds;
+  await untilComplete(
+    world,
+    ids.filter((_, image) => itemOf(world.model.images, image).isDeleted),
+  );
+  await seeder.kill();
+  await wipeData(seeder.directory);
+  await Promise.all([seeder.start(), ...wipedHosts.map((host) => restartAfter(host, wipeData))]);
+  await compare();
+  await untilComplete(world, ids);
+}
+
+async function untilComplete({ site }: World, images: readonly string[]): Promise<void> {
+  for (const host of site.hosts)
+    await until(async () => !(await listLazyImages(host)).some((image) => images.includes(image)));
+}
+
+async function restartAfter(host: Host, change: (dataDirectory: string) => Promise<void>): Promise<void> {
+  const { directory } = host.daemon();
+  await host.kill('daemon');
+  await change(directory);
+  await host.start();
+}
+
+async function listLazyImages(host: Host): Promise<readonly string[]> {
+  const { lazyFiles = [] } = await host.daemon().client.call(api.showStatus);
+  return lazyFiles.map(({ image }) => image);
+}
+
+async function limitDownloads(hosts: readonly Host[], downloadBytesPerSecond: number | null): Promise<void> {
+  for (const host of hosts) await host.daemon().client.call(api.changeLimits, { downloadBytesPerSecond });
+}
