@@ -67,7 +67,16 @@ export type Step = {
 export type StepOf<Name extends Step['do']> = Extract<Step, { do: Name }>;
 
 /** See `operate.ts`. */
-export const OPERATIONS = ['wipe-host', 'unmount-host', 'wipe-seeder', 'wipe-all', 'chown', 'pause-seeder', 'stop-seeder', 'drain'] as const;
+export const OPERATIONS = [
+  'wipe-host',
+  'unmount-host',
+  'wipe-seeder',
+  'wipe-all',
+  'chown',
+  'pause-seeder',
+  'stop-seeder',
+  'drain',
+] as const;
 export type Operation = (typeof OPERATIONS)[number];
 
 /** `compressed` is qcow2 as distributions ship it. */

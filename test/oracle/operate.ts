@@ -39,7 +39,10 @@ export async function operate(world: World, { operation, host: index }: StepOf<'
 
 /** Limits the downloads of hosts with lazy base files until the next operation. */
 export async function throttle({ site }: World): Promise<void> {
-  await limitDownloads(site.hosts.filter(({ isLazy }) => isLazy), THROTTLED_BYTES_PER_SECOND);
+  await limitDownloads(
+    site.hosts.filter(({ isLazy }) => isLazy),
+    THROTTLED_BYTES_PER_SECOND,
+  );
 }
 
 const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {

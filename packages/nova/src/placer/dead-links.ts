@@ -32,7 +32,8 @@ export async function removeDeadLinks(nova: NovaPaths, logger: Logger): Promise<
     if ((await exists(lazyStatePath(directory, name))) || (await exists(lazyRawPath(directory, name)))) continue;
     await removeLink(nova, logger, link);
     // Without these files, running guests get an error instead of waiting in vain.
-    for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath]) await rm(pathOf(directory, name), { force: true });
+    for (const pathOf of [lazyInfoPath, lazyHeadPath, lazyPacksPath])
+      await rm(pathOf(directory, name), { force: true });
   }
 }
 
