@@ -52,17 +52,22 @@ async function readRange(path: string, { offset, length }: Range): Promise<Buffe
 /** The guest never pauses, so the download in the background gets as little ahead of it as possible. */
 async function boot({ client }: Member, disk: string, signal: AbortSignal): Promise<void> {
   const request = { image: 'debian.raw', path: '/somewhere', timeoutMs: TIMEOUT_MS };
-  const { socket, name, directory, bytes } = await client.call(openMounted, request);
+  const awaitRetry = (error: unknown): Promise<undefined> => {
+    process.stdout.write(`a request is repeated: ${messageOf(error)}\n`);
+    return setTimeout(RETRY_MS, undefined, { signal });
+  };
+  // With many daemons on few cores, the search for a descriptor can time out.
+  const openFile = () => client.call(openMounted, request).catch(awaitRetry);
+  let file = await openFile();
+  while (!file) file = await openFile();
+  const { socket, name, directory, bytes } = file;
   const reader = createRangeClient(socket, process.getuid?.() ?? 0);
   onTestFinished(() => reader.forget(name));
   for (const range of rangesOf('read')) {
     let read: Uint8Array | undefined;
     // As `quarry files` does, it repeats a failed request until the file is complete.
     while (!read && !existsSync(lazyRawPath(directory, name)))
-      read = await reader.read({ name, ...range }, bytes, { signal }).catch((error: unknown) => {
-        process.stdout.write(`a read is repeated: ${messageOf(error)}\n`);
-        return setTimeout(RETRY_MS, undefined, { signal });
-      });
+      read = await reader.read({ name, ...range }, bytes, { signal }).catch(awaitRetry);
     if (!read) break;
     expect((await readRange(disk, range)).equals(read)).toBe(true);
   }
