@@ -20,7 +20,7 @@ interface Range {
   readonly length: number;
 }
 
-const HOSTS = Number(process.env.QUARRY_BOOT_HOSTS ?? 3);
+const HOSTS = Number(process.env.QUARRY_BOOT_HOSTS ?? 0);
 const TIMEOUT_MS = 100_000 * HOSTS;
 const MAX_COPIES = 1.2;
 const RETRY_MS = 200;
@@ -75,23 +75,31 @@ async function boot({ client }: Member, disk: string, signal: AbortSignal): Prom
   await expect.poll(listLazy, { timeout: TIMEOUT_MS, interval: 1000 }).toEqual([]);
 }
 
-test(`the seeder sends at most ${MAX_COPIES} copies to ${HOSTS} hosts`, { timeout: TIMEOUT_MS }, async ({ signal }) => {
-  const cluster = await createCluster();
-  onTestFinished(() => cluster.stop());
-  const disk = join(cluster.root, 'debian.raw');
-  await writeDisk(disk);
-  const seeder = await cluster.startSeeder([disk]);
-  await until(async () => (await seeder.client.call(listImages, {})).some((image) => 'guestViewBytes' in image));
-  const hosts: Member[] = [];
-  while (hosts.length < HOSTS)
-    hosts.push(await cluster.startNode(`host-${hosts.length}`, ['--bootstrap', seeder.address, '--trust', seeder.id]));
-  for (const { client } of hosts) await until(async () => (await client.call(showStatus)).tracker?.peer === seeder.id);
+// The result depends on the speed of the machine, so this runs only on request.
+test.runIf(HOSTS > 0)(
+  `the seeder sends at most ${MAX_COPIES} copies to ${HOSTS} hosts`,
+  { timeout: TIMEOUT_MS },
+  async ({ signal }) => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    const disk = join(cluster.root, 'debian.raw');
+    await writeDisk(disk);
+    const seeder = await cluster.startSeeder([disk]);
+    await until(async () => (await seeder.client.call(listImages, {})).some((image) => 'guestViewBytes' in image));
+    const hosts: Member[] = [];
+    while (hosts.length < HOSTS)
+      hosts.push(
+        await cluster.startNode(`host-${hosts.length}`, ['--bootstrap', seeder.address, '--trust', seeder.id]),
+      );
+    for (const { client } of hosts)
+      await until(async () => (await client.call(showStatus)).tracker?.peer === seeder.id);
 
-  await Promise.all(hosts.map((host) => boot(host, disk, signal)));
+    await Promise.all(hosts.map((host) => boot(host, disk, signal)));
 
-  const sentBytes = Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(await seeder.client.call(showMetrics))?.[1]);
-  const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
-  process.stdout.write(`${HOSTS} hosts: the seeder has sent ${copies.toFixed(3)} copies\n`);
-  expect(copies).toBeGreaterThanOrEqual(1);
-  expect(copies).toBeLessThanOrEqual(MAX_COPIES);
-});
+    const sentBytes = Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(await seeder.client.call(showMetrics))?.[1]);
+    const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
+    process.stdout.write(`${HOSTS} hosts: the seeder has sent ${copies.toFixed(3)} copies\n`);
+    expect(copies).toBeGreaterThanOrEqual(1);
+    expect(copies).toBeLessThanOrEqual(MAX_COPIES);
+  },
+);

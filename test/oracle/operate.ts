@@ -53,7 +53,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
   /** The host runs without its data and its identity. Then the disk returns, with an outdated store. */
   async 'unmount-host'({ host, compare }) {
     await restartAfter(host, (directory) => rename(directory, `${directory}.away`));
-    await compare().finally(() =>
+    await withCleanUp(compare, () =>
       restartAfter(host, async (directory) => {
         await rm(directory, { recursive: true });
         await rename(`${directory}.away`, directory);
@@ -69,17 +69,17 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
     if (isRoot) await chown(OTHER_OWNER);
     await host.kill('files');
     await host.start();
-    await compare().finally(() => isRoot && chown('0:0'));
+    await withCleanUp(compare, () => isRoot && chown('0:0'));
   },
   async 'pause-seeder'({ seeder, compare }) {
     const { client } = seeder.member();
     await client.call(api.pause, {});
-    await compare().finally(() => client.call(api.resume, {}));
+    await withCleanUp(compare, () => client.call(api.resume, {}));
   },
   async 'stop-seeder'({ seeder, compare }) {
     await seeder.kill();
     const starting = seeder.start();
-    await Promise.all([starting, compare().finally(() => starting)]);
+    await Promise.all([starting, withCleanUp(compare, () => starting)]);
   },
   async drain({ world, host, compare }) {
     const { client } = host.daemon();
@@ -108,6 +108,15 @@ async function wipeSeeder({ world, seeder, compare }: Scene, wipedHosts: readonl
   await untilComplete(world, ids);
 }
 
+/** The next sequence uses the same daemons, also after a difference. */
+async function withCleanUp(compare: Scene['compare'], cleanUp: () => unknown): Promise<void> {
+  try {
+    await compare();
+  } finally {
+    await cleanUp();
+  }
+}
+
 async function untilComplete({ site }: World, images: readonly string[]): Promise<void> {
   for (const host of site.hosts)
     await until(async () => !(await listLazyImages(host)).some((image) => images.includes(image)));
@@ -121,7 +130,7 @@ async function restartAfter(host: Host, change: (dataDirectory: string) => Promi
 }
 
 async function listLazyImages(host: Host): Promise<readonly string[]> {
-  const { lazyFiles = [] } = await host.daemon().client.call(api.showStatus);
+  const { lazyFiles } = await host.daemon().client.call(api.showStatus);
   return lazyFiles.map(({ image }) => image);
 }
 
