@@ -49,5 +49,5 @@ export type * from './ports/transfer.ts';
 
 export type { AbortOptions } from '@quarry/runtime';
 export * from './guest-view.ts';
-export { findFormats, SIGNATURE_BYTES } from './disk-formats.ts';
+export { findFormats, isVhdFooter, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from './disk-formats.ts';
 export { isOfImage } from './image-record.ts';

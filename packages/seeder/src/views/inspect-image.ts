@@ -1,9 +1,9 @@
 /**
- * Decides from the first bytes of an image whether it may have a guest view. Hosts run different releases of Nova, so
- * an image must pass the inspection of all of them: `nova/image/format_inspector.py` in Zed, and the one of oslo.utils
- * later. All functions are pure. A refusal only means that hosts get the ordinary download.
+ * Decides from the first bytes of an image whether it may have a guest view. qemu-img must be able to read it without
+ * another file. If Nova can get the view, the image must also pass the inspection of all its releases:
+ * `nova/image/format_inspector.py` in Zed, and the one of oslo.utils later. All functions are pure.
  */
-import { findFormats } from '@quarry/content';
+import { findFormats, isVhdFooter } from '@quarry/content';
 import { SeederError } from '../seeder-error.ts';
 
 /** Number of bytes that the inspection needs. The metadata of a VHDX file begins at 2 or 3 MiB. */
@@ -11,32 +11,59 @@ export const INSPECTED_BYTES: number = 4 * 2 ** 20;
 
 const SECTOR_BYTES = 512;
 
-/** Each check returns what is wrong. Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways. */
-const CHECKS: Readonly<Record<string, (head: Buffer) => string | undefined>> = {
-  raw: () => undefined,
-  vdi: () => undefined,
+/** Returns what is wrong. */
+type Check = (head: Buffer) => string | undefined;
+const accept: Check = () => undefined;
+
+/** The formats that qemu-img reads safely. It refuses a VDI or a VHDX with a parent by itself. */
+const SAFETY_CHECKS: Readonly<Record<string, Check>> = {
+  raw: accept,
+  vdi: accept,
+  vhdx: accept,
+  parallels: accept,
   qcow2: checkQcow2,
+  qed: checkQed,
+  vhd: checkVhd,
   vmdk: checkVmdk,
+};
+
+/** Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways. */
+const NOVA_CHECKS: Readonly<Record<string, Check>> = {
+  raw: accept,
+  vdi: accept,
+  qcow2: checkQcow2Features,
+  vmdk: checkVmdkVariant,
   vhdx: checkVhdx,
 };
+
+export interface InspectionRules {
+  /** The format that the origin states, if any. */
+  readonly declared: string | undefined;
+  /** False if only `quarry mount` can use the view. */
+  readonly isForNova: boolean;
+}
 
 export function refusal(reason: string): SeederError {
   return new SeederError('SEEDER_IMAGE_REFUSED', reason);
 }
 
 /**
- * Returns the format of an image that names no other file. `declared` is undefined if the origin states no format.
+ * Returns the format of an image that names no other file. `tail` has the last `VHD_FOOTER_BYTES` of the image.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
-export function inspectImage(head: Buffer, declared: string | undefined): string {
-  const [format = 'raw', other] = findFormats(head);
+export function inspectImage(head: Buffer, tail: Buffer, { declared, isForNova }: InspectionRules): string {
+  const isVhd = !isForNova && declared !== 'raw' && isVhdFooter(tail);
+  const [format = isVhd ? 'vhd' : 'raw', other] = findFormats(head);
   if (other) throw refusal(`it has the signatures of both ${format} and ${other}`);
   if (declared !== undefined && declared !== format)
     throw refusal(`its format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
-  const check = CHECKS[format];
-  if (!check) throw refusal(`its format is ${format}`);
-  if (format !== 'raw' && hasBootSignature(head)) throw refusal(`it has a partition table in its header of ${format}`);
-  const problem = head.length < SECTOR_BYTES ? 'it is smaller than a sector' : check(head);
+  const checkSafety = SAFETY_CHECKS[format];
+  const checkForNova = isForNova ? NOVA_CHECKS[format] : accept;
+  if (!checkSafety || !checkForNova) throw refusal(`its format is ${format}`);
+  if (isForNova && format !== 'raw' && hasBootSignature(head))
+    throw refusal(`it has a partition table in its header of ${format}`);
+  if (head.length < SECTOR_BYTES) throw refusal('it is smaller than a sector');
+  const problem = checkSafety(head) ?? checkForNova(head);
   if (problem !== undefined) throw refusal(problem);
   return format;
 }
@@ -46,25 +73,40 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
  * table or at an ISO signature inside another format, and would start the instance.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
-export function inspectConverted(head: Buffer): void {
-  const [format] = findFormats(head);
+export function inspectConverted(head: Buffer, { isForNova }: InspectionRules): void {
+  const format = findFormats(head).find((found) => isForNova || (found !== 'iso' && found !== 'luks'));
   if (format) throw refusal(`its disk looks like an image of the format ${format}`);
-  if (hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
+  if (isForNova && hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
 }
 
 /** The incompatible features "dirty", "corrupt" and "compression type". */
 const KNOWN_FEATURES = 0b1011n;
 const DATA_FILE = 0b100n;
 
-/** QEMU, docs/interop/qcow2.rst. Zed reads the feature bits also in version 2, which has none. */
+/** QEMU, docs/interop/qcow2.rst. */
 function checkQcow2(head: Buffer): string | undefined {
   const version = head.readUInt32BE(4);
-  const features = head.readBigUInt64BE(72);
   if (version !== 2 && version !== 3) return `it has version ${version} of qcow2`;
   if (head.readBigUInt64BE(8) !== 0n) return 'it has a backing file';
   if (head.readUInt32BE(32) !== 0) return 'it is encrypted';
-  if (features & DATA_FILE) return 'it has an external data file';
-  return features & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
+  return version === 3 && head.readBigUInt64BE(72) & DATA_FILE ? 'it has an external data file' : undefined;
+}
+
+/** Zed reads the feature bits also in version 2, which has none. */
+function checkQcow2Features(head: Buffer): string | undefined {
+  return head.readBigUInt64BE(72) & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
+}
+
+/** QEMU, docs/interop/qed_spec.rst. */
+function checkQed(head: Buffer): string | undefined {
+  const BACKING_FILE = 1;
+  return head.readUInt32LE(16) & BACKING_FILE ? 'it has a backing file' : undefined;
+}
+
+/** Only a VHD that grows begins with a copy of its footer. qemu-img would show zeros for the blocks of a parent. */
+function checkVhd(head: Buffer): string | undefined {
+  const DIFFERENCING = 4;
+  return isVhdFooter(head) && head.readUInt32BE(60) === DIFFERENCING ? 'it has a parent file' : undefined;
 }
 
 /** qemu-img searches this part of the file for a parent, whatever size the header states for the descriptor. */
@@ -76,8 +118,6 @@ const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
 function checkVmdk(head: Buffer): string | undefined {
   const isEmbedded = head.readBigUInt64LE(12) !== 0n && head.readBigUInt64LE(28) === 1n;
   if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded) return 'it is a VMDK descriptor that names other files';
-  if (![1, 2, 3].includes(head.readUInt32LE(4)) || head.readBigInt64LE(56) === -1n)
-    return 'it is a variant of VMDK that not all releases of Nova accept';
   const end = SECTOR_BYTES + Math.min(Number(head.readBigUInt64LE(36)) * SECTOR_BYTES, VMDK_MAX_DESCRIPTOR_BYTES);
   if (head.subarray(0, Math.max(end, VMDK_SEARCHED_BYTES)).includes('parentFileNameHint'))
     return 'it has a parent file';
@@ -93,6 +133,12 @@ function checkVmdk(head: Buffer): string | undefined {
   if (!isValid) return 'its VMDK descriptor is not valid';
   const type = /createtype="([^"]*)/.exec(text)?.[1];
   return type === 'monolithicsparse' || type === 'streamoptimized' ? undefined : 'Nova does not allow its type of VMDK';
+}
+
+/** VMware's exports have their tables at the end. */
+function checkVmdkVariant(head: Buffer): string | undefined {
+  const isUsual = [1, 2, 3].includes(head.readUInt32LE(4)) && head.readBigInt64LE(56) !== -1n;
+  return isUsual ? undefined : 'it is a variant of VMDK that not all releases of Nova accept';
 }
 
 const VHDX_REGIONS_AT = 192 * 1024;

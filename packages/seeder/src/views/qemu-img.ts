@@ -34,6 +34,8 @@ const MAX_OUTPUT_CHARACTERS = 2 ** 20;
 const LIMITED = 'ulimit -c 0 && ulimit -t "$1" && ulimit -v "$2" && shift 2 && exec nice -n "$0" qemu-img "$@"';
 const NICENESS = 10;
 
+const driverOf = (format: string): string => (format === 'vhd' ? 'vpc' : format);
+
 /**
  * Sets or ends the warning that qemu-img does not work.
  * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
@@ -56,7 +58,7 @@ export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): 
  * @throws SeederError SEEDER_IMAGE_REFUSED; the signal's reason
  */
 export async function measureImage({ path, format }: InspectedFile, options: RunOptions): Promise<number> {
-  const file = ['--output=json', '-f', format, path];
+  const file = ['--output=json', '-f', driverOf(format), path];
   // This command does not open a backing file.
   const info = JSON.parse(await run(['info', ...file], INFO_LIMITS, options)) as {
     readonly 'backing-filename'?: string;
@@ -82,7 +84,7 @@ export async function convertImage(
 ): Promise<void> {
   const cpuSeconds = INFO_LIMITS.cpuSeconds + Math.ceil(dataBytes / BYTES_PER_CPU_SECOND);
   const limits = { cpuSeconds, addressBytes: CONVERT_ADDRESS_BYTES };
-  await run(['convert', '-f', format, '-O', 'raw', path, destination], limits, options);
+  await run(['convert', '-f', driverOf(format), '-O', 'raw', path, destination], limits, options);
 }
 
 /** Settles only after the process has ended, so that it writes no file afterwards. */
