@@ -1,4 +1,4 @@
-import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain, viewedImageKey } from '@quarry/content';
+import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain } from '@quarry/content';
 import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
 import type { ProgressSource, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
@@ -182,30 +182,4 @@ export async function findPublicView(
   const finder = { ...deps, origin: undefined };
   const { found } = await findImage(finder, ref, { signal, searchMs: 0, domain: publicDomain });
   return found?.manifest.domain === publicDomain ? found : undefined;
-}
-
-/**
- * Like `findGuestView`, for an image of which the caller knows only the reference.
- * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED
- */
-export async function findGuestViewOf(
-  deps: FindImageDeps,
-  ref: ImageRef,
-  options: AbortOptions & { readonly searchMs: number },
-): Promise<FoundManifest | undefined> {
-  const { found, described, reason } = await findImage(deps, ref, options);
-  if (reason && !described) throw reason;
-  const image = described?.hash ? described : found?.record;
-  const key = (image && imageKeyOf(image)) ?? (found && viewedImageKey(found.record));
-  return key && (await findGuestView(deps, { ...key, domain: image?.domain }, options));
-}
-
-/** Finds the signed manifest of an image by its reference, with the format that the origin declares. */
-export async function findSignedImage(
-  deps: FindImageDeps,
-  ref: ImageRef,
-  { signal }: AbortOptions,
-): Promise<(FoundManifest & Pick<OriginImage, 'format'>) | undefined> {
-  const { found, described } = await findImage(deps, ref, { signal, searchMs: 0 });
-  return found && { ...found, format: described?.format };
 }

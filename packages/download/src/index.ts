@@ -12,10 +12,8 @@ export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limite
 export {
   createDownload,
   findGuestView,
-  findGuestViewOf,
   findManifest,
   findPublicView,
-  findSignedImage,
   findViewWhenSigned,
   withFirstBlock,
 } from './download.ts';
@@ -33,6 +31,6 @@ export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
 export { getDescriptors, listImage } from './resolving/descriptors.ts';
-export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+export { findImage, fits, retryUntilFound, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';

@@ -16,16 +16,27 @@ export const opcodes = {
   releasedir: 29,
   access: 34,
   batchForget: 42,
+  lseek: 46,
 } as const;
 
+/** Where a request has the user id of its sender. */
+export const USER_AT = 24;
 /** Where a request has the id of the thread that sent it. */
 export const THREAD_AT = 32;
 /** Where the arguments of a request begin. */
 export const BODY_AT = 40;
 
-export interface FuseAttributes {
+export interface Permissions {
+  readonly uid: number;
+  readonly gid: number;
+  readonly mode: number;
+}
+
+export interface FuseAttributes extends Permissions {
   /** Undefined for a directory. */
   readonly bytes: number | undefined;
+  /** Without the holes. */
+  readonly dataBytes: number;
   readonly modifiedMs: number;
 }
 
@@ -42,14 +53,28 @@ function encode(bytes: number, long: Record<number, number>, short: Record<numbe
   return message;
 }
 
-/** Files belong to root, and all their blocks count as allocated: a program must not take them for sparse. */
-function encodeAttributes(node: number, { bytes, modifiedMs }: FuseAttributes): Buffer {
-  const size = bytes ?? 0;
-  const seconds = Math.max(0, modifiedMs / 1000);
-  const mode = bytes === undefined ? constants.S_IFDIR | 0o711 : constants.S_IFREG | 0o644;
-  const long = { 0: node, 8: size, 16: Math.ceil(size / 512), 24: seconds, 32: seconds, 40: seconds };
-  return encode(88, long, { 60: mode, 64: 1, 80: 4096 });
+/** The permissions that a request `setattr` changes. Undefined if it changes none. */
+export function decodePermissions(request: Buffer): Partial<Permissions> | undefined {
+  const SETS_MODE = 1;
+  const SETS_UID = 2;
+  const SETS_GID = 4;
+  const flags = request.readUInt32LE(BODY_AT);
+  if ((flags & (SETS_MODE | SETS_UID | SETS_GID)) === 0) return undefined;
+  return {
+    ...(flags & SETS_MODE ? { mode: request.readUInt32LE(BODY_AT + 68) & 0o777 } : {}),
+    ...(flags & SETS_UID ? { uid: request.readUInt32LE(BODY_AT + 76) } : {}),
+    ...(flags & SETS_GID ? { gid: request.readUInt32LE(BODY_AT + 80) } : {}),
+  };
 }
+
+function encodeAttributes(node: number, { bytes, dataBytes, modifiedMs, uid, gid, mode }: FuseAttributes): Buffer {
+  const seconds = Math.max(0, modifiedMs / 1000);
+  const type = bytes === undefined ? constants.S_IFDIR : constants.S_IFREG;
+  const long = { 0: node, 8: bytes ?? 0, 16: Math.ceil(dataBytes / 512), 24: seconds, 32: seconds, 40: seconds };
+  return encode(88, long, { 60: type | mode, 64: 1, 68: uid, 72: gid, 80: 4096 });
+}
+
+export const encodeOffset = (offset: number): Buffer => encode(8, { 0: offset });
 
 /** The kernel may keep names and attributes for one second. */
 export const encodeEntry = (node: number, attributes: FuseAttributes): Buffer =>

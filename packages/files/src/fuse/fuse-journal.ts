@@ -12,8 +12,9 @@ const INBOX_AT = 16_384;
 /** The kernel demands room for its largest request. */
 const INBOX_BYTES = 16_384;
 const MAX_ROWS = 65_536;
-/** A row has a key of 8 bytes and up to six numbers. */
-const ROW_BYTES = 56;
+/** A row has a key of 8 bytes, up to six numbers, and the id of a user. */
+const ROW_BYTES = 64;
+const USER_WORD = 7;
 const TABLE_BYTES = MAX_ROWS * ROW_BYTES;
 const JOURNAL_BYTES = INBOX_AT + INBOX_BYTES + 2 * TABLE_BYTES;
 const PROT_READ_WRITE = 3;
@@ -32,9 +33,12 @@ type HandleRow = readonly [node: number, process: number];
 
 /** Rows by key. A key is never 0. A change is complete or absent, whenever the process is killed. */
 interface JournalTable<Row> {
-  rows(): readonly (readonly [bigint, Row])[];
-  /** Does nothing if the key has a row. Returns false if the table is full. */
-  add(key: bigint, row: Row): boolean;
+  rows(): readonly (readonly [key: bigint, row: Row, uid: number])[];
+  /**
+   * Does nothing if the key has a row. Returns false if the user has as many rows as are still free, so that no user
+   * can fill the table.
+   */
+  add(key: bigint, row: Row, uid: number): boolean;
   delete(key: bigint): void;
 }
 
@@ -78,16 +82,21 @@ function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: numbe
   const numbers = new Float64Array(memory, at, MAX_ROWS * WORDS);
   const places = new Map<bigint, number>();
   const free: number[] = [];
+  const rowsOfUser = new Map<number, number>();
+  const userAt = (place: number): number => numbers[place + USER_WORD] ?? 0;
+  const count = (uid: number, change: number): void => void rowsOfUser.set(uid, (rowsOfUser.get(uid) ?? 0) + change);
   let usedRows = numbers[0] ?? 0;
   for (let place = WORDS; place <= usedRows * WORDS; place += WORDS) {
     const key = keys[place] ?? 0n;
     if (key === 0n) free.push(place);
     else places.set(key, place);
   }
+  for (const place of places.values()) count(userAt(place), 1);
   return {
-    rows: () => [...places].map(([key, place]) => [key, [...numbers.subarray(place + 1, place + WORDS)] as never]),
-    add(key, row) {
+    rows: () => [...places].map(([key, place]) => [key, [...numbers.subarray(place + 1, place + USER_WORD)] as never, userAt(place)]),
+    add(key, row, uid) {
       if (places.has(key)) return true;
+      if ((rowsOfUser.get(uid) ?? 0) >= MAX_ROWS - places.size) return false;
       if (free.length === 0 && usedRows + 1 < MAX_ROWS) {
         usedRows += 1;
         numbers[0] = usedRows;
@@ -96,6 +105,8 @@ function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: numbe
       const place = free.pop();
       if (place === undefined) return false;
       numbers.set(row, place + 1);
+      numbers[place + USER_WORD] = uid;
+      count(uid, 1);
       Atomics.store(keys, place, key); // last, and in one piece
       places.set(key, place);
       return true;
@@ -105,6 +116,7 @@ function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: numbe
       if (place === undefined) return;
       Atomics.store(keys, place, 0n);
       places.delete(key);
+      count(userAt(place), -1);
       free.push(place);
     },
   };

@@ -10,9 +10,9 @@ const UMOUNT_NOFOLLOW = 8;
 const FUSE_SUPER_MAGIC = 0x65735546;
 
 /**
- * Mounts a file system of the type `fuse.SUBTYPE` that all users can read, and returns its descriptor of /dev/fuse. Its
- * root is a directory if `path` is one, and otherwise a regular file. A symbolic link at `path` is not followed. No read
- * is larger than 1 MiB.
+ * Mounts a file system of the type `fuse.SUBTYPE`, and returns its descriptor of /dev/fuse. If `path` is a directory, all
+ * users can read the files in it. Otherwise the root is a regular file, whose permissions the kernel enforces. A
+ * symbolic link at `path` is not followed. No read is larger than 1 MiB.
  */
 export function mountFuse(path: string, subtype: string): number {
   const target = openSync(path, O_PATH | constants.O_NOFOLLOW);
@@ -20,13 +20,14 @@ export function mountFuse(path: string, subtype: string): number {
   try {
     device = openSync('/dev/fuse', constants.O_RDWR);
     const mode = fstatSync(target).isDirectory() ? constants.S_IFDIR : constants.S_IFREG;
+    const access = mode === constants.S_IFDIR ? 'allow_other' : 'allow_other,default_permissions';
     callLibc(
       'int mount(str, str, str, unsigned long, str)',
       subtype,
       `/proc/self/fd/${target}`,
       `fuse.${subtype}`,
       MS_NOSUID_NODEV_NOEXEC,
-      `fd=${device},rootmode=${mode.toString(8)},user_id=0,group_id=0,allow_other,max_read=${2 ** 20}`,
+      `fd=${device},rootmode=${mode.toString(8)},user_id=0,group_id=0,${access},max_read=${2 ** 20}`,
     );
     return device;
   } catch (error) {
@@ -53,12 +54,4 @@ export function removeDeadMounts(path: string): boolean {
       unmount(path, { evenIfBusy: true });
     }
   }
-}
-
-/** Creates a place to mount a file on. Unlike an empty file, it cannot be opened: it is a socket with the mode 0. */
-export function createPlaceholder(path: string): void {
-  // Before version 2.33, the C library has no function `mknod`.
-  const SYS_mknodat = process.arch === 'x64' ? 259 : 33;
-  const AT_FDCWD = -100;
-  callLibc('long syscall(long, long, str, long, long)', SYS_mknodat, AT_FDCWD, path, constants.S_IFSOCK, 0);
 }

@@ -10,58 +10,30 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
 import {
   BODY_AT,
+  decodePermissions,
   encodeAttributesAnswer,
   encodeEntry,
   encodeInit,
+  encodeOffset,
   encodeOpen,
   encodeStatfs,
   opcodes,
   readNumber,
   THREAD_AT,
+  USER_AT,
 } from './fuse-format.ts';
-import type { FuseAttributes } from './fuse-format.ts';
+import type { FuseFiles, FuseRead } from './fuse-files.ts';
 import type { FuseJournal, RequestRow } from './fuse-journal.ts';
 import { processOf } from './processes.ts';
 import { createWaitingRequests } from './waiting-requests.ts';
 
-const { EIO, ENFILE, ENODEV, ENOENT, ENOSYS, EROFS } = constants.errno;
+const { EACCES, EIO, ENFILE, ENODEV, ENOENT, ENOSYS, ENXIO, EROFS } = constants.errno;
 const { O_RDWR, O_WRONLY, W_OK } = fileConstants;
 /** Maximum number of requests that are taken before other events get their turn. */
 const MAX_BATCH = 64;
 const SETS_SIZE = 1 << 3;
 const SETS_MTIME = 1 << 5;
-
-/** The files of a mount. A node is a number below 2 ** 53. It must mean the same file in a later process. */
-export interface FuseFiles {
-  /** Finds a file in the root directory. */
-  lookup(name: string): number | undefined;
-  attributes(node: number): FuseAttributes | undefined;
-  /** Sets the time of the last change to now. */
-  touch(node: number): void;
-  /** Returns a promise if the sender must wait before it gets the file. After an error the sender gets EIO. */
-  open(node: number, request: FuseRequest): Promise<void> | undefined;
-  /**
-   * Returns `length` bytes, or all up to the end of the file. The kernel takes fewer bytes for the end of the file, and
-   * shows zeros. After an error the reader gets EIO. Bytes that are returned at once may be reused by the next call.
-   */
-  read(node: number, read: FuseRead): Uint8Array | Promise<Uint8Array>;
-}
-
-export interface FuseRequest {
-  /** The sender. 0 if it is outside of this process's namespace. */
-  readonly thread: number;
-  /** How long the request has already waited for earlier servers. */
-  readonly waitedMs: number;
-  /** Aborts when the sender is killed. */
-  readonly killed: Abortable;
-}
-
-export interface FuseRead extends FuseRequest {
-  readonly offset: number;
-  readonly length: number;
-  /** Whether no other request waits, so that the call may block for a moment. */
-  readonly isAlone: boolean;
-}
+const SEEK_DATA = 3;
 
 interface FuseServerDeps {
   /** The descriptor of /dev/fuse. */
@@ -104,7 +76,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     }
     requests.delete(unique);
   };
-  const begin = (unique: bigint, row: RequestRow, isAlone: boolean): void => {
+  const begin = (unique: bigint, row: RequestRow, uid: number, isAlone: boolean): void => {
     const [opcode, node, thread] = row;
     const killed = new AbortController();
     const finish = (result: Answer): void => {
@@ -115,13 +87,13 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
       using _watched = waiting.add(thread, killed);
       finish(await late.catch(() => EIO)); // `files` logs why a request has failed
     };
-    const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isAlone }));
+    const answer = orEio(logger, () => openOrRead(deps, unique, row, { killed, isAlone, uid }));
     if (answer instanceof Promise) void finishLater(answer);
     else finish(answer);
   };
   const beginAll = (): void => {
     const isAlone = queue.length === 1 && waiting.count() === 0;
-    for (const [unique, row] of queue.splice(0)) begin(unique, row, isAlone);
+    for (const [unique, row, uid] of queue.splice(0)) begin(unique, row, uid, isAlone);
   };
   /** Answers the request in the inbox, or moves it to the journal if it may have to wait. */
   const take = (): void => {
@@ -132,7 +104,8 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
     if (opcode === opcodes.read || isOpenToRead) {
       const range = [readNumber(inbox, BODY_AT + 8), inbox.readUInt32LE(BODY_AT + 16)] as const;
       const row = [opcode, node, inbox.readUInt32LE(THREAD_AT), uptimeMs(), ...range] as const;
-      if (requests.add(unique, row)) queue.push([unique, row]);
+      const uid = inbox.readUInt32LE(USER_AT);
+      if (requests.add(unique, row, uid)) queue.push([unique, row, uid]);
       else reply(unique, EIO);
     } else if (opcode !== opcodes.forget && opcode !== opcodes.batchForget) {
       const answer = orEio(logger, () => answerAtOnce(deps, opcode, unique, node));
@@ -182,13 +155,12 @@ function openOrRead(
   { journal, files }: FuseServerDeps,
   unique: bigint,
   [opcode, node, thread, sinceMs, offset, length]: RequestRow,
-  { killed, isAlone }: Pick<FuseRead, 'killed' | 'isAlone'>,
+  { killed, isAlone, uid }: Pick<FuseRead, 'killed' | 'isAlone'> & { readonly uid: number },
 ): Answer | Promise<Answer> {
   const request = { thread, killed, waitedMs: uptimeMs() - sinceMs };
   if (opcode === opcodes.read) return files.read(node, { ...request, offset, length, isAlone });
   if (files.attributes(node) === undefined) return ENOENT;
-  const addHandle = (): Answer =>
-    journal.handles.add(unique, [node, processOf(thread)]) ? encodeOpen(unique) : ENFILE;
+  const addHandle = (): Answer => (journal.handles.add(unique, [node, processOf(thread)], uid) ? encodeOpen(unique) : ENFILE);
   return files.open(node, request)?.then(addHandle) ?? addHandle();
 }
 
@@ -207,11 +179,18 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
       return describe(files.lookup(inbox.toString('utf8', BODY_AT, inbox.indexOf(0, BODY_AT))), encodeEntry);
     case opcodes.getattr:
       return describe(node, encodeAttributesAnswer);
-    case opcodes.setattr:
-      // libvirt changes the owner and the mode. That succeeds without effect, so no user can lock out the others.
+    case opcodes.setattr: {
       if (flags & SETS_SIZE) return EROFS;
       if (flags & SETS_MTIME) files.touch(node);
+      const change = decodePermissions(inbox);
+      if (change) files.changePermissions(change);
       return describe(node, encodeAttributesAnswer);
+    }
+    case opcodes.lseek: {
+      const wanted = inbox.readUInt32LE(BODY_AT + 16) === SEEK_DATA ? 'data' : 'hole';
+      const offset = files.seek(node, readNumber(inbox, BODY_AT + 8), wanted);
+      return offset === undefined ? ENXIO : encodeOffset(offset);
+    }
     case opcodes.access:
       return flags & W_OK ? EROFS : 0;
     case opcodes.open:
@@ -220,7 +199,7 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
       handles.delete(inbox.readBigUInt64LE(BODY_AT));
       return 0;
     case opcodes.opendir:
-      return encodeOpen(unique);
+      return [0, files.attributes(node)?.uid].includes(inbox.readUInt32LE(USER_AT)) ? encodeOpen(unique) : EACCES;
     // The directory seems empty: `chown -R` and backups succeed, and no user can find the names of the files.
     case opcodes.readdir:
     case opcodes.releasedir:
@@ -228,7 +207,7 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
     case opcodes.statfs:
       return encodeStatfs();
     default:
-      // The kernel then does without. For lseek, it reports the whole file as data.
+      // The kernel then does without.
       return ENOSYS;
   }
 }

@@ -15,6 +15,7 @@ import { codesOf, createSemaphore, exists, messageOf, syncDirectory } from '@qua
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import { findHoles } from './find-holes.ts';
 import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
 import { restorePacks, savePacks } from './lazy-packs.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
@@ -112,11 +113,8 @@ export class LazyFile {
     const copy = idle?.isLocal ? idle.copy : this.state.copy;
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
-    const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs };
-    const writing = this.#deps.fileNames.replace(
-      lazyInfoPath(directory, this.#name),
-      Buffer.from(JSON.stringify(info)),
-    );
+    const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs, holes: findHoles(view.manifest) };
+    const writing = this.#deps.fileNames.replace(lazyInfoPath(directory, this.#name), Buffer.from(JSON.stringify(info)));
     const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
     await Promise.allSettled([writing, beginning]);
     await writing;

@@ -106,6 +106,8 @@ export interface LazyFiles {
    * @throws LazyError; the errors of `ImageFile.describe`
    */
   open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
+  /** The owners in a directory, also those of complete files. */
+  ownersIn(directory: string): readonly { readonly label: string; readonly view: GuestView }[];
   /** Registers the link service of a directory. Without one, an owner remains until `release`. */
   onComplete(directory: string, linkService: LinkService): void;
   release(name: string, owner: LazyOwner): Promise<void>;

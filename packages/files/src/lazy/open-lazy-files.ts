@@ -108,6 +108,10 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       await exclusively(id, add, options);
       return { name };
     },
+    ownersIn: (directory) =>
+      [...files.values()]
+        .filter(({ state }) => state.directory === directory)
+        .flatMap(({ state: { owners, view } }) => Array.from(owners.keys(), (label) => ({ label, view }))),
     onComplete: (directory, linkService) => void linkServices.set(directory, linkService),
     release: (name, { directory, label }) =>
       exclusively(lazyId(name, directory), async () => {

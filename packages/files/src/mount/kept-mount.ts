@@ -9,10 +9,13 @@ import { CodedError, messageOf, parseListenFds } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import type { Permissions } from '../fuse/fuse-format.ts';
 import { createFuseJournal, openFuseJournal } from '../fuse/fuse-journal.ts';
 import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { mountFuse } from '../fuse/fuse-mount.ts';
 import { serveFuse } from '../fuse/serve-fuse.ts';
+import { mountFilePath } from '../protocol/lazy-protocol.ts';
+import { permissionsOfDirectory, permissionsSchema, savedPermissions } from './file-permissions.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
 import { notifySystemd } from './notify-systemd.ts';
 import { createRangeClient } from './range-client.ts';
@@ -36,6 +39,8 @@ export interface MountSource {
   readonly socket: string;
   /** The one file that is mounted. Undefined: all files. */
   readonly name?: string;
+  /** The permissions of that file until the operator changes them. */
+  readonly permissions?: Permissions;
   /** The user of the daemon. */
   readonly user: { readonly uid: number; readonly gid: number };
 }
@@ -44,6 +49,7 @@ const sourceSchema = v.looseObject({
   directory: v.string(),
   socket: v.string(),
   name: v.exactOptional(v.string()),
+  permissions: v.exactOptional(permissionsSchema),
   user: v.object({ uid: v.number(), gid: v.number() }),
 });
 
@@ -112,7 +118,10 @@ export async function serveMount(
     readers.noteFailure(node, thread);
     saveReaders();
   };
-  const files = openLazyDirectory({ clock, logger, daemon, directory, salt: journal.salt, only: source.name });
+  const permissions = source.permissions
+    ? savedPermissions(mountFilePath(directory, path, 'permissions'), source.permissions)
+    : permissionsOfDirectory(directory);
+  const files = openLazyDirectory({ clock, logger, daemon, directory, permissions, salt: journal.salt, only: source.name });
   const sweep = (): void => {
     cancelSweep = clock.after(SWEEP_EVERY_MS, sweep);
     saveReaders();

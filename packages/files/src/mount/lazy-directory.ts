@@ -7,10 +7,12 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { amount, fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { describeTask } from '../fuse/processes.ts';
-import type { FuseFiles, FuseRead, FuseRequest } from '../fuse/serve-fuse.ts';
+import type { FuseFiles, FuseRead, FuseRequest } from '../fuse/fuse-files.ts';
 import { isLazyName, lazyHeadPath, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import type { FilePermissions } from './file-permissions.ts';
 import type { RangeClient } from './range-client.ts';
+import { seek } from './seek.ts';
 
 const ROOT_NODE = 1;
 const RETRY_MS = 100;
@@ -26,6 +28,7 @@ interface LazyDirectoryDeps {
   readonly logger: Logger;
   readonly daemon: RangeClient;
   readonly directory: string;
+  readonly permissions: FilePermissions;
   /** A node is a hash of this and of the name. So it needs no table, and a user cannot make two images share one. */
   readonly salt: Uint8Array;
   /** The root of the mount is this file, and no directory. */
@@ -64,6 +67,11 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     if (name !== undefined && info) files.set(node, { ...info, name });
     return files.get(node);
   };
+  const findOpen = (node: number): LazyFile => {
+    const file = find(node);
+    if (file) return file;
+    throw new Error('an open lazy file was released before it was complete');
+  };
   const statOf = (name: string): fs.Stats | undefined =>
     fs.lstatSync(lazyInfoPath(directory, name), { throwIfNoEntry: false }) ??
     fs.lstatSync(lazyRawPath(directory, name), { throwIfNoEntry: false });
@@ -71,10 +79,16 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
   return {
     lookup: (name) => (isLazyName(name) && statOf(name) ? nodeOf(name) : undefined),
     attributes(node) {
-      if (node === ROOT_NODE && only === undefined) return { bytes: undefined, modifiedMs: 0 };
+      const permissions = deps.permissions.current();
+      if (node === ROOT_NODE && only === undefined)
+        return { ...permissions, mode: 0o711, bytes: undefined, dataBytes: 0, modifiedMs: 0 };
       const file = find(node);
-      return file && { bytes: file.bytes, modifiedMs: statOf(file.name)?.mtimeMs ?? 0 };
+      if (!file) return undefined;
+      const dataBytes = file.holes.reduce((left, [from, to]) => left - (to - from), file.bytes);
+      return { ...permissions, bytes: file.bytes, dataBytes, modifiedMs: statOf(file.name)?.mtimeMs ?? 0 };
     },
+    changePermissions: (change) => deps.permissions.change(change),
+    seek: (node, offset, wanted) => seek(findOpen(node), offset, wanted),
     touch(node) {
       // Nova removes a base file that it has not touched for a day.
       const file = find(node);
@@ -88,8 +102,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       return awaitComplete(deps, file, request);
     },
     read(node, request) {
-      const file = find(node);
-      if (!file) throw new Error('an open lazy file was released before it was complete');
+      const file = findOpen(node);
       const length = Math.min(request.length, file.bytes - request.offset);
       if (length <= 0) return scratch.subarray(0, 0);
       // The thread pool would double the latency of a single read.
@@ -203,6 +216,7 @@ function openIfThere(path: string): number | undefined {
 const infoSchema = v.object({
   bytes: v.pipe(amount, v.safeInteger('a whole number')),
   timeoutMs: v.pipe(v.number(), v.gtValue(0)),
+  holes: v.optional(v.array(v.tuple([amount, amount])), []),
 });
 
 /** A file that was released has only its complete form. Undefined if the file does not exist. */
@@ -210,7 +224,7 @@ function readInfo(directory: string, name: string): LazyFileInfo | undefined {
   const fd = openIfThere(lazyInfoPath(directory, name));
   if (fd === undefined) {
     const raw = fs.lstatSync(lazyRawPath(directory, name), { throwIfNoEntry: false });
-    return raw?.isFile() === true ? { bytes: raw.size, timeoutMs: 0 } : undefined;
+    return raw?.isFile() === true ? { bytes: raw.size, timeoutMs: 0, holes: [] } : undefined;
   }
   try {
     return fromJson(infoSchema, `${name}.json`)(fs.readFileSync(fd, 'utf8'));

@@ -5,7 +5,8 @@ import process from 'node:process';
 import { replaceFile, type Clock } from '@quarry/runtime';
 import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { describeTask, processOf } from '../fuse/processes.ts';
-import { readBootId, readerReportPath, readReaderReport } from '../protocol/reader-report.ts';
+import { mountFilePath } from '../protocol/lazy-protocol.ts';
+import { readBootId, readReaderReport } from '../protocol/reader-report.ts';
 import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
 
 /** A guest is reported until its QEMU ends. Other programs end at their first error, and are reported for this time. */
@@ -23,7 +24,7 @@ export async function openReaderTable(
   { clock, journal }: { readonly clock: Clock; readonly journal: FuseJournal },
   { directory, path }: { readonly directory: string; readonly path: string },
 ): Promise<ReaderTable> {
-  const reportPath = readerReportPath(directory, path);
+  const reportPath = mountFilePath(directory, path, 'readers');
   const mountId = createHash('sha256').update(journal.salt).digest('hex');
   const earlier = await readReaderReport(reportPath);
   const failed = new Map(earlier?.failed.map((reader) => [reader.pid, reader]));

@@ -1,12 +1,14 @@
 /** `quarry mount`: serves one lazy file at a path. */
-import { lstatSync, realpathSync, rmSync } from 'node:fs';
+import { existsSync, lstatSync, realpathSync, rmSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { refuseForeignLinks } from '@quarry/image';
-import { errorCode, within } from '@quarry/runtime';
+import { errorCode } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { createPlaceholder, removeDeadMounts, unmount } from '../fuse/fuse-mount.ts';
-import type { MountedFile } from '../protocol/lazy-protocol.ts';
+import type { Permissions } from '../fuse/fuse-format.ts';
+import { removeDeadMounts, unmount } from '../fuse/fuse-mount.ts';
+import { mountFilePath, type MountedFile } from '../protocol/lazy-protocol.ts';
+import { savedPermissions } from './file-permissions.ts';
 import {
   createMount,
   forgetMount,
@@ -16,39 +18,37 @@ import {
   refuseUnfitHost,
   serveMount,
 } from './kept-mount.ts';
-import type { KeptMount } from './kept-mount.ts';
-
-/** Maximum time that `runMount` waits for the daemon after its signal has aborted. */
-export const RELEASE_WITHIN_MS = 5000;
+import type { KeptMount, MountSource } from './kept-mount.ts';
+import { createPlaceholder, isPlaceholder, readPlaceholder } from './placeholder.ts';
 
 export interface MountDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Has the daemon open the lazy file for an absolute path. Not called for a mount that systemd has kept. */
-  readonly open: (path: string) => Promise<MountedFile>;
-  readonly release: (path: string, options: Abortable) => Promise<void>;
+  /**
+   * Has the daemon open the lazy file for an absolute path. `lastName` is that of the file that the path has shown last.
+   * Not called for a mount that systemd has kept.
+   */
+  readonly open: (path: string, lastName: string | undefined) => Promise<MountedFile>;
+  readonly free: (path: string) => Promise<boolean>;
   /** Returns the user and group of the daemon. */
   readonly findUser: () => { readonly uid: number; readonly gid: number };
   readonly onMounted: (file: MountedFile, path: string) => void;
 }
 
 /**
- * Serves until the signal aborts, or until the operator unmounts the file.
+ * Serves until the signal aborts, or until the operator unmounts the file. The daemon keeps the disk for the path.
  * @throws MountError, and the errors of `open`
  */
 export async function runMount(deps: MountDeps, givenPath: string, { signal }: Abortable): Promise<void> {
   const { clock, logger } = deps;
   refuseUnfitHost();
-  await refuseForeignLinks(dirname(resolve(givenPath)));
-  const path = join(realpathSync(dirname(resolve(givenPath))), basename(resolve(givenPath)));
+  const path = await realPathOf(givenPath);
   const mount = inheritMount() ?? (await mountAnew(deps, path));
   const { directory, user } = mount.source;
-  // The daemon names the files, so they are opened with its rights.
-  process.setgroups?.([]);
-  process.setegid?.(user.gid);
-  process.seteuid?.(user.uid);
-  await serveMount({ clock, logger }, mount, { directory, path, signal });
-  process.seteuid?.(0);
+  {
+    using _rights = takeRightsOf(user);
+    await serveMount({ clock, logger }, mount, { directory, path, signal });
+  }
   try {
     // systemd sends the same signal for a restart as for a stop, so a file in use stays for the next process.
     if (signal.aborted) unmount(path, { evenIfBusy: !isUnderSystemd() });
@@ -58,42 +58,77 @@ export async function runMount(deps: MountDeps, givenPath: string, { signal }: A
     if (errorCode(error) !== 'EINVAL') throw error;
   }
   forgetMount();
-  await cleanUp(deps, path);
+  // A service returns after a reboot, and needs the placeholder's record then.
+  if (!isUnderSystemd() && isPlaceholder(path)) rmSync(path);
+}
+
+/**
+ * Removes what an ended mount has left at a path, which need not exist. `free` gets the absolute path, and resolves to
+ * whether a disk was kept for it. Resolves to false if there was nothing to remove.
+ * @throws MountError MOUNT_EXISTS, and the errors of `free`
+ */
+export async function clearMountPath(givenPath: string, free: (path: string) => Promise<boolean>): Promise<boolean> {
+  const path = existsSync(dirname(resolve(givenPath))) ? await realPathOf(givenPath) : resolve(givenPath);
+  if (removeDeadMounts(path) && !isPlaceholder(path))
+    throw new MountError('MOUNT_EXISTS', `${path} is still mounted. End its "quarry mount" first`);
+  const wasKept = await free(path);
+  if (!isPlaceholder(path)) return wasKept;
+  rmSync(path);
+  return true;
+}
+
+async function realPathOf(givenPath: string): Promise<string> {
+  const path = resolve(givenPath);
+  await refuseForeignLinks(dirname(path));
+  return join(realpathSync(dirname(path)), basename(path));
 }
 
 async function mountAnew(deps: MountDeps, path: string): Promise<KeptMount> {
   removeDeadMounts(path);
   refuseData(path);
-  const file = await deps.open(path);
+  const file = await deps.open(path, readPlaceholder(path));
   const { directory, socket, name } = file;
   const { uid, gid } = deps.findUser();
   refuseData(path);
   try {
-    // An empty file would be there again after a reboot, and QEMU would take it for a disk of zeros.
-    rmSync(path, { force: true });
-    createPlaceholder(path);
-    const mount = createMount(path, { directory, socket, name, user: { uid, gid } });
+    const user = { uid, gid };
+    const permissions = { uid: 0, gid: process.getgid?.() ?? 0, mode: 0o644 & ~process.umask() };
+    const chosen = permissionsOfEmptyFile(path);
+    if (chosen) {
+      using _rights = takeRightsOf(user);
+      savedPermissions(mountFilePath(directory, path, 'permissions'), chosen).change(chosen);
+    }
+    createPlaceholder(path, name);
+    const mount = createMount(path, { directory, socket, name, permissions, user });
     deps.onMounted(file, path);
     return mount;
   } catch (error) {
-    await cleanUp(deps, path);
+    if (file.earlier === 'none')
+      await clearMountPath(path, deps.free).catch((cause: unknown) =>
+        deps.logger.warn('the image stays until "quarry free-mount"', { path, error: cause }),
+      );
     throw error;
   }
 }
 
-function isFree(path: string): boolean {
+/** The daemon names its files, so they are opened with its rights. */
+function takeRightsOf({ uid, gid }: MountSource['user']): Disposable {
+  process.setgroups?.([]);
+  process.setegid?.(gid);
+  process.seteuid?.(uid);
+  return { [Symbol.dispose]: () => process.seteuid?.(0) };
+}
+
+/** As with `cp`, an existing file keeps its owner and mode. In a shared directory, any user may have put it there. */
+function permissionsOfEmptyFile(path: string): Permissions | undefined {
   const found = lstatSync(path, { throwIfNoEntry: false });
-  return !found || (found.isFile() && found.size === 0) || (found.isSocket() && (found.mode & 0o777) === 0);
+  const isShared = (lstatSync(dirname(path)).mode & 0o022) !== 0;
+  if (!found?.isFile() || (isShared && found.uid !== 0)) return undefined;
+  return { uid: found.uid, gid: found.gid, mode: found.mode & 0o777 };
 }
 
 function refuseData(path: string): void {
-  if (!isFree(path))
-    throw new MountError('MOUNT_EXISTS', `${path} exists and is no empty file. Remove it, or choose another path`);
-}
-
-async function cleanUp({ clock, logger, release }: MountDeps, path: string): Promise<void> {
-  await within(clock, RELEASE_WITHIN_MS, undefined, (options) => release(path, options)).catch((error: unknown) =>
-    logger.warn('the daemon keeps the image until the next mount at this path', { path, error }),
-  );
-  if (isFree(path)) rmSync(path, { force: true });
+  const found = lstatSync(path, { throwIfNoEntry: false });
+  if (!found || (found.isFile() && found.size === 0) || isPlaceholder(path)) return;
+  throw new MountError('MOUNT_EXISTS', `${path} exists and is no empty file. Remove it, or choose another path`);
 }

@@ -2,3 +2,4 @@
 export { createBaseDirectory } from './create-base-directory.ts';
 export * from './lazy-protocol.ts';
 export { findLazyReaders, type LazyReaders } from './reader-report.ts';
+export * from './mount-notes.ts';

@@ -7,6 +7,7 @@
  * - `NAME.head` has the first bytes of the file, if its owner wants that. A server reads it without the daemon, too.
  * - `NAME.state` and `NAME.packs` are all that the daemon needs to fill the file, so it outlasts the data directory.
  * - `ID.readers` is the `ReaderReport` of one mount. Its server writes it.
+ * - `ID.mount` is the `MountNote` of a path of `quarry mount`, and `ID.permissions` has its owner and mode.
  *
  * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
  * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
@@ -16,13 +17,19 @@
  * the file. The daemon answers with status 206 and exactly these bytes, and waits for them as long as the client
  * stays. After any other answer, the server looks for `NAME.raw` and repeats the request until the file's timeout.
  */
+import { createHash } from 'node:crypto';
 import { dirname, join } from 'node:path';
 
 export interface LazyFileInfo {
   readonly bytes: number;
   /** A read fails with EIO if its bytes do not arrive within this time. */
   readonly timeoutMs: number;
+  /** In their order. Other zeros count as data. */
+  readonly holes: readonly Hole[];
 }
+
+/** A range that has only zeros. `to` is the first byte after it. */
+export type Hole = readonly [from: number, to: number];
 
 /** A lazy file that the daemon keeps for `quarry mount`. */
 export interface MountedFile {
@@ -33,6 +40,8 @@ export interface MountedFile {
   readonly bytes: number;
   /** Whether the file can become complete even if its image is deleted. */
   readonly isKept: boolean;
+  /** The disk that was kept for the path until now. */
+  readonly earlier: 'none' | 'same' | 'other';
 }
 
 export interface LazyRange {
@@ -55,6 +64,9 @@ export const lazyPacksPath = (directory: string, name: string): string => join(d
 export const lazyStatePath = (directory: string, name: string): string => join(directory, `${name}.state`);
 /** The directory of lazy files for `quarry mount`. */
 export const mountsDirectory = (dataDirectory: string): string => join(dataDirectory, 'mounts');
+/** A file in `directory` that belongs to the mount at `mountPath`. */
+export const mountFilePath = (directory: string, mountPath: string, kind: 'mount' | 'permissions' | 'readers'): string =>
+  join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.${kind}`);
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');

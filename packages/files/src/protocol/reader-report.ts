@@ -1,5 +1,4 @@
 /** Which processes read through a mount. Only its server sees them, so it writes them into a file for all others. */
-import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -50,10 +49,6 @@ export interface LazyReaders {
 
 export const readBootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
 
-export function readerReportPath(directory: string, mountPath: string): string {
-  return join(directory, createHash('sha256').update(mountPath).digest('hex').slice(0, 16) + SUFFIX);
-}
-
 /** Undefined if the report is missing or damaged, or is from before the last boot. */
 export async function readReaderReport(path: string): Promise<ReaderReport | undefined> {
   const report = tryJson(reportSchema, await readFile(path, 'utf8').catch(() => '')); // a new mount has none
@@ -80,13 +75,13 @@ async function readReports(directory: string): Promise<ReaderReport[]> {
   return (await Promise.all(reading)).filter((report) => report !== undefined);
 }
 
-function nameOf(reader: Reader, path: string): string {
+export function nameOf(reader: Reader, path: string): string {
   if (reader.instance !== undefined) return `instance ${reader.instance}`;
   return `${reader.program} (process ${reader.pid}) on ${path}`;
 }
 
 /** The daemon's unit hides other users' processes in /proc. */
-function isRunning(id: number): boolean {
+export function isRunning(id: number): boolean {
   try {
     return process.kill(id, 0);
   } catch (error) {

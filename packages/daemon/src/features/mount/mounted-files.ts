@@ -1,93 +1,87 @@
-/** The daemon's part of `quarry mount`. */
-import { readFile, rm } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
-import { digestHex, digestOf, imageRef } from '@quarry/content';
-import type { ImageRef } from '@quarry/content';
-import { findGuestViewOf, findSignedImage, openImageFile } from '@quarry/download';
-import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
-import type { LazyFiles } from '@quarry/files';
-import { lazySocketPath, mountsDirectory } from '@quarry/files/protocol';
-import type { MountedFile } from '@quarry/files/protocol';
-import { createSemaphore, makeDirectory, replaceFile } from '@quarry/runtime';
+/** The daemon's part of `quarry mount`. Each path with a `MountNote` owns the lazy file that the note names. */
+import { resolve } from 'node:path';
+import { imageRef } from '@quarry/content';
+import { lazySocketPath, mountsDirectory, readMountNote, saveMountNote } from '@quarry/files/protocol';
+import type { MountedFile, MountNote } from '@quarry/files/protocol';
+import { createKeyedSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
-import { findFormats, SIGNATURE_BYTES } from '@quarry/content';
-import { explained } from '../../images/explained.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
-import type { Cluster } from '../../node/open-cluster.ts';
-import type { Base } from '../../node/open-disk.ts';
-import type { Images } from '../../node/open-images.ts';
+import type { Core } from '../../node/node.ts';
+import type { MountRequest } from './api.ts';
+import { findDisk, type FindDiskDeps } from './find-disk.ts';
+import { freePath, refuseReaders } from './free-path.ts';
 
-type MountDeps = FindImageDeps &
-  ImageFileDeps &
-  Pick<Base, 'config'> &
-  Pick<Cluster, 'peerOfKey'> &
-  Pick<Images, 'names' | 'origin' | 'noteRequested'> & { readonly lazyFiles: LazyFiles };
-
-/** A daemon that has just started has no peers yet. */
-const SEARCH_MS = 4000;
+type MountDeps = FindDiskDeps & Pick<Core, 'config' | 'names' | 'origin' | 'noteRequested' | 'lazyFiles'>;
 
 interface MountedFiles {
-  open(image: string, options: Abortable & { path: string; timeoutMs: number }): Promise<MountedFile>;
-  release(path: string): Promise<void>;
+  open(request: MountRequest, options: Abortable): Promise<MountedFile>;
+  free(path: string): Promise<{ wasKept: boolean }>;
+  /** Releases what a crash has left, and what the operator has freed while the daemon was down. Never rejects. */
+  sweep(): Promise<void>;
 }
 
 export function createMountedFiles(node: MountDeps): MountedFiles {
-  const { config, lazyFiles } = node;
+  const { config, lazyFiles, logger } = node;
   const directory = mountsDirectory(config.node.dataDirectory);
-  const oneAtATime = createSemaphore(1);
-  /** Has the name of the lazy file of a path. A killed command cannot release its file, but the next one there does. */
-  const notePath = (path: string): string => join(directory, `${digestHex(digestOf(Buffer.from(path)))}.mount`);
-  const release = async (path: string, except?: string): Promise<void> => {
-    // Without a readable note there is no name to release. The first mount of a path has none.
-    const name = await readFile(notePath(path), 'utf8').catch(() => undefined);
-    if (name === undefined || name === except) return;
-    await lazyFiles.release(name, { directory, label: path });
-    await rm(notePath(path));
+  const socket = resolve(lazySocketPath(config.control.socket));
+  const exclusively = createKeyedSemaphore(1);
+  const viewsOf = (path: string) =>
+    lazyFiles.ownersIn(directory).flatMap(({ label, view }) => (label === path ? view : []));
+  const releaseUnnoted = async (path: string): Promise<void> => {
+    const note = await readMountNote(directory, path);
+    for (const { manifest } of viewsOf(path))
+      if (manifest.id !== note?.name) await lazyFiles.release(manifest.id, { directory, label: path });
   };
+
+  const open: MountedFiles['open'] = async ({ image: text, path, timeoutMs, lastName }, { signal }) => {
+    if (!(timeoutMs >= 1 && timeoutMs < Infinity))
+      throw new DaemonError('DAEMON_BAD_REQUEST', '"timeoutMs" must be a positive number');
+    const note = await readMountNote(directory, path);
+    const image = imageRef(await findImageId(node, text, note, { signal }));
+    const kept = note?.image === image ? note : undefined;
+    if (!kept) await refuseReaders(directory, path);
+    const neededName = note ? kept?.name : lastName;
+    const known = viewsOf(path).find(({ manifest }) => manifest.id === neededName);
+    const view = known ?? (await findDisk(node, image, { signal }));
+    const { id: name, imageBytes: bytes } = view.manifest;
+    if (neededName !== undefined && name !== neededName) {
+      const message = `this host has lost the disk of ${path}, and ${text} may be another one. If no overlay needs the old disk, run "quarry free-mount ${path}"`;
+      throw new DaemonError('DAEMON_MOUNT_LOCKED', message, { details: { image, path } });
+    }
+    node.noteRequested(image);
+    await makeDirectory(directory, { mode: 0o700 });
+    let isKept = true;
+    const onUnkept = (): void => void (isKept = false);
+    try {
+      await lazyFiles.open(view, { directory, label: path, timeoutMs, signal, onUnkept });
+      await saveMountNote(directory, { path, image, name, aliases: [...new Set(kept?.aliases).add(text)] });
+    } finally {
+      await releaseUnnoted(path);
+    }
+    return { image, name, bytes, isKept, earlier: compareNames(note?.name ?? lastName, name), directory, socket };
+  };
+
   return {
-    async open(text, { path, timeoutMs, signal }) {
-      if (!(timeoutMs >= 1 && timeoutMs < Infinity))
-        throw new DaemonError('DAEMON_BAD_REQUEST', '"timeoutMs" must be a positive number');
-      const named = await node.names.find(text, { signal });
-      const image = imageRef(named === text ? await nameInOrigin(node.origin, text, { signal }) : named);
-      const guestView = await findGuestViewOf(node, image, { signal, searchMs: SEARCH_MS }).catch((error: unknown) => {
-        throw explained(error, node.peerOfKey);
-      });
-      await makeDirectory(directory, { mode: 0o700 });
-      const view = guestView ?? (await findRawImage(node, image, { signal }));
-      if (!view)
-        throw new DaemonError(
-          'DAEMON_IMAGE_NOT_FOUND',
-          `no trusted seeder has the raw form of the image ${text} yet. A seeder converts an image after it has read it, which can take minutes: try again when its log says "guest view published". If it has refused the image, its log has the reason. "quarry fetch" needs no raw form`,
-          { details: { image }, canRetry: true },
+    open: (request, options) => exclusively(request.path, () => open(request, options), options),
+    free: (path) => exclusively(path, () => freePath(directory, path).finally(() => releaseUnnoted(path))),
+    async sweep() {
+      for (const { label: path } of lazyFiles.ownersIn(directory))
+        await exclusively(path, () => releaseUnnoted(path)).catch((error: unknown) =>
+          logger.warn('cannot check a kept mount. "quarry free-mount" removes it', { path, error }),
         );
-      node.noteRequested(image);
-      const { id: name, imageBytes: bytes } = view.manifest;
-      let isKept = true;
-      const onUnkept = (): void => void (isKept = false);
-      await oneAtATime.run(async () => {
-        await release(path, name);
-        await replaceFile(notePath(path), name);
-        await lazyFiles.open(view, { directory, label: path, timeoutMs, signal, onUnkept });
-      });
-      return { image, name, bytes, isKept, directory, socket: resolve(lazySocketPath(config.control.socket)) };
     },
-    release: (path) => oneAtATime.run(() => release(path)),
   };
 }
 
-/** A raw disk or an ISO needs no conversion, so it can stand in for a missing guest view. */
-export async function findRawImage(
-  node: FindImageDeps & ImageFileDeps,
-  ref: ImageRef,
-  { signal }: Abortable,
-): Promise<FoundManifest | undefined> {
-  const isRaw = (format = 'raw'): boolean => format === 'raw' || format === 'iso';
-  const found = await findSignedImage(node, ref, { signal });
-  if (!found || !isRaw(found.format) || found.manifest.imageBytes === 0) return undefined;
-  await using file = openImageFile(node, found);
-  const range = { from: 0, to: Math.min(found.manifest.imageBytes, SIGNATURE_BYTES) };
-  const head = Buffer.concat(await Array.fromAsync(file.read([range], { signal })));
-  return findFormats(head).every(isRaw) ? found : undefined;
+/** A text keeps the meaning that it has had for the path, so a restart asks no other host. */
+async function findImageId(node: MountDeps, text: string, note: MountNote | undefined, options: Abortable) {
+  if (note && [note.image, ...note.aliases].includes(text)) return note.image;
+  const named = await node.names.find(text, options);
+  return named === text ? await nameInOrigin(node.origin, text, options) : named;
+}
+
+function compareNames(earlier: string | undefined, name: string): MountedFile['earlier'] {
+  if (earlier === undefined) return 'none';
+  return earlier === name ? 'same' : 'other';
 }
