@@ -8,9 +8,11 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
+import type { GlanceImage } from '@quarry/gateway';
 import { readStoredImage, writeStoredImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { findFormatObstacle } from '../../packages/nova/src/prepare/decide.ts';
 import { createSeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
 import type { SeederWithViews } from '../../packages/seeder/test/views/seeder-with-views.ts';
 import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
@@ -264,7 +266,7 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
       ['content is vmdk', 'raw', Buffer.from(descriptor.padEnd(1024))],
       ['content is parallels', 'raw', await create('parallels')],
       ['format is qed', 'qed', await create('qed')],
-      ['format is vhd', 'vhd', await create('vpc')],
+      ['parent file', 'vhd', patched(await create('vpc'), 63, '\x04')],
       ['format is iso', 'iso', patched(disk, 32_769, 'CD001')],
       ['names other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
       ['names other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
@@ -277,6 +279,36 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     ];
     const outcomes = await compare(cases.map(([, format, bytes], index) => [`hostile-${index}`, format, bytes]));
     expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
+  });
+
+  test('a view that Nova never gets has the disk of each safe format, and no byte of another file', async () => {
+    const disk = patched(bytesOf('raw'), 446, '\x01'); // Nova refuses this partition table
+    const fixedVhd = await convert(disk, 'vpc', '-o', 'subformat=fixed,force_size=on');
+    const files = [
+      fixedVhd,
+      await convert(disk, 'vpc', '-o', 'force_size=on'),
+      await convert(disk, 'qcow2', '-o', 'extended_l2=on'),
+      await convert(disk, 'qed'),
+      await convert(disk, 'parallels'),
+    ];
+    const expectView = async (name: string, expected: Buffer): Promise<void> => {
+      expect(await seeder.outcome(name), name).toBe(PUBLISHED);
+      await writeStoredImage({ ...seeder, random }, (await seeder.viewOf(name)) as Manifest, join(root, name));
+      expect((await readFile(join(root, name))).equals(expected), name).toBe(true);
+    };
+    for (const [index, file] of files.entries()) {
+      await seeder.seed(`file-${index}`, file, { hasHash: false });
+      await expectView(`file-${index}`, disk);
+    }
+    await seeder.seed('vhd-in-glance', fixedVhd, { format: 'vhd' });
+    await expectView('vhd-in-glance', disk);
+    expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe('its format is vhd');
+    await seeder.seed('vhd-as-raw', fixedVhd, { format: 'raw' });
+    await expectView('vhd-as-raw', fixedVhd);
+    for (const format of ['qcow2', 'qed']) {
+      await seeder.seed(`on-${format}`, await create(format, '-b', 'disk', '-F', 'raw'), { hasHash: false });
+      expect(await seeder.outcome(`on-${format}`)).toContain('backing file');
+    }
   });
 
   /** All entries of the L2 table point to one cluster: 512 MiB of data. */

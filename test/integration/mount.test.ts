@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { constants, existsSync } from 'node:fs';
-import { chown, mkdir, open, readdir, readFile, stat, writeFile } from 'node:fs/promises';
+import { chmod, chown, mkdir, open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -21,22 +21,41 @@ describeIf(missingForFuse, 'quarry mount', () => {
   let cluster: Cluster;
   let host: FuseHost;
   let node: Member;
-  let startNode: () => Promise<Member>;
+  let seeder: Member;
+  let images = '';
   let path = '';
 
   const words = (image = 'disk.qcow2'): string[] => ['mount', image, path, '--data', node.directory];
   const keptFiles = (): Promise<string[]> =>
-    readdir(join(node.directory, 'mounts')).then((names) => names.filter((name) => /[.](json|raw|mount)$/.test(name)));
+    readdir(join(node.directory, 'mounts')).then((names) => names.filter((name) => /[.](json|raw|mount|readers|permissions|state)$/.test(name)));
   const isMounted = async (): Promise<boolean> => (await stat(host.path(path)).catch(() => {}))?.size === disk.length;
+  const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+  const run = (...command: string[]) => host.run(...quarry, ...command, '--data', node.directory);
+  /** The descriptor leads another user past the private directory of the test. */
+  const canRead = async (uid: number): Promise<boolean> => {
+    const script = `setpriv --reuid=${uid} --regid=${uid} --clear-groups head -c 1 /dev/fd/3 3< ${path}`;
+    return (await host.run('sh', '-c', script)).code === 0;
+  };
+  const publish = async (bytes: Buffer): Promise<void> => {
+    const raw = join(cluster.root, 'disk.raw');
+    await writeFile(raw, bytes);
+    execFileSync('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, join(images, 'disk.qcow2')]);
+    seeder = await cluster.startSeeder([images]);
+    await until(() => seeder.log().includes('guest view published'));
+  };
+  /** Mounts until the disk is read. */
+  const shows = async (bytes: Buffer, image?: string): Promise<boolean> => {
+    const service = await host.startService(...words(image));
+    return (await readFile(host.path(path)).finally(() => service.stop())).equals(bytes);
+  };
 
   beforeAll(async () => {
     [cluster, host] = await Promise.all([createCluster(), createFuseHost()]);
-    const [raw, images] = [join(cluster.root, 'disk.raw'), join(cluster.root, 'images')];
-    await Promise.all([writeFile(raw, disk), mkdir(images)]);
+    images = join(cluster.root, 'images');
+    await mkdir(images);
     await writeFile(join(images, 'cd.iso'), iso);
-    execFileSync('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, join(images, 'disk.qcow2')]);
-    const seeder = await cluster.startSeeder([images]);
-    startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    await writeFile(join(images, 'disk.tar.xz'), random.bytes(100_000));
+    await publish(disk);
     node = await startNode();
     path = join(cluster.root, 'base.raw');
   });
@@ -60,7 +79,7 @@ describeIf(missingForFuse, 'quarry mount', () => {
     await expect(open(path)).rejects.toMatchObject({ code: 'ENXIO' });
   });
 
-  test('replaces the mount of a killed command, refuses a second one, and leaves nothing after Ctrl-C', async () => {
+  test('replaces the mount of a killed command, refuses a second one, and shows the holes', async () => {
     const command = host.spawn(...quarry, ...words());
     await until(async () => command.exitCode !== null || (await isMounted()));
     expect(await isMounted()).toBe(true);
@@ -68,17 +87,81 @@ describeIf(missingForFuse, 'quarry mount', () => {
     expect(await host.run('qemu-img', 'compare', path, join(cluster.root, 'images/disk.qcow2'))).toMatchObject({
       code: 0,
     });
+    const { output } = await host.run('qemu-img', 'map', '-f', 'raw', '--output=json', path);
+    expect(JSON.parse(output)).toMatchObject([
+      { data: true },
+      { data: false, start: 3 * 2 ** 20, length: 9 * 2 ** 20 },
+      { data: true },
+    ]);
+    expect((await stat(host.path(path))).blocks * 512).toBe(disk.length - 9 * 2 ** 20);
+    expect(await run('free-mount', path)).toMatchObject({ code: 6 });
+    expect((await run('status', '--json')).output).toMatch(/"isMounted": ?true/);
     command.kill('SIGINT');
     expect(await once(command, 'exit')).toEqual([0, null]);
     expect(existsSync(host.path(path))).toBe(false);
-    await until(async () => (await keptFiles()).length === 0);
   });
 
-  test('shows an ISO, which has no guest view', async () => {
-    const other = join(cluster.root, 'cd.iso');
-    const service = await host.startService('mount', 'cd.iso', other, '--data', node.directory);
-    expect((await readFile(host.path(other))).equals(iso)).toBe(true);
+  test('the umask, chown and chmod decide who reads, also after the next mount', async () => {
+    const umask = process.umask(0o077);
+    let service = await host.startService(...words()).finally(() => process.umask(umask));
+    expect([await canRead(0), await canRead(107)]).toEqual([true, false]);
+    await chown(host.path(path), 107, 108);
+    await chmod(host.path(path), 0o440);
     await service.stop();
+    service = await host.startService(...words());
+    expect([await canRead(107), await canRead(108), await canRead(109)]).toEqual([true, true, false]);
+    await service.stop();
+  });
+
+  test('commands name a kept mount until it is freed, also without the daemon', async () => {
+    for (const command of [['status'], ['drain', '--yes']]) expect((await run(...command)).output).toContain(path);
+    await run('undrain');
+    await host.run('umount', '-c', path);
+    await node.kill();
+    expect(await run('dependents')).toMatchObject({ code: 6, output: expect.stringContaining(path) });
+    expect(await run('free-mount', path)).toMatchObject({ code: 0 });
+    expect(await run('dependents')).toMatchObject({ code: 0 });
+    node = await startNode();
+    expect([existsSync(path), await keptFiles()]).toEqual([false, []]);
+    expect(await run('free-mount', path)).toMatchObject({ code: 3 });
+  });
+
+  test('an empty file at the path gives the mount its owner and mode', async () => {
+    await writeFile(path, '', { mode: 0o400 }).then(() => chown(path, 107, 107));
+    const service = await host.startService(...words());
+    expect([await canRead(107), await canRead(108)]).toEqual([true, false]);
+    await until(async () => (await keptFiles()).some((name) => name.endsWith('.raw')));
+    await service.stop();
+  });
+
+  test('a path never gets a new version by itself: not without a seeder, and not after a loss of data', async () => {
+    await Promise.all([seeder.kill(), node.kill()]);
+    node = await startNode();
+    expect(await shows(disk)).toBe(true);
+
+    const update = Buffer.from(disk).fill(1, 4096, 8192);
+    await Promise.all([publish(update), node.kill()]);
+    node = await startNode();
+    expect(await shows(disk)).toBe(true);
+
+    await node.kill();
+    await rm(node.directory, { recursive: true });
+    node = await startNode();
+    expect(await run('mount', 'disk.qcow2', path)).toMatchObject({ code: 6 });
+    expect(await run('free-mount', path)).toMatchObject({ code: 0 });
+    expect(await shows(update)).toBe(true);
+  });
+
+  test('an ISO, which has no guest view, replaces the disk of a path', async () => {
+    expect(await shows(iso, 'cd.iso')).toBe(true);
+    expect((await keptFiles()).filter((name) => name.endsWith('.state'))).toHaveLength(1);
+    expect(await run('free-mount', path)).toMatchObject({ code: 0 });
+    expect(await keptFiles()).toEqual([]);
+  });
+
+  test('refuses what is no disk with the reason of the seeder', async () => {
+    const output = expect.stringMatching(/no\s+known\s+partition/);
+    expect(await run('mount', 'disk.tar.xz', path)).toMatchObject({ code: 3, output });
   });
 
   test('reads only what the user of the daemon may read', async () => {
