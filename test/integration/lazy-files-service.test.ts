@@ -174,11 +174,12 @@ describeIf(missingForFuse, 'quarry files', () => {
     await fs.utimes(file, new Date(), new Date());
     await fs.chown(file, 107, 107).then(() => fs.chmod(file, 0o600));
     const { size, mode, uid, mtimeMs } = await fs.stat(file);
-    expect([size, mode & 0o777, uid, mtimeMs > 2000]).toEqual([truth.length, 0o644, 0, true]);
+    expect([size, mode & 0o777, uid, mtimeMs > 2000]).toEqual([truth.length, 0o644, NOVA, true]);
     await expect(fs.open(file, 'r+')).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.truncate(file)).rejects.toMatchObject({ code: 'EROFS' });
     await expect(fs.open(file, constants.O_RDONLY | constants.O_TRUNC)).rejects.toMatchObject({ code: 'EROFS' });
     expect(await fs.readdir(join(file, '..'))).toEqual([]);
+    expect([(await runAs(NOVA, 'ls lazy')).code, (await runAs(107, 'ls lazy')).code]).toEqual([0, 2]);
     expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s65533\s65533\s65534\s65533$/m);
 
     await fs.writeFile(join(root, 'truth'), truth, { mode: 0o644 });

@@ -6,6 +6,7 @@ import { chmod, chown, mkdir, open, readdir, readFile, rm, stat, writeFile } fro
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { freeMounted, openMounted } from '../../packages/daemon/src/features/mount/api.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -27,7 +28,9 @@ describeIf(missingForFuse, 'quarry mount', () => {
 
   const words = (image = 'disk.qcow2'): string[] => ['mount', image, path, '--data', node.directory];
   const keptFiles = (): Promise<string[]> =>
-    readdir(join(node.directory, 'mounts')).then((names) => names.filter((name) => /[.](json|raw|mount|readers|permissions|state)$/.test(name)));
+    readdir(join(node.directory, 'mounts')).then((names) =>
+      names.filter((name) => /[.](json|raw|mount|readers|permissions|state)$/.test(name)),
+    );
   const isMounted = async (): Promise<boolean> => (await stat(host.path(path)).catch(() => {}))?.size === disk.length;
   const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
   const run = (...command: string[]) => host.run(...quarry, ...command, '--data', node.directory);
@@ -41,7 +44,10 @@ describeIf(missingForFuse, 'quarry mount', () => {
     await writeFile(raw, bytes);
     execFileSync('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, join(images, 'disk.qcow2')]);
     seeder = await cluster.startSeeder([images]);
-    await until(() => seeder.log().includes('guest view published'));
+    // The seeder can open the disk as soon as it has converted it.
+    const probe = { image: 'disk.qcow2', path: '/probe', timeoutMs: 1000 };
+    await until(() => seeder.client.call(openMounted, probe).then(Boolean, () => false));
+    await seeder.client.call(freeMounted, { path: probe.path });
   };
   /** Mounts until the disk is read. */
   const shows = async (bytes: Buffer, image?: string): Promise<boolean> => {

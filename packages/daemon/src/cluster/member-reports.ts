@@ -9,7 +9,16 @@ import type { SwarmCounters, SwarmFigures } from '../common/swarm-figures.ts';
 import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
-type MemberReportName = 'console' | 'fetches' | 'fetch' | 'demand' | 'link' | 'names' | 'public' | 'prepares-disks' | 'view';
+type MemberReportName =
+  | 'console'
+  | 'fetches'
+  | 'fetch'
+  | 'demand'
+  | 'link'
+  | 'names'
+  | 'public'
+  | 'prepares-disks'
+  | 'view';
 
 /** Returns a report as JSON, or undefined if it does not exist. `query` comes from a peer and is not checked. */
 type ReadMemberReport = (query: unknown, options: Abortable) => unknown;

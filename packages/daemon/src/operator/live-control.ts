@@ -40,7 +40,7 @@ export function openLiveControl(deps: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
-  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders' | 'listMounts'>;
   readonly warnings: Warnings;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -78,7 +78,14 @@ export function openLiveControl(deps: {
       const progress = await deps.evacuation.round(options);
       const lazyFiles = await deps.lazyFiles.list(options);
       const lazyReaders = await deps.lazyFiles.findReaders();
-      return { isSafe: progress.solePacks === 0 && lazyFiles.length === 0, ...progress, lazyFiles, lazyReaders };
+      const mounts = await deps.lazyFiles.listMounts();
+      return {
+        isSafe: progress.solePacks === 0 && lazyFiles.length === 0,
+        ...progress,
+        lazyFiles,
+        lazyReaders,
+        mounts,
+      };
     },
     findPeer,
     logger,

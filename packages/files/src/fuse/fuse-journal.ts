@@ -93,7 +93,12 @@ function openTable<Row extends readonly number[]>(memory: ArrayBuffer, at: numbe
   }
   for (const place of places.values()) count(userAt(place), 1);
   return {
-    rows: () => [...places].map(([key, place]) => [key, [...numbers.subarray(place + 1, place + USER_WORD)] as never, userAt(place)]),
+    rows: () =>
+      [...places].map(([key, place]) => [
+        key,
+        [...numbers.subarray(place + 1, place + USER_WORD)] as never,
+        userAt(place),
+      ]),
     add(key, row, uid) {
       if (places.has(key)) return true;
       if ((rowsOfUser.get(uid) ?? 0) >= MAX_ROWS - places.size) return false;

@@ -160,7 +160,8 @@ function openOrRead(
   const request = { thread, killed, waitedMs: uptimeMs() - sinceMs };
   if (opcode === opcodes.read) return files.read(node, { ...request, offset, length, isAlone });
   if (files.attributes(node) === undefined) return ENOENT;
-  const addHandle = (): Answer => (journal.handles.add(unique, [node, processOf(thread)], uid) ? encodeOpen(unique) : ENFILE);
+  const addHandle = (): Answer =>
+    journal.handles.add(unique, [node, processOf(thread)], uid) ? encodeOpen(unique) : ENFILE;
   return files.open(node, request)?.then(addHandle) ?? addHandle();
 }
 

@@ -114,7 +114,10 @@ export class LazyFile {
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs, holes: findHoles(view.manifest) };
-    const writing = this.#deps.fileNames.replace(lazyInfoPath(directory, this.#name), Buffer.from(JSON.stringify(info)));
+    const writing = this.#deps.fileNames.replace(
+      lazyInfoPath(directory, this.#name),
+      Buffer.from(JSON.stringify(info)),
+    );
     const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
     await Promise.allSettled([writing, beginning]);
     await writing;

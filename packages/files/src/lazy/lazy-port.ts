@@ -1,5 +1,6 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
+import type { MountSummary } from '../protocol/mount-notes.ts';
 import type { LazyReaders } from '../protocol/reader-report.ts';
 
 /** A guest view that a trusted seeder has signed. For `quarry mount` it can also be a raw image itself. */
@@ -114,4 +115,6 @@ export interface LazyFiles {
   /** The files that are being filled, or have not replaced their links yet. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
   findReaders(): Promise<LazyReaders>;
+  /** The paths of `quarry mount` that keep a disk. */
+  listMounts(): Promise<readonly MountSummary[]>;
 }

@@ -7,6 +7,7 @@
 import { imageOfGuestView } from '@quarry/content';
 import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
+import { listMounts } from '../protocol/mount-notes.ts';
 import { findLazyReaders } from '../protocol/reader-report.ts';
 import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
 import { LazyError } from './lazy-error.ts';
@@ -118,6 +119,9 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         const file = files.get(lazyId(name, directory));
         if (file) await drop(file, label);
       }),
+    // `status` must also answer while a disk fails.
+    listMounts: async () =>
+      (await Promise.all(host.directories.map((each) => listMounts(each).catch(() => [])))).flat(),
     findReaders: () => findLazyReaders(host.directories),
     list: (options = {}) =>
       Promise.all(

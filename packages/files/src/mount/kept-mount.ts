@@ -121,7 +121,15 @@ export async function serveMount(
   const permissions = source.permissions
     ? savedPermissions(mountFilePath(directory, path, 'permissions'), source.permissions)
     : permissionsOfDirectory(directory);
-  const files = openLazyDirectory({ clock, logger, daemon, directory, permissions, salt: journal.salt, only: source.name });
+  const files = openLazyDirectory({
+    clock,
+    logger,
+    daemon,
+    directory,
+    permissions,
+    salt: journal.salt,
+    only: source.name,
+  });
   const sweep = (): void => {
     cancelSweep = clock.after(SWEEP_EVERY_MS, sweep);
     saveReaders();

@@ -65,8 +65,11 @@ export const lazyStatePath = (directory: string, name: string): string => join(d
 /** The directory of lazy files for `quarry mount`. */
 export const mountsDirectory = (dataDirectory: string): string => join(dataDirectory, 'mounts');
 /** A file in `directory` that belongs to the mount at `mountPath`. */
-export const mountFilePath = (directory: string, mountPath: string, kind: 'mount' | 'permissions' | 'readers'): string =>
-  join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.${kind}`);
+export const mountFilePath = (
+  directory: string,
+  mountPath: string,
+  kind: 'mount' | 'permissions' | 'readers',
+): string => join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.${kind}`);
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');

@@ -10,16 +10,16 @@ import * as v from 'valibot';
 import { mountFilePath } from './lazy-protocol.ts';
 import { isRunning, nameOf, readReaderReport } from './reader-report.ts';
 
-const noteSchema = v.object({
-  path: v.string(),
-  image: v.string(),
+export interface MountNote {
+  readonly path: string;
+  readonly image: string;
   /** What the operator has called the image at this path. A name can mean another image later. */
-  aliases: v.array(v.string()),
+  readonly aliases: readonly string[];
   /** The name of the lazy file. */
-  name: v.string(),
-});
+  readonly name: string;
+}
 
-export type MountNote = v.InferOutput<typeof noteSchema>;
+const noteSchema = v.object({ path: v.string(), image: v.string(), aliases: v.array(v.string()), name: v.string() });
 
 export interface MountSummary {
   readonly path: string;

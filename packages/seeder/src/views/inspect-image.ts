@@ -76,7 +76,8 @@ export function inspectImage(head: Buffer, tail: Buffer, { declared, isForNova }
 export function inspectConverted(head: Buffer, { isForNova }: InspectionRules): void {
   const format = findFormats(head).find((found) => isForNova || (found !== 'iso' && found !== 'luks'));
   if (format) throw refusal(`its disk looks like an image of the format ${format}`);
-  if (isForNova && hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
+  if (isForNova && hasOddPartitions(head))
+    throw refusal('newer releases of Nova refuse a raw image with its partition table');
 }
 
 /** The incompatible features "dirty", "corrupt" and "compression type". */

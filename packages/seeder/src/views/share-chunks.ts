@@ -25,11 +25,7 @@ export type Shared = { readonly view: Manifest } | { readonly view?: undefined; 
  * Reads only headers, tables, and the start and the end of the disk.
  * @throws SeederError SEEDER_IMAGE_REFUSED; ImageError; the signal's reason
  */
-export async function shareChunks(
-  deps: IngestDeps,
-  source: ViewSource,
-  { signal }: Abortable,
-): Promise<Shared> {
+export async function shareChunks(deps: IngestDeps, source: ViewSource, { signal }: Abortable): Promise<Shared> {
   const { key, manifest, rules } = source;
   const read = createRangeReader(deps, manifest, { signal });
   const tail = await read(Math.max(0, manifest.imageBytes - VHD_FOOTER_BYTES), VHD_FOOTER_BYTES);

@@ -6,7 +6,7 @@ export interface MountRequest {
   readonly path: string;
   readonly timeoutMs: number;
   /** The lazy file that the path has shown last, if the command knows it. */
-  readonly lastName: string | undefined;
+  readonly lastName?: string | undefined;
 }
 
 /** Opens the disk of an image as a lazy file. If `path` has had this image before, it gets the same version. */

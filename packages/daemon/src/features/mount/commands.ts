@@ -44,8 +44,7 @@ export async function mountImage(
     if (earlier === 'other') terminal.note('This path had another disk before. Do not use the overlays of that disk.');
     const version = earlier === 'same' ? 'the version that it had before' : 'this version';
     terminal.note(`The path keeps ${version} until "quarry free-mount ${path}".`);
-    if (!isKept)
-      terminal.note('Do not delete the image until its download is complete: no seeder keeps a copy.');
+    if (!isKept) terminal.note('Do not delete the image until its download is complete: no seeder keeps a copy.');
   };
   await runMount(
     {

@@ -1,19 +1,20 @@
 import { readdir, readFile, rm, stat } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import process from 'node:process';
-import { findLazyReaders, lazyMountPath, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { errorCode, exists, within } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
+import { mountLines } from '../../common/mount-lines.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { removeStateOfStore } from '../../node/data-version.ts';
 
 const STATUS_MS = 20_000;
 
-/** Reads Nova's files, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
+/** Reads Nova's files and the notes of mounts, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
   const instancesPath = resolve(novaSectionOf(session.config()).instancesPath);
   const lines = [
@@ -25,7 +26,12 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
     ),
   ];
   if (!isOnlyFiles) {
-    for (const path of await listMounts()) if (!isOfFiles(path)) lines.push(`mount ${path}: end its "quarry mount"`);
+    const mounts = await listMounts(mountsDirectory(session.config().node.dataDirectory));
+    lines.push(...mountLines(mounts));
+    // A mount has no note here if it belongs to another daemon, or if the data directory was lost.
+    for (const path of await listMountPoints())
+      if (!isOfFiles(path) && !mounts.some((mount) => mount.path === path))
+        lines.push(`mount ${path}: end its "quarry mount"`);
     for (const host of (await findStatus(session))?.lazyHosts ?? [])
       lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);
   }
@@ -38,7 +44,7 @@ export async function removeImages(session: Session): Promise<void> {
   const { dataDirectory } = config.node;
   const instancesPath = resolve(novaSectionOf(config).instancesPath);
   await refuseDependents(session, { isOnlyFiles: false });
-  if ((await findStatus(session)) || (await listMounts()).length > 0)
+  if ((await findStatus(session)) || (await listMountPoints()).length > 0)
     throw new CliError('CLI_IN_USE', 'Quarry still runs. Stop its services, and unmount _base/quarry/lazy');
   if (await exists(instancesPath)) await asOwnerOf(instancesPath, () => removeOwnFiles(instancesPath));
   const store = join(dataDirectory, 'store');
@@ -80,7 +86,7 @@ async function findStatus({ send, clock, signal }: Session): Promise<DaemonStatu
 
 const isOfFiles = (path: string): boolean => path.endsWith(lazyMountPath('/quarry'));
 
-async function listMounts(): Promise<string[]> {
+async function listMountPoints(): Promise<string[]> {
   const table = await readFile('/proc/self/mounts', 'utf8').catch(() => ''); // a chroot has no /proc, and no mounts
   return Array.from(table.matchAll(/^\S+ (\S+) fuse[.]quarry /gm), ([, path = '']) => path.replaceAll('\\040', ' '));
 }

@@ -6,7 +6,10 @@ import { isRawDisk } from '../../../src/features/mount/find-disk.ts';
 
 test('the store begins no file for an image that is refused because it is not raw', async () => {
   const seeder = createTestNode();
-  const image = await ingestBytes(seeder, Buffer.concat([Buffer.from('QFI\xfb\0\0\0\x03', 'latin1'), diskImage(20, 1)]));
+  const image = await ingestBytes(
+    seeder,
+    Buffer.concat([Buffer.from('QFI\xfb\0\0\0\x03', 'latin1'), diskImage(20, 1)]),
+  );
   const node = createFetchNode(seeder, [seeder]);
   const beginImage = vi.fn(async () => {});
   const deps = { ...node, origin: undefined, store: { ...node.store, beginImage } };
