@@ -10,7 +10,11 @@ export interface FilePermissions {
   change(change: Partial<Permissions>): void;
 }
 
-export const permissionsSchema: v.GenericSchema<Permissions> = v.object({ uid: v.number(), gid: v.number(), mode: v.number() });
+export const permissionsSchema: v.GenericSchema<Permissions> = v.object({
+  uid: v.number(),
+  gid: v.number(),
+  mode: v.number(),
+});
 
 /** For Nova. libvirt changes the owner and the mode. That has no effect, so no guest can lock out the others. */
 export function permissionsOfDirectory(directory: string): FilePermissions {
