@@ -13,7 +13,7 @@ import { isRunning, nameOf, readReaderReport } from './reader-report.ts';
 export interface MountNote {
   readonly path: string;
   readonly image: string;
-  /** What the operator has called the image at this path. A name can mean another image later. */
+  /** The names under which the image was mounted here. A name can mean another image later. */
   readonly aliases: readonly string[];
   /** The name of the lazy file. */
   readonly name: string;

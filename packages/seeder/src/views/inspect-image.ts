@@ -49,6 +49,7 @@ export function refusal(reason: string): SeederError {
 
 /**
  * Returns the format of an image that names no other file. `tail` has the last `VHD_FOOTER_BYTES` of the image.
+ * The rules for Nova ignore `tail`.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
 export function inspectImage(head: Buffer, tail: Buffer, { declared, isForNova }: InspectionRules): string {

@@ -28,7 +28,8 @@ export type Shared = { readonly view: Manifest } | { readonly view?: undefined; 
 export async function shareChunks(deps: IngestDeps, source: ViewSource, { signal }: Abortable): Promise<Shared> {
   const { key, manifest, rules } = source;
   const read = createRangeReader(deps, manifest, { signal });
-  const tail = await read(Math.max(0, manifest.imageBytes - VHD_FOOTER_BYTES), VHD_FOOTER_BYTES);
+  const tailAt = Math.max(0, manifest.imageBytes - VHD_FOOTER_BYTES);
+  const tail = rules.isForNova ? Buffer.alloc(0) : await read(tailAt, VHD_FOOTER_BYTES);
   const format = inspectImage(await readHead(read, manifest.imageBytes), tail, rules);
   if (manifest.cutter.name !== fixed64k.name) {
     // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.

@@ -194,13 +194,14 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
       if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
     },
     isMaking: (ref) => all.get(ref)?.making !== undefined,
-    obstacleOf(ref, manifestId) {
-      const kept = all.get(ref);
-      return kept?.source.id === manifestId ? (kept.obstacle ?? null) : undefined;
-    },
+    obstacleOf: (ref, manifestId) => obstacleOf(all.get(ref), manifestId),
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
     onNoRoom: (displace) => void (displaceImages = displace),
   };
+}
+
+function obstacleOf(kept: Kept | undefined, manifestId: string): string | null | undefined {
+  return kept?.source.id === manifestId ? (kept.obstacle ?? null) : undefined;
 }
 
 function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {

@@ -8,11 +8,13 @@ import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { requestFromEach } from '../../common/timeouts.ts';
 import { explained } from '../../images/explained.ts';
-import type { Core } from '../../node/node.ts';
+import type { Cluster } from '../../node/open-cluster.ts';
+import type { Disk } from '../../node/open-disk.ts';
+import type { Images } from '../../node/open-images.ts';
 
 export type FindDiskDeps = FindImageDeps &
   ImageFileDeps &
-  Pick<Core, 'self' | 'swarm' | 'trustsPeer' | 'peerOfKey' | 'viewMaker'>;
+  Pick<Disk & Cluster & Images, 'self' | 'swarm' | 'trustsPeer' | 'peerOfKey' | 'viewMaker'>;
 
 /** `format` is the one that the origin declares. */
 type SignedImage = FoundManifest & { readonly format: string | undefined };
@@ -25,7 +27,7 @@ const querySchema = v.object({ image: v.string(), manifest: v.string() });
 const reportSchema = v.object({ obstacle: v.nullable(v.string()) });
 
 /** The report `view`. A peer proves with the id of the manifest that it may know a private image. */
-export function reportView({ self, viewMaker }: Pick<Core, 'self' | 'viewMaker'>, query: unknown): unknown {
+export function reportView({ self, viewMaker }: Pick<FindDiskDeps, 'self' | 'viewMaker'>, query: unknown): unknown {
   if (self.role !== 'seeder' || !v.is(querySchema, query)) return undefined;
   if (!viewMaker) return { obstacle: 'seeder.guestViews is off' };
   return { obstacle: viewMaker.obstacleOf(query.image as ImageRef, query.manifest) };

@@ -1,18 +1,21 @@
 /** The daemon's part of `quarry mount`. Each path with a `MountNote` owns the lazy file that the note names. */
 import { resolve } from 'node:path';
 import { imageRef } from '@quarry/content';
+import type { LazyFiles } from '@quarry/files';
 import { lazySocketPath, mountsDirectory, readMountNote, saveMountNote } from '@quarry/files/protocol';
 import type { MountedFile, MountNote } from '@quarry/files/protocol';
 import { createKeyedSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
-import type { Core } from '../../node/node.ts';
+import type { Base } from '../../node/open-disk.ts';
+import type { Images } from '../../node/open-images.ts';
 import type { MountRequest } from './api.ts';
 import { findDisk, type FindDiskDeps } from './find-disk.ts';
 import { freePath, refuseReaders } from './free-path.ts';
 
-type MountDeps = FindDiskDeps & Pick<Core, 'config' | 'names' | 'origin' | 'noteRequested' | 'lazyFiles'>;
+type MountDeps = FindDiskDeps &
+  Pick<Base & Images, 'config' | 'names' | 'origin' | 'noteRequested'> & { readonly lazyFiles: LazyFiles };
 
 interface MountedFiles {
   open(request: MountRequest, options: Abortable): Promise<MountedFile>;
@@ -64,7 +67,12 @@ export function createMountedFiles(node: MountDeps): MountedFiles {
 
   return {
     open: (request, options) => exclusively(request.path, () => open(request, options), options),
-    free: (path) => exclusively(path, () => freePath(directory, path).finally(() => releaseUnnoted(path))),
+    free: (path) =>
+      exclusively(path, async () => {
+        const result = await freePath(directory, path);
+        await releaseUnnoted(path);
+        return result;
+      }),
     async sweep() {
       for (const { label: path } of lazyFiles.ownersIn(directory))
         await exclusively(path, () => releaseUnnoted(path)).catch((error: unknown) =>
