@@ -52,7 +52,9 @@ describeIf(missingForFuse, 'quarry mount', () => {
   /** Mounts until the disk is read. */
   const shows = async (bytes: Buffer, image?: string): Promise<boolean> => {
     const service = await host.startService(...words(image));
-    return (await readFile(host.path(path)).finally(() => service.stop())).equals(bytes);
+    const shown = await readFile(host.path(path));
+    await service.stop();
+    return shown.equals(bytes);
   };
 
   beforeAll(async () => {

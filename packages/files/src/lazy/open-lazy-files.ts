@@ -119,9 +119,11 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         const file = files.get(lazyId(name, directory));
         if (file) await drop(file, label);
       }),
-    // `status` must also answer while a disk fails.
-    listMounts: async () =>
-      (await Promise.all(host.directories.map((each) => listMounts(each).catch(() => [])))).flat(),
+    async listMounts() {
+      // `status` must also answer while a disk fails.
+      const lists = host.directories.map((directory) => listMounts(directory).catch(() => []));
+      return (await Promise.all(lists)).flat();
+    },
     findReaders: () => findLazyReaders(host.directories),
     list: (options = {}) =>
       Promise.all(
