@@ -61,7 +61,7 @@ async function boot({ client }: Member, disk: string, signal: AbortSignal): Prom
   let file = await openFile();
   while (!file) file = await openFile();
   const { socket, name, directory, bytes } = file;
-  const reader = createRangeClient(socket, process.getuid?.() ?? 0);
+  const reader = createRangeClient(socket);
   onTestFinished(() => reader.forget(name));
   for (const range of rangesOf('read')) {
     let read: Uint8Array | undefined;

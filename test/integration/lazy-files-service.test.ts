@@ -180,7 +180,7 @@ describeIf(missingForFuse, 'quarry files', () => {
     await expect(fs.open(file, constants.O_RDONLY | constants.O_TRUNC)).rejects.toMatchObject({ code: 'EROFS' });
     expect(await fs.readdir(join(file, '..'))).toEqual([]);
     expect([(await runAs(NOVA, 'ls lazy')).code, (await runAs(107, 'ls lazy')).code]).toEqual([0, 2]);
-    expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s65533\s65533\s65534\s65533$/m);
+    expect(await fs.readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s65534\s65534\s65533\s/m);
 
     await fs.writeFile(join(root, 'truth'), truth, { mode: 0o644 });
     const compare = [
@@ -214,6 +214,7 @@ describeIf(missingForFuse, 'quarry files', () => {
     await until(async () => (await findLazyReaders([directory])).open.length === 1);
     expect(await host.run('chown', '-R', '4242:4242', join(root, 'instances'))).toEqual({ code: 0, output: '' });
     await fs.rm(join(root, 'data'), { recursive: true });
+    await expectRead(handle, 0, 4096);
     await service.restart('SIGTERM');
     await expectRead(handle, 4096, 4096);
     expect(await runAs(NOBODY, 'ls && echo bytes > a.image')).toMatchObject({ code: 0 });

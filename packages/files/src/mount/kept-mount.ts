@@ -41,7 +41,7 @@ export interface MountSource {
   readonly name?: string;
   /** The permissions of that file until the operator changes them. */
   readonly permissions?: Permissions;
-  /** The user of the daemon. */
+  /** The user of the daemon. The server reads files with its rights. */
   readonly user: { readonly uid: number; readonly gid: number };
 }
 
@@ -110,7 +110,7 @@ export async function serveMount(
   { source, device, journal }: KeptMount,
   { directory, path, signal }: Abortable & { readonly directory: string; readonly path: string },
 ): Promise<void> {
-  const daemon = createRangeClient(source.socket, source.user.uid);
+  const daemon = createRangeClient(source.socket);
   const readers = await openReaderTable({ clock, journal }, { directory, path });
   const saveReaders = (): void =>
     void readers.save().catch((error: unknown) => logger.warn('cannot report the readers of lazy files', { error }));

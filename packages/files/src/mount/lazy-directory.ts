@@ -10,6 +10,7 @@ import { describeTask } from '../fuse/processes.ts';
 import type { FuseFiles, FuseRead, FuseRequest } from '../fuse/fuse-files.ts';
 import { isLazyName, lazyHeadPath, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import { asOwnerOf } from './as-owner.ts';
 import type { FilePermissions } from './file-permissions.ts';
 import type { RangeClient } from './range-client.ts';
 import { seek } from './seek.ts';
@@ -94,7 +95,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       const file = find(node);
       const path = file && lazyInfoPath(directory, file.name);
       const seconds = clock.wallMs() / 1000;
-      if (path !== undefined && fs.existsSync(path)) fs.lutimesSync(path, seconds, seconds);
+      if (path !== undefined && fs.existsSync(path)) asOwnerOf(directory, () => fs.lutimesSync(path, seconds, seconds));
     },
     open(node, request) {
       const file = find(node);
@@ -129,7 +130,7 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       const previous = unused;
       unused = new Set(released.filter((name) => !openNodes.has(nodeOf(name))));
       for (const name of unused.intersection(previous)) {
-        fs.rmSync(lazyRawPath(directory, name), { force: true });
+        asOwnerOf(directory, () => fs.rmSync(lazyRawPath(directory, name), { force: true }));
         logger.info('a lazy file is no longer in use', { name });
       }
     },

@@ -1,10 +1,8 @@
 /** Asks the daemon for ranges of lazy files. */
 import type { Agent } from 'node:http';
-import { connect, type Socket } from 'node:net';
 import process from 'node:process';
 import { setRecent } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { callLibc } from '@quarry/runtime/linux';
 import type { LazyRange } from '../protocol/lazy-protocol.ts';
 
 /** An `import` of node:http would also load Node's own undici and http2, which take 3 MB. */
@@ -26,11 +24,12 @@ export interface RangeClient {
 }
 
 /** Keeps the last blocks, because QEMU bypasses the page cache, and a guest reads a block in small parts. */
-export function createRangeClient(socketPath: string, daemonUid: number): RangeClient {
+export function createRangeClient(socketPath: string): RangeClient {
   const agents = new Map<string, Agent>();
   const blocks = new Map<string, Buffer>();
   const query = (range: LazyRange, { signal }: Abortable): Promise<Buffer> => {
-    const agent = agents.get(range.name) ?? createAgent(socketPath, daemonUid);
+    const agent =
+      agents.get(range.name) ?? new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS, timeout: IDLE_MS });
     agents.set(range.name, agent);
     const headers = { range: `bytes=${range.offset}-${range.offset + range.length - 1}` };
     return new Promise((resolve, reject) => {
@@ -67,19 +66,4 @@ export function createRangeClient(socketPath: string, daemonUid: number): RangeC
       agents.delete(name);
     },
   };
-}
-
-/** Only the user of the daemon can open its socket. This process must be able to take that user. */
-function createAgent(path: string, daemonUid: number): Agent {
-  const createConnection = (): Socket => {
-    // Unlike seteuid, this changes only the calling thread. Node connects to a unix socket before it returns.
-    const ownUid = callLibc('unsigned int setfsuid(unsigned int)', daemonUid);
-    try {
-      return connect({ path, timeout: IDLE_MS });
-    } finally {
-      callLibc('unsigned int setfsuid(unsigned int)', ownUid);
-    }
-  };
-  const agent = new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS, timeout: IDLE_MS });
-  return Object.assign(agent, { createConnection });
 }

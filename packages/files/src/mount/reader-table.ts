@@ -1,13 +1,15 @@
 /** Keeps the `ReaderReport` of a mount true. */
 import { createHash } from 'node:crypto';
+import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import process from 'node:process';
-import { replaceFile, type Clock } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { describeTask, processOf } from '../fuse/processes.ts';
 import { mountFilePath } from '../protocol/lazy-protocol.ts';
 import { readBootId, readReaderReport } from '../protocol/reader-report.ts';
 import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
+import { asOwnerOf } from './as-owner.ts';
 
 /** A guest is reported until its QEMU ends. Other programs end at their first error, and are reported for this time. */
 const REPORT_ENDED_MS = 15 * 60_000;
@@ -50,7 +52,7 @@ export async function openReaderTable(
     for (const reader of failed.values()) failed.set(reader.pid, await withInstance(reader));
     const server = { bootId: readBootId(), mountId, path, serverPid: process.pid };
     const text = JSON.stringify({ ...server, readers, failed: [...failed.values()] } satisfies ReaderReport);
-    if (text !== saved) await replaceFile(reportPath, text, { mode: 0o644 });
+    if (text !== saved) asOwnerOf(directory, () => replaceReport(reportPath, text));
     saved = text;
   };
   return {
@@ -66,6 +68,14 @@ export async function openReaderTable(
       await write().finally(() => (isSaving = false));
     },
   };
+}
+
+/** A report is void after a reboot, so it needs no sync. */
+function replaceReport(path: string, text: string): void {
+  const beside = `${path}.new`;
+  rmSync(beside, { force: true });
+  writeFileSync(beside, text, { flag: 'wx', mode: 0o640 });
+  renameSync(beside, path);
 }
 
 function describe(pid: number): Reader[] {

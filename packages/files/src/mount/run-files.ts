@@ -53,13 +53,12 @@ function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps
   }
 }
 
-/** Becomes the owner of the directory, which a `chown` may have changed. The saved user id can still open the daemon's socket. */
-function dropRoot(daemon: MountSource['user']): void {
-  const owner = statSync('.');
-  const { uid, gid } = owner.uid === 0 ? daemon : owner;
+/** Becomes the user of the daemon. The saved user id is that of the directory's owner, for `asOwnerOf`. */
+function dropRoot({ uid, gid }: MountSource['user']): void {
+  const owner = statSync('.').uid;
   process.setgroups?.([]);
-  process.setgid?.(gid === 0 ? daemon.gid : gid);
-  callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, daemon.uid);
+  process.setgid?.(gid);
+  callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, owner === 0 ? uid : owner);
 }
 
 async function mountAnew({ instancesPath, controlSocket, user }: FilesSettings): Promise<KeptMount> {

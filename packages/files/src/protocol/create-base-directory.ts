@@ -46,7 +46,7 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
     for (const name of names.filter((each) => each.includes('.')))
       await shareFile(join(pathOf(directory, path), name), nova, uid);
   }
-  // `quarry files` runs as the owner of this directory, and must not stay root.
+  // `quarry files` changes names as the owner of this directory, and must not stay root.
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 

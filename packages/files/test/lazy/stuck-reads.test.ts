@@ -16,7 +16,7 @@ test('the idle connections of busy files do not lock out the next file', async (
     sizeBytes: 2 ** 30,
     read: async ({ from, to }) => new Uint8Array(to - from),
   }));
-  const client = createRangeClient(socket, process.getuid?.() ?? 0);
+  const client = createRangeClient(socket);
   const names = numbers(1, 5).map((file) => `${file}`.repeat(64));
   try {
     for (const name of names) {
