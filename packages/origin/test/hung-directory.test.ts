@@ -1,24 +1,31 @@
 import { execFileSync } from 'node:child_process';
 import { closeSync, openSync } from 'node:fs';
-import type * as Files from 'node:fs/promises';
 import { mkdir, writeFile } from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { systemClock } from '@quarry/runtime';
-import { expect, onTestFinished, test, vi } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { createDirectoryOrigin } from '../src/index.ts';
 import { makeScratchDirectory } from './support/scratch.ts';
 
-// A call on the share first opens a FIFO. That keeps a thread in the kernel, as a silent file server does.
-vi.mock('node:fs/promises', async (original) => {
-  const files = await original<typeof Files>();
+/** A call on the share first opens a FIFO. That keeps a thread in the kernel, as a silent file server does. */
+function letShareHang(): void {
+  const files = process.getBuiltinModule('node:fs/promises');
+  const { readdir, realpath } = files;
   const hanging =
     (call: (path: string, options: never) => Promise<unknown>) => async (path: string, options: never) => {
       if (path.endsWith('/share')) await (await files.open(`${path}.fifo`)).close();
       return await call(path, options);
     };
-  return { ...files, readdir: hanging(files.readdir), realpath: hanging(files.realpath) };
-});
+  // Test files share their modules, so `vi.mock` would miss those that are loaded already.
+  const replace = (calls: object): void => {
+    Object.assign(files, calls);
+    syncBuiltinESMExports();
+  };
+  replace({ readdir: hanging(readdir), realpath: hanging(realpath) });
+  onTestFinished(() => replace({ readdir, realpath }));
+}
 
 test('a directory that hangs stops no work on other files, and is read again when it answers', async () => {
   const scratch = await makeScratchDirectory();
@@ -31,6 +38,7 @@ test('a directory that hangs stops no work on other files, and is read again whe
   const originOf = (directory: string, idleTimeoutMs = 60_000) =>
     createDirectoryOrigin({ clock: systemClock }, { directory, idleTimeoutMs });
 
+  letShareHang();
   const hung = originOf(share, 1);
   for (let i = 0; i < 8; i += 1) {
     await expect(Array.fromAsync(hung.list())).rejects.toMatchObject({ code: 'ORIGIN_STALLED' });

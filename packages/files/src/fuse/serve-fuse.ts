@@ -25,7 +25,7 @@ import {
 import type { FuseFiles, FuseRead } from './fuse-files.ts';
 import type { FuseJournal, RequestRow } from './fuse-journal.ts';
 import { processOf } from './processes.ts';
-import { createWaitingRequests } from './waiting-requests.ts';
+import { createPendingRequests } from './pending-requests.ts';
 
 const { EACCES, EIO, ENFILE, ENODEV, ENOENT, ENOSYS, ENXIO, EROFS } = constants.errno;
 const { O_RDWR, O_WRONLY, W_OK } = fileConstants;
@@ -61,7 +61,7 @@ export async function serveFuse(deps: FuseServerDeps, { signal }: Abortable): Pr
   const header = Buffer.alloc(16);
   /** Requests that are in the journal, and have not begun. */
   const queue = [...requests.rows()];
-  using waiting = createWaitingRequests(clock);
+  using waiting = createPendingRequests(clock);
 
   const reply = (unique: bigint, answer: Answer): void => {
     if (signal.aborted) return;

@@ -7,13 +7,13 @@ import { describeTask, processOf } from './processes.ts';
 
 const CHECK_EVERY_MS = 250;
 
-export interface WaitingRequests extends Disposable {
+export interface PendingRequests extends Disposable {
   count(): number;
   /** Aborts `killed` if the process of the thread is killed before the result is disposed. */
   add(thread: number, killed: AbortController): Disposable;
 }
 
-export function createWaitingRequests(clock: Clock): WaitingRequests {
+export function createPendingRequests(clock: Clock): PendingRequests {
   const waiting = new Set<{ readonly thread: number; readonly killed: AbortController; process?: number }>();
   let cancel: (() => void) | undefined;
   const check = (): void => {
