@@ -212,11 +212,14 @@ describeIf(missingForFuse, 'quarry files', () => {
     expect(await runAs(NOVA, 'touch a.image')).toMatchObject({ code: 0 });
     // The report of the readers is replaced by a rename, which chown must not meet.
     await until(async () => (await findLazyReaders([directory])).open.length === 1);
+    const server = service.pid();
     expect(await host.run('chown', '-R', '4242:4242', join(root, 'instances'))).toEqual({ code: 0, output: '' });
     await fs.rm(join(root, 'data'), { recursive: true });
     await expectRead(handle, 0, 4096);
-    await service.restart('SIGTERM');
+    await until(() => service.pid() !== server);
     await expectRead(handle, 4096, 4096);
+    await handle.close();
+    await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [] });
     expect(await runAs(NOBODY, 'ls && echo bytes > a.image')).toMatchObject({ code: 0 });
     for (const script of ['ln -s /etc b.raw', 'rm -f a.image', 'mv a.image b.image'])
       expect((await runAs(NOBODY, script)).output, script).toContain('Permission denied');
@@ -240,7 +243,7 @@ describeIf(missingForFuse, 'quarry files', () => {
     await until(async () => (await findLazyReaders([directory])).open.length === 1);
     reader.kill(signal);
     await once(reader, 'exit');
-    expect(await findLazyReaders([directory])).toMatchObject({ open: [], failed: [] });
+    await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [], failed: [] });
   });
 
   test.for([true, false])('a copy to another host is whole, or is never begun. Complete: %s', async (isCompleted) => {
@@ -287,6 +290,17 @@ describeIf(missingForFuse, 'quarry files', () => {
       expect(await dependents()).toMatchObject({ code: 0 });
     },
   );
+
+  test('a handle is reported after its opener has ended', async () => {
+    await announce();
+    const gate = join(root, 'gate');
+    await fs.writeFile(gate, '');
+    const child = `while [ -e ${gate} ]; do sleep 0.2; done`;
+    await host.run('sh', '-c', `exec 7< ${join(directory, 'lazy', name)} > /dev/null 2>&1; ${child} &`);
+    await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [expect.stringContaining('unknown')] });
+    await fs.rm(gate);
+    await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [] });
+  });
 
   test('replaces a dead mount, and refuses a live one and a link', async () => {
     await announce();

@@ -160,6 +160,15 @@ describeIf(missingForFuse, 'quarry mount', () => {
     expect(await shows(update)).toBe(true);
   });
 
+  test('a path whose permissions were lost with the data directory is only for root', async () => {
+    await node.kill();
+    await rm(node.directory, { recursive: true });
+    node = await startNode();
+    const service = await host.startService(...words());
+    expect([await canRead(0), await canRead(107)]).toEqual([true, false]);
+    await service.stop();
+  });
+
   test('an ISO, which has no guest view, replaces the disk of a path', async () => {
     expect(await shows(iso, 'cd.iso')).toBe(true);
     expect((await keptFiles()).filter((name) => name.endsWith('.state'))).toHaveLength(1);
@@ -170,6 +179,13 @@ describeIf(missingForFuse, 'quarry mount', () => {
   test('refuses what is no disk with the reason of the seeder', async () => {
     const output = expect.stringMatching(/no\s+known\s+partition/);
     expect(await run('mount', 'disk.tar.xz', path)).toMatchObject({ code: 3, output });
+  });
+
+  test('does not take the rights of root from a socket in the directory of another user', async () => {
+    await chown(node.directory, 65_534, 65_534);
+    const service = await host.startService(...words()).finally(() => chown(node.directory, 0, 0));
+    expect(await readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s0\s65534\s/m);
+    await service.stop();
   });
 
   test('reads only what the user of the daemon may read', async () => {

@@ -61,6 +61,8 @@ test('the doctor names what keeps a host from whole or lazy base files', async (
 
 test('the daemon can change no name outside of its directory, and not the mount point', async () => {
   await fs.writeFile(join(own, '../other.file'), 'of Nova');
+  await fs.symlink('../other.file', join(own, 'planted.raw'));
+  await expect(placer.changeName({ action: 'link', name: 'planted.raw', newName: 'b.raw' })).rejects.toThrow('ELOOP');
   const before = await fs.readdir(host.nova.instancesPath, { recursive: true });
   for (const action of ['create', 'replace', 'link', 'rename', 'remove'])
     for (const name of ['', '.', '..', 'lazy', '../other.file', 'lazy/a.b', 'a.b/../../other.file', 'a.b\n']) {

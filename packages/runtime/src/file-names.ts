@@ -1,4 +1,4 @@
-import { chmod, link, rename, rm, stat, writeFile } from 'node:fs/promises';
+import { constants, link, open, rename, rm, writeFile } from 'node:fs/promises';
 import { replaceFile } from './replace-file.ts';
 
 /**
@@ -27,7 +27,8 @@ export function createFileNames(privateMode = 0o600): FileNames {
     create: (path) => writeFile(path, '', { flag: 'wx', mode: privateMode }),
     replace: (path, content) => replaceFile(path, content, { mode: privateMode }),
     async link(path, newPath) {
-      if (((await stat(path)).mode & OTHERS_READ) === 0) await chmod(path, READABLE_FILE);
+      await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK);
+      if (((await file.stat()).mode & OTHERS_READ) === 0) await file.chmod(READABLE_FILE);
       await link(path, newPath);
     },
     rename,

@@ -1,14 +1,17 @@
 /** The owner and the mode of the files in a mount. */
-import { readFileSync, renameSync, statSync, writeFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { errorCode } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { Permissions } from '../fuse/fuse-format.ts';
+import { replaceFileNow } from './replace-file-now.ts';
 
 export interface FilePermissions {
   current(): Permissions;
   change(change: Partial<Permissions>): void;
 }
+
+export const ONLY_ROOT: Permissions = { uid: 0, gid: 0, mode: 0o600 };
 
 export const permissionsSchema: v.GenericSchema<Permissions> = v.object({
   uid: v.number(),
@@ -34,14 +37,13 @@ export function savedPermissions(file: string, initial: Permissions): FilePermis
     current = fromJson(permissionsSchema, file)(readFileSync(file, 'utf8'));
   } catch (error) {
     // Guests wait for this process. If it cannot know the permissions, it lets only root open the file.
-    if (errorCode(error) !== 'ENOENT') current = { uid: 0, gid: 0, mode: 0o600 };
+    if (errorCode(error) !== 'ENOENT') current = ONLY_ROOT;
   }
   return {
     current: () => current,
     change(change) {
       const next = { ...current, ...change };
-      writeFileSync(`${file}.new`, JSON.stringify(next), { mode: 0o600, flush: true });
-      renameSync(`${file}.new`, file);
+      replaceFileNow(file, JSON.stringify(next), { mode: 0o600, flush: true });
       current = next;
     },
   };

@@ -4,6 +4,7 @@
  * process, and readers get an error.
  */
 import { closeSync, existsSync } from 'node:fs';
+import { basename } from 'node:path';
 import process from 'node:process';
 import { CodedError, messageOf, parseListenFds } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -97,7 +98,7 @@ export function createMount(path: string, source: MountSource): KeptMount {
     device = mountFuse(path, 'quarry');
   } catch (cause) {
     const advice = 'This process needs CAP_SYS_ADMIN and access to /dev/fuse';
-    throw new MountError('MOUNT_UNUSABLE', `cannot mount ${path}: ${messageOf(cause)}. ${advice}`, { cause });
+    throw new MountError('MOUNT_UNUSABLE', `cannot mount ${basename(path)}: ${messageOf(cause)}. ${advice}`, { cause });
   }
   notify('FDSTORE=1\nFDNAME=journal', journalFd);
   notify('FDSTORE=1\nFDNAME=fuse', device);
@@ -106,7 +107,7 @@ export function createMount(path: string, source: MountSource): KeptMount {
 
 /** Serves the files in `directory` at `path`, until the file system is unmounted or the signal aborts. */
 export async function serveMount(
-  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  { clock, logger, onSweep }: { readonly clock: Clock; readonly logger: Logger; readonly onSweep?: () => void },
   { source, device, journal }: KeptMount,
   { directory, path, signal }: Abortable & { readonly directory: string; readonly path: string },
 ): Promise<void> {
@@ -135,6 +136,7 @@ export async function serveMount(
     saveReaders();
     try {
       notify('WATCHDOG=1');
+      onSweep?.();
       files.sweep(new Set(journal.handles.rows().map(([, [node]]) => node)));
     } catch (error) {
       logger.warn('cannot clean up the directory of lazy files', { error });

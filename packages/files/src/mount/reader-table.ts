@@ -1,6 +1,5 @@
 /** Keeps the `ReaderReport` of a mount true. */
 import { createHash } from 'node:crypto';
-import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import process from 'node:process';
 import type { Clock } from '@quarry/runtime';
@@ -10,6 +9,7 @@ import { mountFilePath } from '../protocol/lazy-protocol.ts';
 import { readBootId, readReaderReport } from '../protocol/reader-report.ts';
 import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
 import { asOwnerOf } from './as-owner.ts';
+import { replaceFileNow } from './replace-file-now.ts';
 
 /** A guest is reported until its QEMU ends. Other programs end at their first error, and are reported for this time. */
 const REPORT_ENDED_MS = 15 * 60_000;
@@ -48,11 +48,12 @@ export async function openReaderTable(
   const write = async (): Promise<void> => {
     forgetEnded();
     const pids = new Set(journal.handles.rows().map(([, [, pid]]) => pid));
-    const readers = await Promise.all([...pids].flatMap(describe).map(withInstance));
+    const readers = await Promise.all([...pids].flatMap(describeOpener).map(withInstance));
     for (const reader of failed.values()) failed.set(reader.pid, await withInstance(reader));
     const server = { bootId: readBootId(), mountId, path, serverPid: process.pid };
     const text = JSON.stringify({ ...server, readers, failed: [...failed.values()] } satisfies ReaderReport);
-    if (text !== saved) asOwnerOf(directory, () => replaceReport(reportPath, text));
+    // A report is void after a reboot, so it needs no sync.
+    if (text !== saved) asOwnerOf(directory, () => replaceFileNow(reportPath, text, { mode: 0o640, flush: false }));
     saved = text;
   };
   return {
@@ -70,12 +71,11 @@ export async function openReaderTable(
   };
 }
 
-/** A report is void after a reboot, so it needs no sync. */
-function replaceReport(path: string, text: string): void {
-  const beside = `${path}.new`;
-  rmSync(beside, { force: true });
-  writeFileSync(beside, text, { flag: 'wx', mode: 0o640 });
-  renameSync(beside, path);
+/** A loop device or a child keeps a handle after its opener has ended. This server stands for such readers. */
+function describeOpener(pid: number): Reader[] {
+  const known = describe(pid);
+  if (known.length > 0) return known;
+  return describe(process.pid).map((server) => ({ ...server, program: 'an unknown reader of this server' }));
 }
 
 function describe(pid: number): Reader[] {

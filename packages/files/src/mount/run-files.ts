@@ -7,7 +7,7 @@ import { callLibc } from '@quarry/runtime/linux';
 import { removeDeadMounts } from '../fuse/fuse-mount.ts';
 import { createBaseDirectory, ensureDirectory } from '../protocol/create-base-directory.ts';
 import { lazyMountPath, lazySocketPath, novaLazyDirectory } from '../protocol/lazy-protocol.ts';
-import { createMount, inheritMount, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
+import { createMount, inheritMount, isUnderSystemd, MountError, refuseUnfitHost, serveMount } from './kept-mount.ts';
 import type { KeptMount, MountSource } from './kept-mount.ts';
 
 export interface FilesDeps {
@@ -37,9 +37,21 @@ export async function runFiles(deps: FilesDeps, { signal }: Abortable): Promise<
   const mount = inherited ? withCurrentDaemon(inherited, deps) : await mountAnew(readSettings());
   const { directory, user } = mount.source;
   const path = lazyMountPath(directory);
-  dropRoot(user);
+  const owner = statSync('.').uid;
+  dropRoot(user, owner);
+  const restart = new AbortController();
+  // Only root can take the id of a new owner. systemd keeps the mount for the next process.
+  const onSweep = (): void => {
+    if (user.uid === 0 || !isUnderSystemd() || statSync('.').uid === owner) return;
+    logger.info('restarts, because the directory has a new owner', { directory });
+    restart.abort();
+  };
   logger.info(inherited ? 'continues to serve lazy files' : 'serves lazy files', { path });
-  await serveMount({ clock, logger }, mount, { directory: '.', path, signal });
+  await serveMount({ clock, logger, onSweep }, mount, {
+    directory: '.',
+    path,
+    signal: AbortSignal.any([signal, restart.signal]),
+  });
 }
 
 /** The operator may have moved the data directory of the daemon, and its socket with it. */
@@ -54,8 +66,7 @@ function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps
 }
 
 /** Becomes the user of the daemon. The saved user id is that of the directory's owner, for `asOwnerOf`. */
-function dropRoot({ uid, gid }: MountSource['user']): void {
-  const owner = statSync('.').uid;
+function dropRoot({ uid, gid }: MountSource['user'], owner: number): void {
   process.setgroups?.([]);
   process.setgid?.(gid);
   callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, owner === 0 ? uid : owner);

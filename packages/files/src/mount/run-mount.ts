@@ -1,5 +1,6 @@
 /** `quarry mount`: serves one lazy file at a path. */
-import { existsSync, lstatSync, realpathSync, rmSync } from 'node:fs';
+import { constants, existsSync, lstatSync, readlinkSync, realpathSync, rmSync, statSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { refuseForeignLinks } from '@quarry/image';
@@ -8,7 +9,7 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { Permissions } from '../fuse/fuse-format.ts';
 import { removeDeadMounts, unmount } from '../fuse/fuse-mount.ts';
 import { mountFilePath, type MountedFile } from '../protocol/lazy-protocol.ts';
-import { savedPermissions } from './file-permissions.ts';
+import { ONLY_ROOT, savedPermissions } from './file-permissions.ts';
 import {
   createMount,
   forgetMount,
@@ -43,7 +44,12 @@ export async function runMount(deps: MountDeps, givenPath: string, { signal }: A
   const { clock, logger } = deps;
   refuseUnfitHost();
   const path = await realPathOf(givenPath);
-  const mount = inheritMount() ?? (await mountAnew(deps, path));
+  // The owner of a parent can replace it by a link at any time. So root reaches the file only through this handle.
+  await using parent = await open(dirname(path), constants.O_DIRECTORY);
+  const target = `/proc/self/fd/${parent.fd}/${basename(path)}`;
+  if (readlinkSync(dirname(target)) !== dirname(path))
+    throw new MountError('MOUNT_UNUSABLE', `${dirname(path)} was replaced. Check who can write above it`);
+  const mount = inheritMount() ?? (await mountAnew(deps, path, target));
   const { directory, user } = mount.source;
   {
     using _rights = takeRightsOf(user);
@@ -51,7 +57,7 @@ export async function runMount(deps: MountDeps, givenPath: string, { signal }: A
   }
   try {
     // systemd sends the same signal for a restart as for a stop, so a file in use stays for the next process.
-    if (signal.aborted) unmount(path, { evenIfBusy: !isUnderSystemd() });
+    if (signal.aborted) unmount(target, { evenIfBusy: !isUnderSystemd() });
   } catch (error) {
     if (errorCode(error) === 'EBUSY') return logger.info('the file is in use, and stays mounted', { path });
     // EINVAL: the operator has detached the mount.
@@ -59,7 +65,7 @@ export async function runMount(deps: MountDeps, givenPath: string, { signal }: A
   }
   forgetMount();
   // A service returns after a reboot, and needs the placeholder's record then.
-  if (!isUnderSystemd() && isPlaceholder(path)) rmSync(path);
+  if (!isUnderSystemd() && isPlaceholder(target)) rmSync(target);
 }
 
 /**
@@ -83,23 +89,24 @@ async function realPathOf(givenPath: string): Promise<string> {
   return join(realpathSync(dirname(path)), basename(path));
 }
 
-async function mountAnew(deps: MountDeps, path: string): Promise<KeptMount> {
-  removeDeadMounts(path);
-  refuseData(path);
-  const file = await deps.open(path, readPlaceholder(path));
+/** `target` leads to the same file as `path`, and no other user can redirect it. */
+async function mountAnew(deps: MountDeps, path: string, target: string): Promise<KeptMount> {
+  removeDeadMounts(target);
+  refuseData(path, target);
+  const file = await deps.open(path, readPlaceholder(target));
   const { directory, socket, name } = file;
   const { uid, gid } = deps.findUser();
-  refuseData(path);
+  refuseData(path, target);
   try {
     const user = { uid, gid };
     const permissions = { uid: 0, gid: process.getgid?.() ?? 0, mode: 0o644 & ~process.umask() };
-    const chosen = permissionsOfEmptyFile(path);
+    const chosen = file.isRestored ? ONLY_ROOT : permissionsOfEmptyFile(target);
     if (chosen) {
       using _rights = takeRightsOf(user);
       savedPermissions(mountFilePath(directory, path, 'permissions'), chosen).change(chosen);
     }
-    createPlaceholder(path, name);
-    const mount = createMount(path, { directory, socket, name, permissions, user });
+    createPlaceholder(target, name);
+    const mount = createMount(target, { directory, socket, name, permissions, user });
     deps.onMounted(file, path);
     return mount;
   } catch (error) {
@@ -122,13 +129,13 @@ function takeRightsOf({ uid, gid }: MountSource['user']): Disposable {
 /** As with `cp`, an existing file keeps its owner and mode. In a shared directory, any user may have put it there. */
 function permissionsOfEmptyFile(path: string): Permissions | undefined {
   const found = lstatSync(path, { throwIfNoEntry: false });
-  const isShared = (lstatSync(dirname(path)).mode & 0o022) !== 0;
+  const isShared = (statSync(dirname(path)).mode & 0o022) !== 0;
   if (!found?.isFile() || (isShared && found.uid !== 0)) return undefined;
   return { uid: found.uid, gid: found.gid, mode: found.mode & 0o777 };
 }
 
-function refuseData(path: string): void {
-  const found = lstatSync(path, { throwIfNoEntry: false });
-  if (!found || (found.isFile() && found.size === 0) || isPlaceholder(path)) return;
+function refuseData(path: string, target: string): void {
+  const found = lstatSync(target, { throwIfNoEntry: false });
+  if (!found || (found.isFile() && found.size === 0) || isPlaceholder(target)) return;
   throw new MountError('MOUNT_EXISTS', `${path} exists and is no empty file. Remove it, or choose another path`);
 }

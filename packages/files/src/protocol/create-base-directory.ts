@@ -37,8 +37,9 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
   const path = join(pathOf(base, basePath), 'quarry');
   await using directory = await openOrCreate(path);
   const names = await readdir(pathOf(directory, path));
-  // Nova's user can replace each part of the path by a link. So root changes only what is empty, or belongs to Nova.
-  const isOfNova = nova.uid !== ROOT && nova.uid === ofInstances.uid && nova.uid === (await directory.stat()).uid;
+  // Nova's user can replace each part of the path by a link. So root changes only what is empty, or in Nova's tree.
+  const isOfNova =
+    nova.uid !== ROOT && nova.uid === ofInstances.uid && [nova.uid, uid].includes((await directory.stat()).uid);
   if (names.length > 0 && !isOfNova) return;
   if (uid !== ROOT && uid !== nova.uid) {
     setAcl(directory.fd, 'access', { mode: DIRECTORY_MODE, uid, permissions: READ_AND_ENTER });

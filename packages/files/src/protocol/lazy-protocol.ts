@@ -40,6 +40,8 @@ export interface MountedFile {
   readonly bytes: number;
   /** Whether the file can become complete even if its image is deleted. */
   readonly isKept: boolean;
+  /** Whether the daemon had lost its files about this path, which include the permissions. */
+  readonly isRestored: boolean;
   /** The disk that was kept for the path until now. */
   readonly earlier: 'none' | 'same' | 'other';
 }

@@ -1,5 +1,6 @@
 /** Connects `quarry files` and `quarry mount` to the settings, the terminal and the daemon. */
 import { lstatSync, statSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { mountsDirectory, type MountedFile } from '@quarry/files/protocol';
 import { runFiles } from '@quarry/files/run-files';
 import type { FilesSettings } from '@quarry/files/run-files';
@@ -35,7 +36,7 @@ export async function mountImage(
   const { clock, signal, send, terminal } = session;
   // `quarry files` runs on every host, and must not load the libraries of this module.
   const { runMount } = await import('@quarry/files/run-mount');
-  const onMounted = ({ image, bytes, isKept, earlier }: MountedFile, path: string): void => {
+  const onMounted = ({ image, bytes, isKept, isRestored, earlier }: MountedFile, path: string): void => {
     terminal.result(
       { image, path, bytes },
       (displayed) =>
@@ -44,6 +45,7 @@ export async function mountImage(
     if (earlier === 'other') terminal.note('This path had another disk before. Do not use the overlays of that disk.');
     const version = earlier === 'same' ? 'the version that it had before' : 'this version';
     terminal.note(`The path keeps ${version} until "quarry free-mount ${path}".`);
+    if (isRestored) terminal.note('This host has lost the owner and mode of the path. Only root can read it now.');
     if (!isKept) terminal.note('Do not delete the image until its download is complete: no seeder keeps a copy.');
   };
   await runMount(
@@ -52,12 +54,18 @@ export async function mountImage(
       logger: createLog(LOG),
       open: (path, lastName) => send(openMounted, { ...request, path, lastName }),
       free: (path) => free(session, path),
-      findUser: () => lstatSync(session.config().control.socket),
+      findUser: () => findUserAt(session.config().control.socket),
       onMounted,
     },
     request.path,
     { signal },
   );
+}
+
+/** The owner of the directory could put another user's file in place of the socket, and so choose that user's rights. */
+function findUserAt(socket: string): { readonly uid: number; readonly gid: number } {
+  const directory = statSync(dirname(socket));
+  return directory.uid === 0 ? lstatSync(socket) : directory;
 }
 
 export async function freeMount(session: Session, path: string): Promise<void> {

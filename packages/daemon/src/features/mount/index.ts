@@ -42,7 +42,7 @@ function addCommands(cli: Cli): void {
     .argument('<image>', 'Name, id or first characters of the id')
     .argument('<path>', 'Where the raw disk appears, read-only, until Ctrl-C. Needs root')
     .description('Use an image as a disk while it still downloads')
-    .option('--timeout <duration>', 'A read fails if no host sends its bytes within this time', '2m')
+    .option('--timeout <duration>', 'A read fails if no host sends its bytes within this time', '24h')
     .addHelpText('after', `${MOUNT_HELP}\n${examples(...MOUNT_EXAMPLES)}`);
   cli.run(mountCommand, async (session, { timeout }: { timeout: string }, [image = '', path = '']) => {
     const timeoutMs = duration.parse(timeout) ?? 0;

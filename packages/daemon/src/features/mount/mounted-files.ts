@@ -62,7 +62,8 @@ export function createMountedFiles(node: MountDeps): MountedFiles {
     } finally {
       await releaseUnnoted(path);
     }
-    return { image, name, bytes, isKept, earlier: compareNames(note?.name ?? lastName, name), directory, socket };
+    const earlier = compareNames(note?.name ?? lastName, name);
+    return { image, name, bytes, isKept, isRestored: !note && earlier === 'same', earlier, directory, socket };
   };
 
   return {
