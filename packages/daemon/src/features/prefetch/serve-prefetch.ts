@@ -69,7 +69,10 @@ export function createPrefetch(deps: PrefetchDeps) {
       const coverage: Coverage[] = [];
       for (const [image, own] of Map.groupBy(nodes, (node) => node.image)) {
         const byZone = [...Map.groupBy(own, ({ zone }) => zone)].map(([zone, some]) => [zone, partOf(some)] as const);
-        const copies = isWatched ? await copiesOf(image, { signal }) : null;
+        const announced = isWatched ? await copiesOf(image, { signal }) : null;
+        // The answer of a host can overtake its last update to the tracker.
+        const completeHosts = own.filter(({ state }) => state === 'complete').length;
+        const copies = announced === null ? null : Math.max(announced, completeHosts);
         coverage.push({ image, all: partOf(own), zones: Object.fromEntries(byZone), copies });
       }
       return { state: stateOf(tasks), nodes, coverage };
