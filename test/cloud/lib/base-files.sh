@@ -15,12 +15,14 @@ seeded_image() {
 is_lazy() { on "$1" test -L "$(base_of "$2")"; }
 is_complete() { on "$1" test ! -L "$(base_of "$2")" -a -f "$(base_of "$2")"; }
 is_from_quarry() { [ -n "$(on "$1" find $INSTANCES/_base/quarry -xdev -samefile "$(base_of "$2")")" ]; }
+# The store keeps no name of a file whose chunks it had before. Only the log then shows that Quarry has written it.
+was_placed() { node_log "$1" @0 | grep "$2.*placed a base file" > /dev/null; }
 
-# check_base HOST IMAGE FILE: waits for the complete base file. Fails unless it is the store's own file, and has the
+# check_base HOST IMAGE FILE: waits for the complete base file. Fails unless Quarry has placed it, and it has the
 # bytes of the raw FILE in the shared directory.
 check_base() {
   wait_until $ACTION_SECONDS is_complete "$1" "$2"
-  is_from_quarry "$1" "$2" || fail "Nova wrote the base file of $2 on $1"
+  is_from_quarry "$1" "$2" || was_placed "$1" "$2" || fail "Nova wrote the base file of $2 on $1"
   on "$1" cmp "$(base_of "$2")" "/shared/$3"
 }
 
