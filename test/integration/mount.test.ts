@@ -5,7 +5,7 @@ import { constants, existsSync } from 'node:fs';
 import { chmod, chown, mkdir, open, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { freeMounted, openMounted } from '../../packages/daemon/src/features/mount/api.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
@@ -183,7 +183,8 @@ describeIf(missingForFuse, 'quarry mount', () => {
 
   test('does not take the rights of root from a socket in the directory of another user', async () => {
     await chown(node.directory, 65_534, 65_534);
-    const service = await host.startService(...words()).finally(() => chown(node.directory, 0, 0));
+    onTestFinished(() => chown(node.directory, 0, 0));
+    const service = await host.startService(...words());
     expect(await readFile(`/proc/${service.pid()}/status`, 'utf8')).toMatch(/^Uid:\s0\s65534\s/m);
     await service.stop();
   });
