@@ -11,7 +11,7 @@ import { decideCopies } from '../src/shelved/decide-copies.ts';
 import type { CopyHost } from '../src/shelved/decide-copies.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
-import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import { ShelvedCopies, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
 import { createWorld, hang, imageOf, PACK_BYTES, trust } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
@@ -27,21 +27,28 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
   const deleted = new Set<ImageRef>();
   const forgotten = new Set<ImageRef>();
   const glance = { answer: async (image: ImageRef, _signal: AbortSignal) => deleted.has(image) };
-  const settings = { copies: 2 };
-  const running = createLifecycle();
-  onTestFinished(() => running.close());
-  const copies = new ShelvedCopies({
+  const settings = { copies: 2, isResponsible: true };
+  const deps: ShelvedCopiesDeps = {
     ...seeder,
     trust,
     hosts: () =>
       [...world.members.values()].flatMap((one) => (one.role === 'node' ? { ...one, machine: machineOf(one) } : [])),
     nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
-    isResponsible: () => true,
+    isResponsible: () => settings.isResponsible,
     isWatching,
     checkDeleted: (image, { signal }) => glance.answer(image, signal),
     wantedCopies: () => settings.copies,
-  });
+  };
+  let running = createLifecycle();
+  onTestFinished(() => running.close());
+  let copies = new ShelvedCopies(deps);
   void copies.run(running);
+  const restartSeeder = async (): Promise<void> => {
+    await running.close();
+    running = createLifecycle();
+    copies = new ShelvedCopies(deps);
+    void copies.run(running);
+  };
   const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
     await Promise.all([host.download(image), seeder.download(image)]);
     await world.run(copies.pinOffered(host.peer, image.record as ImageKey, running));
@@ -61,6 +68,7 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
     copies,
     settings,
     shelve,
+    restartSeeder,
     hostsOf,
   };
 }
@@ -83,6 +91,46 @@ describe('the seeder', () => {
     const { nodes, shelve, hostsOf } = await start(['a', 'a', 'b']);
     nodes[0].state.isDraining = true;
     await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual(['n2', 'n3']);
+  });
+
+  test('gives a snapshot to no other host if one copy is wanted, also if its own host takes no pin', async () => {
+    const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
+    settings.copies = 1;
+    nodes[0].state.isDraining = true;
+    await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual([]);
+  });
+
+  test.for([
+    { isDraining: false, expected: ['n1', 'n3'] },
+    { isDraining: true, expected: ['n2', 'n3'] },
+  ])('pins the snapshot of a host that is no member during its offer: %j', async ({ isDraining, expected }) => {
+    const { nodes, shelve, hostsOf, members, clock } = await start(['a', 'a', 'b']);
+    const before = new Map(members);
+    nodes[0].state.isDraining = isDraining;
+    members.delete(nodes[0].peer);
+    await shelve(nodes[0], web);
+    for (const [peer, member] of before) members.set(peer, member);
+    await clock.advance(10_000);
+    expect(hostsOf(web)).toEqual(expected);
+  });
+
+  test('has a snapshot copied that it has signed in place of the responsible seeder', async () => {
+    const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
+    settings.isResponsible = false;
+    await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual(['n1', 'n2']);
+  });
+
+  test('after its own restart, also waits ten minutes for a host that is away', async () => {
+    const { nodes, shelve, hostsOf, clock, restartSeeder } = await start(['a', 'b', 'a']);
+    await shelve(nodes[0], web);
+    await nodes[0].stop();
+    await restartSeeder();
+    await clock.advance(8 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n2']);
+    await clock.advance(4 * MINUTE_MS);
     expect(hostsOf(web)).toEqual(['n2', 'n3']);
   });
 
@@ -214,6 +262,7 @@ test('a host that lies about its zone, under any number of names, gets copies of
     copies,
     hosts: [...honest, ...liars],
     hasUnpinnedSource: false,
+    mayMissCopies: false,
     isUnable: () => false,
     wantedCopies: 2,
   };

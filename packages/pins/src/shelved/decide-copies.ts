@@ -22,6 +22,8 @@ export interface CopyFacts {
   readonly copies: readonly Copy[];
   /** Whether the host that has shelved the snapshot has it without a pin. */
   readonly hasUnpinnedSource: boolean;
+  /** Whether hosts with a copy may exist that the seeder has not seen yet. */
+  readonly mayMissCopies: boolean;
   /** The connected compute hosts. */
   readonly hosts: readonly CopyHost[];
   /** Whether the host has refused the pin, or does not answer. */
@@ -41,7 +43,9 @@ export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonl
   const sources = copies.filter(({ isComplete, isConnected }) => isComplete && isConnected);
   const machines = new Set(copies.map(({ machine }) => machine));
   if (machines.size < wantedCopies) {
-    const chosen = sources.length > 0 || facts.hasUnpinnedSource ? chooseHost(facts) : undefined;
+    // An operator who wants one copy wants no other host to read the snapshot.
+    const hasSource = sources.length > 0 || (facts.hasUnpinnedSource && wantedCopies > 1);
+    const chosen = hasSource && !facts.mayMissCopies ? chooseHost(facts) : undefined;
     return { ...(chosen && { add: chosen.peer }), remove: [] };
   }
   if (copies.length <= wantedCopies) return { remove: [] };

@@ -21,6 +21,8 @@ export interface Listings {
   /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
   update(hosts: readonly CopyHost[]): readonly Listing[];
   find(host: PeerId): Listing | undefined;
+  /** A host that is no member at the moment counts as one that has just left. */
+  findOrAdd(host: PeerId): Listing;
   /** Sends changes to a host, and takes its list from the answer. Rejects only with the signal's reason. */
   exchange(listing: Listing, changes: Partial<PinRequest>, options: Abortable): Promise<void>;
 }
@@ -32,7 +34,7 @@ export interface ListingsDeps extends FollowDeps {
 
 const LIST_EVERY_MS = 60_000;
 /** The copies of a host count for this time after its last answer, so that a reboot moves no data. */
-const ABSENCE_MS = 600_000;
+export const ABSENCE_MS = 600_000;
 const MAX_HOSTS_AT_ONCE = 16;
 /** Maximum number of unknown images in the list of a host. A host can invent pins. */
 const MAX_UNKNOWN = 16;
@@ -48,13 +50,15 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
     listing.answeredAtMs = clock.now();
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
+  const findOrAdd = (peer: PeerId): Listing => {
+    const listing = listings.get(peer) ?? newListing(peer);
+    listings.set(peer, listing);
+    return listing;
+  };
   return {
     update(hosts) {
       for (const listing of listings.values()) listing.isConnected = false;
-      for (const host of hosts) {
-        const fresh = { pins: new Map(), isAnswering: true, answeredAtMs: -Infinity, dueAtMs: -Infinity };
-        listings.set(host.peer, Object.assign(listings.get(host.peer) ?? fresh, { host, isConnected: true }));
-      }
+      for (const host of hosts) Object.assign(findOrAdd(host.peer), { host, isConnected: true });
       for (const [peer, listing] of listings) {
         if (!listing.isConnected) listing.dueAtMs = -Infinity; // it is asked as soon as it is back
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
@@ -64,6 +68,7 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
       return [...listings.values()];
     },
     find: (host) => listings.get(host),
+    findOrAdd,
     async exchange(listing, changes, { signal }) {
       const { peer } = listing.host;
       listing.dueAtMs = clock.now() + LIST_EVERY_MS;
@@ -77,5 +82,16 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
         logger.debug('a host did not list its pins', { peer, code: errorCode(error) });
       }
     },
+  };
+}
+
+function newListing(peer: PeerId): Listing {
+  return {
+    host: { peer, machine: peer, zone: '' },
+    isConnected: false,
+    pins: new Map(),
+    isAnswering: true,
+    answeredAtMs: -Infinity,
+    dueAtMs: -Infinity,
   };
 }

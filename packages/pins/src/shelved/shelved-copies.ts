@@ -13,7 +13,7 @@ import type { PinName, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
 import type { Copy, CopyHost } from './decide-copies.ts';
-import { createListings } from './listings.ts';
+import { ABSENCE_MS, createListings } from './listings.ts';
 import type { Listing, Listings } from './listings.ts';
 import { findSigned, isShelvedName } from './snapshots.ts';
 
@@ -24,13 +24,19 @@ export interface ShelvedCopiesDeps extends FollowDeps {
   readonly hosts: () => readonly CopyHost[];
   /** The name of an image in Glance. Undefined: this seeder does not know the image. */
   readonly nameOf: (image: ImageRef) => string | undefined;
-  /** Whether this seeder decides about the image. Of several seeders, one does. */
+  /** Whether this seeder keeps the number of copies right. Of several seeders, one does. */
   readonly isResponsible: (image: ImageRef) => boolean;
   /** Whether this seeder finds deleted images in regular lists of Glance. If not, it asks about each pinned snapshot. */
   readonly isWatching: boolean;
   /** Asks Glance about an image. If it is deleted, the seeders forget it. */
   readonly checkDeleted: (image: ImageRef, options: Abortable) => Promise<boolean>;
   readonly wantedCopies: () => number;
+}
+
+interface Offer {
+  readonly host: PeerId;
+  /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
+  readonly isPinned: boolean;
 }
 
 interface Changes {
@@ -54,8 +60,9 @@ export class ShelvedCopies {
   readonly #listings: Listings;
   /** Pairs of host and image. A host that was asked for a pin, and has none now, lacks the space. */
   readonly #requested;
-  /** The hosts that have had no space for the pin of their own snapshot. They can still send it. */
-  readonly #unpinnedSources;
+  /** The recent offers to this seeder. It decides about their first copies, also if another one is responsible. */
+  readonly #offers;
+  readonly #startedAtMs: number;
   /** Images about which Glance was asked, and whose deletion it has not confirmed. */
   readonly #undeleted;
   /** Pinned images about which Glance will be asked, in this order. */
@@ -66,7 +73,8 @@ export class ShelvedCopies {
   constructor(deps: ShelvedCopiesDeps) {
     this.#deps = deps;
     this.#requested = createExpiringMap<string, true>(deps.clock, MEMORY);
-    this.#unpinnedSources = createExpiringMap<ImageRef, PeerId>(deps.clock, MEMORY);
+    this.#offers = createExpiringMap<ImageRef, Offer>(deps.clock, MEMORY);
+    this.#startedAtMs = deps.clock.now();
     this.#undeleted = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
     this.#listings = createListings({ ...deps, classify: (image) => this.#classify(image) });
   }
@@ -79,12 +87,12 @@ export class ShelvedCopies {
     const { nameOf, wantedCopies, hosts } = this.#deps;
     if (!isShelvedName(nameOf(key.ref) ?? '') || wantedCopies() === 0) return;
     const record = (await findSigned(this.#deps, key.ref)).find(isOfImage(key));
+    if (!record || this.#requested.get(`${host} ${key.ref}`)) return;
     this.#listings.update(hosts());
-    const listing = this.#listings.find(host);
-    if (!record || !listing || this.#requested.get(`${host} ${key.ref}`)) return;
+    const listing = this.#listings.findOrAdd(host);
     if (!this.#deps.isWatching) this.#undeleted.set(key.ref, true); // the seeder has just asked Glance about the offer
     await this.#send(listing, { add: [wantedPinOf(record)], remove: [] }, { waitMs: SAVE_MS, ...options });
-    if (!listing.pins.has(key.ref)) this.#unpinnedSources.set(key.ref, host);
+    this.#offers.set(key.ref, { host, isPinned: listing.pins.has(key.ref) });
   }
 
   /** Resolves when the signal aborts. */
@@ -94,7 +102,7 @@ export class ShelvedCopies {
       await this.#round({ signal }).catch((error: unknown) => {
         if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
       });
-    for (const memory of [this.#requested, this.#unpinnedSources, this.#undeleted]) memory.clear();
+    for (const memory of [this.#requested, this.#offers, this.#undeleted]) memory.clear();
   }
 
   async #round(options: Abortable): Promise<void> {
@@ -109,15 +117,16 @@ export class ShelvedCopies {
     notePins();
 
     const changes = new Map(listings.map((listing): [PeerId, Changes] => [listing.host.peer, { add: [], remove: [] }]));
-    const { known = [], unknown = [] } = Object.groupBy(images.values().filter(isResponsible), (image) =>
-      this.#classify(image),
-    );
+    const own = images.values().filter((image) => isResponsible(image) || this.#offers.get(image));
+    const { known = [], unknown = [] } = Object.groupBy(own, (image) => this.#classify(image));
     for (const image of known) {
       const records = await findSigned(this.#deps, image);
       const isPinned = ({ manifest }: ImageRecord): boolean =>
         listings.some(({ pins }) => pins.get(image)?.manifest === manifest);
       const record = records.find(isPinned) ?? records[0];
       if (!record) continue;
+      // No list names a snapshot without a pin, so no later round would find it.
+      if (!isPinned(record) && this.#offers.get(image)) this.#pending.add(image);
       const { add, remove } = this.#decide(record, listings);
       if (add) changes.get(add)?.add.push(wantedPinOf(record));
       for (const host of remove) changes.get(host)?.remove.push(nameOfPin(wantedPinOf(record)));
@@ -127,8 +136,8 @@ export class ShelvedCopies {
     for (const image of await this.#findDeleted(listings, options))
       for (const { host, pins } of listings) changes.get(host.peer)?.remove.push(...[pins.get(image) ?? []].flat());
     const sending = listings.map(async (listing) => {
-      const own = changes.get(listing.host.peer);
-      if (own && listing.isConnected && own.add.length + own.remove.length > 0) await this.#send(listing, own, options);
+      const { add = [], remove = [] } = changes.get(listing.host.peer) ?? {};
+      if (listing.isConnected && add.length + remove.length > 0) await this.#send(listing, { add, remove }, options);
     });
     await Promise.all(sending);
   }
@@ -147,10 +156,13 @@ export class ShelvedCopies {
       }),
     );
     const connected = listings.filter(({ isConnected }) => isConnected);
+    const offer = this.#offers.get(ref);
     const decision = decideCopies({
       secret: manifest,
       copies,
-      hasUnpinnedSource: connected.some(({ host }) => host.peer === this.#unpinnedSources.get(ref)),
+      hasUnpinnedSource: offer?.isPinned === false && connected.some(({ host }) => host.peer === offer.host),
+      // After a power failure, the hosts come back over minutes.
+      mayMissCopies: !offer && clock.now() - this.#startedAtMs < ABSENCE_MS,
       hosts: connected.map(({ host }) => host),
       isUnable: (host) => !this.#listings.find(host)?.isAnswering || this.#requested.get(`${host} ${ref}`) === true,
       wantedCopies: wantedCopies(),
