@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
-import { changeLimits, listChanges, listImages } from '../../packages/daemon/src/control/control-api.ts';
+import { changeLimits, evictPacks, listChanges, listImages } from '../../packages/daemon/src/control/control-api.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import type { RehearsalReport } from '../../packages/daemon/src/features/plan/rehearsal-report.ts';
@@ -132,6 +132,17 @@ test.for(['SIGINT', 'SIGKILL', '--cancel', 'a killed node'] as const)('nothing s
   else expect(await rehearse(['--cancel'])).toMatchObject({ code: 0, wasRunning: true });
   expect(await ended).toBe(way === 'SIGINT' ? 130 : way === 'SIGKILL' ? null : 4);
   await until(async () => JSON.stringify(await Promise.all([first, second].map(contentOf))) === JSON.stringify(before));
+  await rehearse(['--cancel']); // waits for the seeder
+});
+
+test('quarry gc takes the space of a rehearsal before that of any image', async () => {
+  const before = await contentOf(first);
+  const { command, ended } = await startEndless('one-shelved');
+  const { storedBytes: withRehearsal } = (await first.client.call(showStatus)).store;
+  await first.client.call(evictPacks, { maxBytes: withRehearsal - 1 });
+  expect(await contentOf(first)).toEqual(before);
+  command.kill('SIGINT');
+  await ended;
   await rehearse(['--cancel']); // waits for the seeder
 });
 

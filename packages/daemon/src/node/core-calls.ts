@@ -200,7 +200,9 @@ function storeRoutes(deps: Core): readonly ControlRoute[] {
       }),
     ),
     routeOf(api.evictPacks, async ({ args, signal }) => {
-      const report = await store.evict(sizeOf(args, 'maxBytes') ?? storeMaxBytes, { signal });
+      const maxBytes = sizeOf(args, 'maxBytes') ?? storeMaxBytes;
+      if (store.usage().storedBytes > maxBytes) await deps.pins.giveWay(maxBytes);
+      const report = await store.evict(maxBytes, { signal });
       metrics.count('quarry_store_evicted_bytes_total', report.evictedBytes);
       return report;
     }),
