@@ -55,20 +55,20 @@ test('what a plan says hosts will receive is what they receive', async () => {
   const hosts = [n1, n2, n3].map(({ id }) => id.slice(-12)).join(',');
   const plan = await planOf('--images', 'one,one,two', '--hosts', hosts, '--link', '1Gbit/s');
   // n1 has the shared part; chunks end where the content says, so a little of it differs between images
-  const [first, second, third] = plan.hosts.map(({ localBytes, peerBytes, unheldBytes }) => ({
+  const [first, second, third] = plan.hosts.map(({ localBytes, peerBytes, storeBytes }) => ({
     localBytes,
     peerBytes,
-    unheldBytes,
+    storeBytes,
   }));
   expect(first?.peerBytes).toBe(0);
   expect(first?.localBytes).toBeGreaterThan(SHARED_BYTES - 2 ** 18);
-  expect(second).toEqual({ localBytes: 0, peerBytes: first?.localBytes, unheldBytes: first?.unheldBytes });
+  expect(second).toEqual({ localBytes: 0, peerBytes: first?.localBytes, storeBytes: first?.storeBytes });
   expect(third?.localBytes).toBe(0);
   expect(plan.unshelves.map(({ imageBytes }) => imageBytes)).toEqual(Array(3).fill(SHARED_BYTES + OWN_BYTES));
-  expect(plan.storeBytes).toBe((first?.unheldBytes ?? 0) + (third?.unheldBytes ?? 0));
+  expect(plan.storeBytes).toBe((first?.storeBytes ?? 0) + (third?.storeBytes ?? 0));
   expect(plan.images[0]).toMatchObject({
     image: 'one',
-    hosts: [{ peer: n1.id, heldBytes: first?.localBytes }, { heldBytes: 0 }, { heldBytes: 0 }],
+    hosts: [{ peer: n1.id, presentBytes: first?.localBytes }, { presentBytes: 0 }, { presentBytes: 0 }],
   });
   expect(plan.bound.by).toBe('the origin’s link');
   // the bound counts chunks as if all were alike: with so few of them that is a percent off
@@ -81,12 +81,12 @@ test('what a plan says hosts will receive is what they receive', async () => {
       fetchImage(client, { image: plan.unshelves[i]?.image ?? '', destination: at(`fetched-${i}`) }),
     ),
   );
-  const needed = plan.hosts.map(({ peerBytes, unheldBytes }) => peerBytes + unheldBytes);
+  const needed = plan.hosts.map(({ peerBytes, storeBytes }) => peerBytes + storeBytes);
   expect(reports.map(({ bytesBySource: { peer, seeder: seeded } }) => peer + seeded)).toEqual(needed);
 
   // The tracker knows only whole segments, so the part of one at the end of the shared data counts as missing.
   const again = await planOf('--images', 'one,one,two', '--hosts', hosts, '--link', '1Gbit/s');
-  for (const { peerBytes, unheldBytes } of again.hosts) expect(peerBytes + unheldBytes).toBeLessThan(MIB / 2);
+  for (const { peerBytes, storeBytes } of again.hosts) expect(peerBytes + storeBytes).toBeLessThan(MIB / 2);
   const whole = await planOf('--images', 'base', '--hosts', n1.id, '--link', '1Gbit/s');
   expect(whole.neededBytes).toBe(0);
   expect(whole.bound.by).toContain('nothing');

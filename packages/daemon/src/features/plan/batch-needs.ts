@@ -32,8 +32,8 @@ export interface HostNeed {
   /** Bytes that another node holds. */
   readonly peerBytes: number;
   /** Bytes that no other node holds. They come from the store, or from the first host that receives them. */
-  readonly unheldBytes: number;
-  /** The part of `unheldBytes` that no seeder holds either. */
+  readonly storeBytes: number;
+  /** The part of `storeBytes` that no seeder holds either. */
   readonly glanceBytes: number;
 }
 
@@ -56,7 +56,7 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
     addPackSets(role === 'node' ? onNodes : onSeeders, holds[i] ?? new Map());
 
   const wantedBy = new Map<number, { readonly made: Map<number, ChunkSet>; readonly whole: Set<number> }>();
-  const unheld = new Map<number, ChunkSet>();
+  const fromStore = new Map<number, ChunkSet>();
   const unmade = new Set<number>();
   const needs = unshelves.map(({ image, host }): UnshelveNeed => {
     const wanted = wantedBy.get(host) ?? { made: new Map<number, ChunkSet>(), whole: new Set<number>() };
@@ -70,32 +70,32 @@ export function batchNeeds({ facts, unshelves }: PlanInput): BatchNeeds {
     const chunks = images[image] ?? new Map<number, ChunkSet>();
     const missing = minusPackSets(chunks, holds[host] ?? new Map());
     addPackSets(wanted.made, chunks);
-    addPackSets(unheld, minusPackSets(missing, onNodes));
+    addPackSets(fromStore, minusPackSets(missing, onNodes));
     return { wantedBytes: bytes(chunks), missingBytes: bytes(missing), isWhole: false };
   });
   const wholes = (of: Iterable<number>): number =>
     [...of].reduce((sum, image) => sum + (wholeBytesOf(facts.images[image]) ?? 0), 0);
   const hosts = [...wantedBy].map(([host, { made, whole }]): HostNeed => {
     const missing = minusPackSets(made, holds[host] ?? new Map());
-    const unheldChunks = minusPackSets(missing, onNodes);
-    const unheldBytes = bytes(unheldChunks);
+    const storeChunks = minusPackSets(missing, onNodes);
+    const storeBytes = bytes(storeChunks);
     const missingBytes = bytes(missing);
     const wantedBytes = bytes(made);
     return {
       host,
       wantedBytes: wantedBytes + wholes(whole),
       localBytes: wantedBytes - missingBytes,
-      peerBytes: missingBytes - unheldBytes,
-      unheldBytes: unheldBytes + wholes(whole),
-      glanceBytes: bytes(minusPackSets(unheldChunks, onSeeders)) + wholes(whole),
+      peerBytes: missingBytes - storeBytes,
+      storeBytes: storeBytes + wholes(whole),
+      glanceBytes: bytes(minusPackSets(storeChunks, onSeeders)) + wholes(whole),
     };
   });
   return {
     hosts,
     unshelves: needs,
-    neededBytes: hosts.reduce((sum, { peerBytes, unheldBytes }) => sum + peerBytes + unheldBytes, 0),
-    storeBytes: bytes(unheld) + wholes(unmade),
-    glanceBytes: bytes(minusPackSets(unheld, onSeeders)) + wholes(unmade),
+    neededBytes: hosts.reduce((sum, { peerBytes, storeBytes }) => sum + peerBytes + storeBytes, 0),
+    storeBytes: bytes(fromStore) + wholes(unmade),
+    glanceBytes: bytes(minusPackSets(fromStore, onSeeders)) + wholes(unmade),
   };
 }
 
@@ -114,7 +114,7 @@ export interface ImageHosts {
 interface HostStanding {
   readonly peer: string;
   readonly zone: string;
-  readonly heldBytes: number;
+  readonly presentBytes: number;
   /** Bytes that an unshelve on this node must receive. */
   readonly missingBytes: number;
 }
@@ -130,12 +130,12 @@ export function bestHosts({ images, members, packs }: PlanFacts): readonly Image
     const wantedBytes = bytesOfChunks(chunks, packs);
     const hosts = nodes.map(({ peer, zone, holds }): HostStanding => {
       const missingBytes = bytesOfChunks(minusPackSets(chunks, holds), packs);
-      return { peer, zone, heldBytes: wantedBytes - missingBytes, missingBytes };
+      return { peer, zone, presentBytes: wantedBytes - missingBytes, missingBytes };
     });
     return {
       image: one.image,
       wantedBytes,
-      hosts: hosts.toSorted((a, b) => b.heldBytes - a.heldBytes || (a.peer < b.peer ? -1 : 1)),
+      hosts: hosts.toSorted((a, b) => b.presentBytes - a.presentBytes || (a.peer < b.peer ? -1 : 1)),
     };
   });
 }

@@ -122,14 +122,14 @@ export function planText(plan: Plan, names: Pick<Names, 'host'>): string {
       : `${formatBytes(plan.neededBytes)} to download${originText(plan)}. It takes at least ${timeText(bound.seconds)}, because of ${bound.by}`,
     '',
     textTable(
-      ['host', 'zone', 'unshelves', 'held', 'from hosts', 'from seeder', 'from Glance', 'done after'],
+      ['host', 'zone', 'unshelves', 'present', 'from hosts', 'from seeder', 'from Glance', 'done after'],
       hosts.map((host) => [
         names.host(host.peer),
         host.zone,
         String(host.unshelves),
         formatBytes(host.localBytes),
         formatBytes(host.peerBytes),
-        formatBytes(host.unheldBytes - host.glanceBytes),
+        formatBytes(host.storeBytes - host.glanceBytes),
         formatBytes(host.glanceBytes),
         timeText(host.endSeconds),
       ]),
@@ -173,18 +173,18 @@ function originText({ storeBytes, glanceBytes }: Plan): string {
 function bestText(images: readonly ImageHosts[], names: Pick<Names, 'host'>): string {
   const rows = images.flatMap(({ image, wantedBytes, hosts }) =>
     hosts
-      .filter(({ heldBytes }) => heldBytes > 0)
+      .filter(({ presentBytes }) => presentBytes > 0)
       .slice(0, MAX_LISTED_HOSTS)
-      .map(({ peer, zone, heldBytes, missingBytes }) => [
+      .map(({ peer, zone, presentBytes, missingBytes }) => [
         image,
         names.host(peer),
         zone,
-        `${((100 * heldBytes) / Math.max(1, wantedBytes ?? 0)).toFixed(1)} %`,
+        `${((100 * presentBytes) / Math.max(1, wantedBytes ?? 0)).toFixed(1)} %`,
         formatBytes(missingBytes),
       ]),
   );
   if (rows.length === 0) return 'no compute host has any of it yet';
-  return textTable(['image', 'best on', 'zone', 'held', 'missing there'], rows);
+  return textTable(['image', 'best on', 'zone', 'present', 'missing there'], rows);
 }
 
 function timeText(seconds: number | null): string {

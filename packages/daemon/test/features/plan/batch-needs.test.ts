@@ -30,7 +30,7 @@ test('what a host lacks is divided into what another node holds and what nobody 
       wantedBytes: chunks(1124),
       localBytes: chunks(24),
       peerBytes: chunks(1000),
-      unheldBytes: chunks(100),
+      storeBytes: chunks(100),
       glanceBytes: chunks(70),
     },
     {
@@ -38,7 +38,7 @@ test('what a host lacks is divided into what another node holds and what nobody 
       wantedBytes: chunks(1084),
       localBytes: 0,
       peerBytes: chunks(1024),
-      unheldBytes: chunks(60),
+      storeBytes: chunks(60),
       glanceBytes: chunks(60),
     },
   ]);
@@ -56,7 +56,7 @@ test('what two images on one host share comes once, and what nobody has leaves t
     { image: 0, host: 2, atMs: 5000 },
   ];
   const needs = batchNeeds({ facts, unshelves });
-  expect(needs.hosts.map(({ wantedBytes, unheldBytes }) => [wantedBytes, unheldBytes])).toEqual([
+  expect(needs.hosts.map(({ wantedBytes, storeBytes }) => [wantedBytes, storeBytes])).toEqual([
     [chunks(1184), chunks(1184)],
     [chunks(1124), chunks(1124)],
   ]);
@@ -90,7 +90,7 @@ test('lengths of chunks that differ count as they are, and so does a short last 
   const facts = factsOf({ members: [node('a1', [{ pack: 0, runs: [1, 1] }])], images: [odd], packs });
   expect(batchNeeds({ facts, unshelves: [{ image: 0, host: 0, atMs: 0 }] }).hosts[0]).toMatchObject({
     localBytes: 200,
-    unheldBytes: 3010 + KIB64 + 7,
+    storeBytes: 3010 + KIB64 + 7,
   });
 });
 
@@ -101,7 +101,7 @@ test('the best hosts hold most of the image', () => {
   });
   const [standing] = bestHosts(facts);
   expect(standing?.wantedBytes).toBe(chunks(1124));
-  expect(standing?.hosts.map(({ peer, heldBytes, missingBytes }) => [peer, heldBytes, missingBytes])).toEqual([
+  expect(standing?.hosts.map(({ peer, presentBytes, missingBytes }) => [peer, presentBytes, missingBytes])).toEqual([
     ['b2', chunks(1024), chunks(100)],
     ['c4', chunks(100), chunks(1024)],
     ['a1', 0, chunks(1124)],
