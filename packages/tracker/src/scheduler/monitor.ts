@@ -14,7 +14,7 @@ import type { Reputation } from './reputation.ts';
 import { PROBE_AFTER_MS, SeederProbes, SLOW_FACTOR } from './seeder-probes.ts';
 import type { Probe } from './seeder-probes.ts';
 import { Speeds, rateOf, setRootSlots } from './speeds.ts';
-import type { StreamTable } from './stream-table.ts';
+import { MAX_FAILURES, type StreamTable } from './stream-table.ts';
 import { replaceStalled } from './urgent-stalls.ts';
 
 /** A host that does not name a stream for this long does not run it. */
@@ -23,8 +23,6 @@ const SILENT_MS = 5000;
 const OVERLOAD = { minMachines: 4, lastsMs: 15_000, timeoutMs: 30_000 };
 /** A node has sent a segment well if it has reached this part of the usual speed of a stream. */
 const GOOD_FACTOR = 0.75;
-/** After this many slow sources for one segment, the reader is the likely cause. */
-const MAX_FAILURES = 3;
 const COMPLETE_PERMILLE = 1000;
 
 export class Monitor {
@@ -105,12 +103,13 @@ export class Monitor {
     // Scenario: "is replaced by other nodes".
     const isLagging = lag.ms >= this.#moveMs && this.#clusterSlowAtMs < nowMs;
     const other = isHopeless || isLagging ? otherSource(need) : undefined;
-    if (other !== undefined) this.#move(need, other, nowMs);
-    else if (isHopeless && hasFallback(need)) this.#table.break(stream);
-    else return this.#probes.consider(stream, nowMs);
+    if (other === undefined && !(isHopeless && hasFallback(need))) return this.#probes.consider(stream, nowMs);
+    // This comes before the new stream, whose start decides whether the host is still a relay.
     need.failures += 1;
     // Scenario: "that stops in the middle of a tree loses its own readers".
     if (need.failures >= MAX_FAILURES) this.#table.breakReaders(need.host, need.segment);
+    if (other === undefined) this.#table.break(stream);
+    else this.#move(need, other, nowMs);
     if (source === undefined) return;
     if (isHopeless) return this.#giveUp(source, need.host, nowMs);
     // Scenario: "is hardly delayed by hosts with".

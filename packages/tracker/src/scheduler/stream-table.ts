@@ -12,6 +12,9 @@ export const MAX_ACTIVE_NEEDS = 1024;
 /** A pack with an urgent need does not wait in the backlog, unless the host has this many needs. */
 const MAX_NEEDS_WITH_URGENT = 2 * MAX_ACTIVE_NEEDS;
 
+/** After this many slow sources for one segment, the reader is the likely cause. */
+export const MAX_FAILURES = 3;
+
 /** Maximum size of `idleSegments`. A boot reads in about this many segments. */
 const MAX_IDLE_SEGMENTS = 256;
 
@@ -178,7 +181,7 @@ export class StreamTable {
     const isWhole = holds(host, segment.pack.id, segment.index);
     if (host.isRoot) return void segment.seeders[isWhole ? 'add' : 'delete'](host);
     const stream = segment.streams.get(host.peer);
-    const isRelay = stream?.isWhole === true && host.leafUntilMs === 0 && stream.need.failures < 3;
+    const isRelay = stream?.isWhole === true && host.leafUntilMs === 0 && stream.need.failures < MAX_FAILURES;
     const isSource = !host.isSetAside && (isWhole || isRelay);
     if (isSource === segment.all.sources.has(host)) return;
     for (const pool of [segment.poolOf(host), segment.all]) {
