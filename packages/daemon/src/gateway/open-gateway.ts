@@ -233,15 +233,10 @@ function laterObserver(observe: (notify: (observer: GatewayObserver) => void) =>
     answered: (...answer) => observe((observer) => observer.answered(...answer)),
     began(image, bytes) {
       let endRecord: ((end: DownloadEnd) => void) | undefined;
-      let earlyEnd: DownloadEnd | undefined;
-      observe((observer) => {
-        endRecord = observer.began?.(image, bytes);
-        if (earlyEnd) endRecord?.(earlyEnd);
-      });
-      return (end) => {
-        earlyEnd = end;
-        endRecord?.(end);
-      };
+      const begin = (observer: GatewayObserver) => (endRecord ??= observer.began?.(image, bytes));
+      observe(begin);
+      // A node that starts late has missed the beginning, and still gets the end.
+      return (end) => observe((observer) => begin(observer)?.(end));
     },
     served: (entry) => observe((observer) => observer.served(entry)),
     uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
