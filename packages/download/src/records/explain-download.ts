@@ -3,7 +3,7 @@ import { isSuccess, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
-import type { DownloadRecord, PeerUse } from './download-record.ts';
+import { isFailure, type DownloadRecord, type PeerUse } from './download-record.ts';
 
 export interface DownloadPlace {
   readonly node: string;
@@ -28,13 +28,19 @@ export function summarizeDownload(record: DownloadRecord, place: DownloadPlace):
     via: record.via,
     beganAtMs: record.beganAtMs,
     durationMs: record.durationMs,
-    isOk: isSuccess(record),
+    isOk: !isFailure(record),
     error: record.error,
     imageBytes: bytesOf(record),
     bytesBySource: record.bytesBySource,
-    cause: isSuccess(record) ? mainCause(record) : (failureText(record).split('. ')[0] ?? ''),
+    cause: causeOf(record),
     whyNotShared: whyNotShared(record),
   };
+}
+
+function causeOf(record: DownloadRecord): string {
+  if (isSuccess(record)) return mainCause(record);
+  const [reason = ''] = failureText(record).split('. ');
+  return isFailure(record) ? reason : `cancelled: ${reason}`;
 }
 
 const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
@@ -212,8 +218,10 @@ function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
 function headline(record: DownloadRecord, { node }: DownloadPlace): string {
   const { image } = record;
   const time = timeText(record.durationMs);
-  if (!isSuccess(record))
-    return `The download of ${image} to ${node} failed after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
+  if (!isSuccess(record)) {
+    const ended = isFailure(record) ? 'failed' : 'was cancelled';
+    return `The download of ${image} to ${node} ${ended} after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
+  }
   const size = formatBytes(bytesOf(record));
   return `${image} (${size}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`;
 }

@@ -161,6 +161,7 @@ test('a download that fails or is cancelled keeps the bytes that it has received
     await expect(running).rejects.toThrow('no space');
   }
   expect(downloads.records()).toMatchObject([{ result: 'failed', message: 'no space' }, { result: 'cancelled' }]);
+  expect(downloads.recent()).toMatchObject([{ isOk: true, cause: 'cancelled: no space' }, { isOk: false }]);
   expect(totals.today()).toMatchObject({ images: 0, failed: 1, bytesBySource: { ...NO_BYTES, seeder: 600 } });
   expect(downloads.bytesByVia().get('lazy')).toEqual(totals.today().bytesBySource);
 });
