@@ -249,9 +249,9 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The store of {{ $labels.instance }} is larger than allowed
-          description: "It has {{ $value | humanize1024 }}B. The rest cannot be deleted: it is pinned, kept for other hosts or in use."
+          description: "It has {{ $value | humanize1024 }}B. The rest cannot be deleted: it is pinned or in use."
           runbook: |
-            1. `quarry pin` lists pinned images, and `quarry pin IMAGE --remove` unpins one.
+            1. `quarry pin` lists pinned images, and `quarry pin IMAGE --remove` unpins one. `quarry status` lists lazy files.
             2. Lower pins.maxBytes, or raise store.maxBytes.
 
       - alert: QuarryDiskFull

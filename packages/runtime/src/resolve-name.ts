@@ -1,6 +1,6 @@
 /**
- * The one way to resolve a host name. A lookup cannot be cancelled, and occupies one of the few threads that also read
- * and write files. So lookups that hang would stop the disk, and a disk that hangs delays all lookups.
+ * Guards against name lookups that hang. A lookup cannot be cancelled, and occupies one of the few threads that also
+ * read and write files. So lookups that hang would stop the disk, and a disk that hangs delays all lookups.
  */
 import type { LookupAddress } from 'node:dns';
 import dns from 'node:dns/promises';

@@ -152,7 +152,7 @@ export interface EvictionCandidate<Id> {
 }
 
 export interface EvictionPlan<Id> {
-  /** Sorted by last use. */
+  /** Sorted by last use, with the weakly pinned packs last. */
   readonly victims: readonly Id[];
   readonly evictedBytes: number;
   /** Size of the remaining packs. */

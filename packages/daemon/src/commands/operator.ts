@@ -37,7 +37,6 @@ export function addLimits(cli: Cli): void {
     const { cluster: isClusterWide, reset: isReset, node } = options;
     if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset needs --cluster');
     const request = { ...change, isClusterWide, isReset, node };
-    // the status needs only the role `read`, so those callers can see the limits too
     const isChange = Object.values(request).some((value) => value !== undefined);
     const now: Limits & { readonly cluster?: ClusterReport } = isChange
       ? await send(api.changeLimits, request)

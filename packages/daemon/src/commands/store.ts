@@ -79,7 +79,7 @@ export function addGc(cli: Cli): void {
     terminal.result(
       await send(api.evictPacks, { maxBytes }),
       ({ evictedBytes, keptBytes, protectedBytes }) =>
-        `Freed ${formatBytes(evictedBytes)}. The store has ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} are pinned or in use.`,
+        `Freed ${formatBytes(evictedBytes)}. The store has ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} cannot be deleted.`,
     );
   });
 }

@@ -44,7 +44,7 @@ export const coreMetrics = {
   ),
   quarry_store_max_bytes: gauge('Limit for quarry_store_stored_bytes (store.maxBytes).'),
   quarry_store_packs: gauge('Packs in the store.'),
-  quarry_store_pinned_packs: gauge('Packs that are pinned, so they are never evicted.'),
+  quarry_store_pinned_packs: gauge('Packs that are pinned. They are evicted last, or never.'),
   quarry_store_free_bytes: gauge('Free space for the daemon on the file system of the store.'),
   quarry_store_filesystem_bytes: gauge('Size of that file system.'),
   quarry_store_evicted_bytes_total: counter('Evicted bytes, as stored on the disk.'),

@@ -18,7 +18,7 @@ export const metrics = {
   quarry_watch_dropped_images_total: counter('Images that were deleted because the watched store no longer has them.'),
 };
 
-/** With `stage` the view also lists up to `limit` images of that stage. */
+/** With `stage` the summary also lists up to `limit` images of that stage. */
 export const showWatch = query<WatchSummary, { stage?: string | undefined; limit: number }>('/v1/watch');
 /** Lists the whole store now, and retries images that could not be read. */
 export const listNow = work<WatchSummary>('/v1/watch/now');
