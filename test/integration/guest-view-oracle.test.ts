@@ -311,6 +311,19 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
     }
   });
 
+  test('the holes of a VHDX disk do not count as data, but a block that it repeats does', async () => {
+    await run('qemu-img', 'create', '-f', 'vhdx', '-o', 'block_size=1M', 'thin', '512M');
+    await run('qemu-io', '-c', 'write -P 1 0 64k', 'thin');
+    const file = await readFile(join(root, 'thin'));
+    const tableAt = 2 * MIB;
+    const bomb = Buffer.from(file).fill(file.subarray(tableAt, tableAt + 8), tableAt, tableAt + 512 * 8);
+    const outcomes = await compare([
+      ['thin', 'vhdx', file],
+      ['repeated', 'vhdx', bomb],
+    ]);
+    expect(outcomes).toEqual({ thin: PUBLISHED, repeated: expect.stringContaining('would expand') });
+  });
+
   /** All entries of the L2 table point to one cluster: 512 MiB of data. */
   async function makeBomb(): Promise<Buffer> {
     await run('qemu-img', 'create', '-f', 'qcow2', 'bomb', '8G');

@@ -71,7 +71,7 @@ export async function convertView(
     const rawPath = join(directory, RAW_NAME);
     await writeStoredImage(deps, manifest, format === 'raw' ? rawPath : path, { signal });
     if (format !== 'raw') {
-      const dataBytes = await measureImage({ path, format }, { signal, isNice });
+      const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
         throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
       await reserve({ temporaryBytes: dataBytes, storedBytes: dataBytes });

@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
+import { hasDistinctBlocks } from './has-distinct-blocks.ts';
 import { refusal } from './inspect-image.ts';
 
 /** An image file whose header has passed the inspection. `path` is absolute. */
@@ -55,19 +56,26 @@ export async function requireQemuImg(warn: WarnOfQemuImg, options: RunOptions): 
 
 /**
  * Makes the checks of Nova's `fetch_to_raw` that use qemu-img. Returns an upper bound of the data in the raw form.
+ * `sourceBytes` is the size of the file without its holes.
  * @throws SeederError SEEDER_IMAGE_REFUSED; the signal's reason
  */
-export async function measureImage({ path, format }: InspectedFile, options: RunOptions): Promise<number> {
+export async function measureImage(
+  { path, format }: InspectedFile,
+  { sourceBytes, ...options }: RunOptions & { readonly sourceBytes: number },
+): Promise<number> {
   const file = ['--output=json', '-f', driverOf(format), path];
   // This command does not open a backing file.
   const info = JSON.parse(await run(['info', ...file], INFO_LIMITS, options)) as {
     readonly 'backing-filename'?: string;
+    readonly 'cluster-size': number;
     readonly 'format-specific'?: { readonly data?: { readonly 'data-file'?: string; readonly 'create-type'?: string } };
   };
   const { 'data-file': dataFile, 'create-type': type } = info['format-specific']?.data ?? {};
   if (info['backing-filename'] !== undefined || dataFile !== undefined) throw refusal('it names another file');
   if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized')
     throw refusal('Nova does not allow its type of VMDK');
+  // qemu-img counts the holes of a VHDX disk as data.
+  if (format === 'vhdx' && (await hasDistinctBlocks(path, info['cluster-size']))) return sourceBytes;
   // A cluster of qcow2 has the size of a chunk, so this also bounds the chunks of an image with scattered sectors.
   const measured = await run(['measure', '-O', 'qcow2', ...file], INFO_LIMITS, options);
   return (JSON.parse(measured) as { readonly required: number }).required;
