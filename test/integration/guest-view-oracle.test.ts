@@ -284,7 +284,9 @@ describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
   test('a view that Nova never gets has the disk of each safe format, and no byte of another file', async () => {
     const disk = patched(bytesOf('raw'), 446, '\x01'); // Nova refuses this partition table
     const fixedVhd = await convert(disk, 'vpc', '-o', 'subformat=fixed,force_size=on');
+    const vmdk = await convert(disk, 'vmdk');
     const files = [
+      patched(vmdk, vmdk.indexOf('"made"'), '"m\xc3\xa9e"'),
       fixedVhd,
       await convert(disk, 'vpc', '-o', 'force_size=on'),
       await convert(disk, 'qcow2', '-o', 'extended_l2=on'),

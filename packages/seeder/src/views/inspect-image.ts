@@ -114,15 +114,27 @@ function checkVhd(head: Buffer): string | undefined {
 /** qemu-img searches this part of the file for a parent, whatever size the header states for the descriptor. */
 const VMDK_SEARCHED_BYTES = 21 * SECTOR_BYTES;
 const VMDK_MAX_DESCRIPTOR_BYTES = 2 ** 20 - 1;
+export const OTHER_VMDK_TYPE = 'its type of VMDK is neither monolithicSparse nor streamOptimized';
 const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
 
 /** Accepts one sparse extent with an embedded descriptor. With a capacity of 0, qemu-img opens the files in it. */
 function checkVmdk(head: Buffer): string | undefined {
   const isEmbedded = head.readBigUInt64LE(12) !== 0n && head.readBigUInt64LE(28) === 1n;
   if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded) return 'it is a VMDK descriptor that names other files';
-  const end = SECTOR_BYTES + Math.min(Number(head.readBigUInt64LE(36)) * SECTOR_BYTES, VMDK_MAX_DESCRIPTOR_BYTES);
+  const end = vmdkDescriptorEnd(head);
   if (head.subarray(0, Math.max(end, VMDK_SEARCHED_BYTES)).includes('parentFileNameHint'))
     return 'it has a parent file';
+  const type = /createtype="([^"]*)/.exec(head.toString('latin1', SECTOR_BYTES, end).toLowerCase())?.[1];
+  return type === 'monolithicsparse' || type === 'streamoptimized' ? undefined : OTHER_VMDK_TYPE;
+}
+
+function vmdkDescriptorEnd(head: Buffer): number {
+  return SECTOR_BYTES + Math.min(Number(head.readBigUInt64LE(36)) * SECTOR_BYTES, VMDK_MAX_DESCRIPTOR_BYTES);
+}
+
+/** qemu-img ignores the file name in an embedded descriptor, which can have any characters. Nova does not. */
+function checkVmdkVariant(head: Buffer): string | undefined {
+  const end = vmdkDescriptorEnd(head);
   const [text = '', ...rest] = head.toString('latin1', SECTOR_BYTES, end).toLowerCase().split('\0');
   const lines = text.split('\n').map((line) => line.trim());
   const extents = lines.filter((line) => !/^($|#|ddb|[^ =]*=)/.test(line));
@@ -133,12 +145,7 @@ function checkVmdk(head: Buffer): string | undefined {
     extents.length > 0 &&
     extents.every((line) => VMDK_EXTENT.test(line) && !line.includes('/'));
   if (!isValid) return 'its VMDK descriptor is not valid';
-  const type = /createtype="([^"]*)/.exec(text)?.[1];
-  return type === 'monolithicsparse' || type === 'streamoptimized' ? undefined : 'Nova does not allow its type of VMDK';
-}
-
-/** VMware's exports have their tables at the end. */
-function checkVmdkVariant(head: Buffer): string | undefined {
+  // VMware's exports have their tables at the end.
   const isUsual = [1, 2, 3].includes(head.readUInt32LE(4)) && head.readBigInt64LE(56) !== -1n;
   return isUsual ? undefined : 'it is a variant of VMDK that not all releases of Nova accept';
 }

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { hasDistinctBlocks } from './has-distinct-blocks.ts';
-import { refusal } from './inspect-image.ts';
+import { OTHER_VMDK_TYPE, refusal } from './inspect-image.ts';
 
 /** An image file whose header has passed the inspection. `path` is absolute. */
 export interface InspectedFile {
@@ -72,8 +72,7 @@ export async function measureImage(
   };
   const { 'data-file': dataFile, 'create-type': type } = info['format-specific']?.data ?? {};
   if (info['backing-filename'] !== undefined || dataFile !== undefined) throw refusal('it names another file');
-  if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized')
-    throw refusal('Nova does not allow its type of VMDK');
+  if (format === 'vmdk' && type !== 'monolithicSparse' && type !== 'streamOptimized') throw refusal(OTHER_VMDK_TYPE);
   // qemu-img counts the holes of a VHDX disk as data.
   if (format === 'vhdx' && (await hasDistinctBlocks(path, info['cluster-size']))) return sourceBytes;
   // A cluster of qcow2 has the size of a chunk, so this also bounds the chunks of an image with scattered sectors.
