@@ -2,9 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
 import { parseOpenrc } from '../src/keystone/parse-openrc.ts';
 
-/** What `sh` says the variable is after the script has run. */
+/** What `bash` says the variable is after the script has run. */
 function byShell(script: string, name: string): string {
-  return execFileSync('sh', ['-c', `${script}\nprintf %s "$${name}"`], {
+  return execFileSync('bash', ['-c', `${script}\nprintf %s "$${name}"`], {
     encoding: 'utf8',
     env: { PATH: '/bin:/usr/bin' },
   });
@@ -34,12 +34,34 @@ describe('an openrc file', () => {
     ['dollar signs that name nothing', 'OS_X="a$%b$"'],
     ['readonly', 'readonly OS_X=a'],
     ['empty', 'OS_X='],
+    ['an apostrophe at the end', "OS_X='a'\\'"],
+    ['a quoted assignment', 'export "OS_X=a b"'],
+    ['a name before the assignment', 'export OS_Y OS_X=a'],
+    ['an addition', 'OS_X=a\nOS_X+=b'],
+    ['a space that does not break', 'OS_X=a\u00A0b'],
+    ['an assignment for one command', 'OS_X=a\nOS_X=b true'],
+    ['commands joined by &&', 'export OS_Y=1 && export OS_X=a&&export OS_Z=2'],
+    ['a default after ||', 'OS_X=a\n[ -n "$OS_X" ] || OS_X=b'],
+    ['a prompt that is skipped', 'OS_X=a\nif [ -z "$OS_X" ]; then\n  read -r IN\n  export OS_X=$IN\nfi'],
+    ['a condition on one line', 'OS_X=\nif [ -z "$OS_X" ]; then export OS_X=b; fi'],
+    ['branches', 'A=1\nif [ -z "$A" ]; then OS_X=a; elif test -n "$A"; then OS_X=b; else\nOS_X=c\nfi'],
+    ['a here document', "OS_X=a\ncat >/dev/null <<'END'\nOS_X=b\nit's\nEND\nOS_X=${OS_X}c"],
+    ['a function', 'OS_X=a\nfunction f {\n  unset OS_X\n}\ng() { :; }\nOS_X=${OS_X}b'],
   ])('with %s has the value that a shell gives it', (_, script) => {
     expect(parseOpenrc(script).get('OS_X')?.value).toBe(byShell(script, 'OS_X'));
   });
 
   test('may come from Windows', () => {
     expect(parseOpenrc('\uFEFFexport OS_X=a\r\nexport OS_Y=b\r\n').get('OS_X')?.value).toBe('a');
+  });
+
+  test.each([
+    'if [ -e /x ]; then\n  OS_X=a\nelse\n  OS_X=b\nfi',
+    'OS_X=a\n[ -e /x ] && OS_X=b',
+    'OS_X=a\nother_cloud() {\n  export OS_X=b\n}',
+    'OS_X=a\ncase $1 in\n  x)\n    OS_X=b;;\nesac',
+  ])('does not guess which assignment a shell would run in %j', (script) => {
+    expect(parseOpenrc(script).get('OS_X')).toMatchObject({ value: undefined });
   });
 
   test('gives no value for what a shell would have to run', () => {

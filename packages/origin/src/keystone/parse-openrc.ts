@@ -1,3 +1,5 @@
+import { splitCommands, type ShellCommand } from './split-commands.ts';
+
 /** A variable of an openrc file. `value` is undefined if only a shell can calculate it. */
 export interface OpenrcVariable {
   readonly value: string | undefined;
@@ -5,43 +7,95 @@ export interface OpenrcVariable {
   readonly line: number;
 }
 
-/** A password with an apostrophe in single quotes. A shell would reject it, but some files contain it. */
-const APOSTROPHE = /^'([^'\n]*'[^'\n]*)'$/;
-/** One argument or assignment in a shell script. Quoted text may have several lines. */
-const WORD = /(?:(?<==)'[^'\n]*'[^'\n]*'(?=\s*\n|\s*$)|\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|[^\s;'"\\])+/;
-const TOKEN = new RegExp(`(?<comment>#[^\\n]*)|(?<end>[\\n;])|\\\\\\n|(?<word>${WORD.source})|[^\\S\\n]+|.`, 'gy');
+type Variables = Map<string, OpenrcVariable>;
+type Words = ShellCommand['words'];
+/** Undefined if only a shell can know it. */
+type Truth = boolean | undefined;
+
+/** A condition, a loop or a function. `isTaken`: an earlier branch of the condition has run. */
+interface Block {
+  runs: Truth;
+  isTaken: Truth;
+}
+
+/** A password with an apostrophe in single quotes. */
+const APOSTROPHE = /^'([^'\n]*'[^'\n]*)(?<!\\)'$/;
 const PART = /\\([\s\S])|'([^']*)'|"((?:\\[\s\S]|[^"\\])*)"|([^\\'"]+)|[\s\S]/g;
-const DECLARATION = /^(export|declare|typeset|readonly|set|-[a-z]+)$/;
-const BLOCK_START = /^(if|case|for|while|until)$/;
-const BLOCK_END = /^(fi|esac|done)$/;
-const ASSIGNMENT = /^([A-Za-z_]\w*)=([\s\S]*)$/;
+const DECLARATION = /^(export|declare|typeset|readonly|set)$/;
+const KEYWORD = /^(if|then|elif|else|fi|case|esac|for|while|until|do|done|function|\w+[(][)]\{?|[{}()])$/;
+/** Nothing is known about whether the commands in these blocks run. */
+const BLOCK_START = /^(case|for|while|until|\w+[(][)]\{|[{(])$/;
+const BLOCK_END = /^(fi|esac|done|[})])$/;
+const ASSIGNMENT = /^(["']?)([A-Za-z_]\w*)([+]?)=([\s\S]*)$/;
+const SUBSTITUTION = /^\w+=.*([$][({]|`)/;
+
+const not = (truth: Truth): Truth => (truth === undefined ? undefined : !truth);
+const and = (...truths: Truth[]): Truth => (truths.includes(false) ? false : truths.every(Boolean) || undefined);
+const or = (...truths: Truth[]): Truth => not(and(...truths.map(not)));
 
 /**
  * Parses the variables of an openrc file, as Horizon, Kolla and DevStack write it. The file is a shell script, but no
- * shell runs: this function knows quotes, escapes, comments, references to earlier variables and default values, and
- * `unset` outside of conditions and loops. It ignores all other commands.
+ * shell runs: this function knows quotes, escapes, comments, references to earlier variables and default values,
+ * `unset`, and conditions that test whether a variable is empty. It ignores all other commands.
  */
 export function parseOpenrc(text: string): ReadonlyMap<string, OpenrcVariable> {
-  const variables = new Map<string, OpenrcVariable>();
-  let line = 1;
-  let command: string | undefined;
-  let openBlocks = 0;
-  for (const { 0: token, groups = {} } of text
-    .replace(/^\uFEFF/, '')
-    .replaceAll('\r\n', '\n')
-    .matchAll(TOKEN)) {
-    const { end, word } = groups;
-    if (end !== undefined) command = undefined;
-    else if (word !== undefined && command === undefined) {
-      const [, name, raw] = ASSIGNMENT.exec(word) ?? [];
-      if (name !== undefined && raw !== undefined) variables.set(name, { value: valueOf(raw, variables), line });
-      else if (!DECLARATION.test(word)) command = word;
-      if (BLOCK_START.test(word)) openBlocks += 1;
-      if (BLOCK_END.test(word)) openBlocks -= 1;
-    } else if (word !== undefined && command === 'unset' && openBlocks === 0) variables.delete(word);
-    line += token.split('\n').length - 1;
+  const variables: Variables = new Map();
+  const blocks: Block[] = [];
+  let hasSucceeded: Truth;
+  for (const command of splitCommands(text)) {
+    const words = followKeywords(command.words, blocks, hasSucceeded);
+    const isReached = { '&&': hasSucceeded, '||': not(hasSucceeded), '': true }[command.operator ?? ''];
+    const runs = and(isReached, ...blocks.map((block) => block.runs));
+    const result = runs === false ? undefined : runCommand(words, variables, runs === true);
+    if (command.operator === undefined) hasSucceeded = result;
+    else hasSucceeded = (command.operator === '&&' ? and : or)(hasSucceeded, result);
   }
   return variables;
+}
+
+/** Opens and closes `blocks`, and returns the words after the keywords. */
+function followKeywords(words: Words, blocks: Block[], hasSucceeded: Truth): Words {
+  const [first, ...rest] = words;
+  if (!first || !KEYWORD.test(first.text)) return words;
+  const { text } = first;
+  const block = blocks.at(-1);
+  if (text === 'if') blocks.push({ runs: true, isTaken: false });
+  else if (BLOCK_START.test(text)) blocks.push({ runs: undefined, isTaken: undefined });
+  else if (BLOCK_END.test(text)) blocks.pop();
+  else if (block && text === 'then') block.runs = and(block.runs, hasSucceeded);
+  else if (block && (text === 'else' || text === 'elif')) {
+    block.isTaken = or(block.isTaken, block.runs);
+    block.runs = not(block.isTaken);
+  }
+  return followKeywords(text === 'function' ? rest.slice(1) : rest, blocks, hasSucceeded);
+}
+
+/** Returns whether the command succeeds. If it is not certain to run, a variable that it would change loses its value. */
+function runCommand(words: Words, variables: Variables, isCertain: boolean): Truth {
+  const [program = '', ...args] = words.map(({ text }) => text);
+  if (/^(\[\[?|test)$/.test(program)) return testEmptiness(args, variables);
+  if (program === 'unset') {
+    for (const name of isCertain ? args : []) variables.delete(name);
+    return true;
+  }
+  // Assignments before another command are only for that command. A substitution can have several words, too.
+  const assigns = words.every(({ text }) => ASSIGNMENT.test(text)) || SUBSTITUTION.test(program);
+  if (!assigns && !DECLARATION.test(program)) return undefined;
+  for (const { text, line } of words) {
+    const [, quote, name, plus, raw] = ASSIGNMENT.exec(text) ?? [];
+    if (name === undefined) continue;
+    const value = valueOf(`${plus ? `\${${name}-}` : ''}${quote}${raw}`, variables);
+    const isAmbiguous = !isCertain && variables.has(name) && variables.get(name)?.value !== value;
+    variables.set(name, { value: isAmbiguous ? undefined : value, line });
+  }
+  return true;
+}
+
+function testEmptiness(args: readonly string[], variables: Variables): Truth {
+  const [flag, word, more] = args.filter((text) => !/^\]\]?$/.test(text));
+  const value = word === undefined || more !== undefined ? undefined : valueOf(word, variables);
+  if (value === undefined) return undefined;
+  return { '-z': value === '', '-n': value !== '' }[flag ?? ''];
 }
 
 /** Returns the value of a word as in a shell. Undefined if it depends on a command or on unknown variables. */

@@ -1,0 +1,38 @@
+/** A simple command of a shell script. Its words still have their quotes. */
+export interface ShellCommand {
+  readonly words: readonly { readonly text: string; readonly line: number }[];
+  /** `&&` or `||`, if the command depends on the previous one. */
+  readonly operator: string | undefined;
+}
+
+/** A password with an apostrophe in single quotes. A shell would reject it, but some files contain it. */
+const WITH_APOSTROPHE = /(?<==)'[^'\n]*'[^'\n]*(?<!\\)'(?=\s*\n|\s*$)/;
+const QUOTED = /\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"/;
+/** One argument or assignment. Quoted text may have several lines. */
+const WORD = new RegExp(`(?:${WITH_APOSTROPHE.source}|${QUOTED.source}|(?!&&|[|][|])[^ \\t\\n;'"\\\\])+`);
+const COMMENT_OR_HERE_DOCUMENT = /#[^\n]*|<<-? *['"]?(?<tag>\w+)[\s\S]*?\n\t*\k<tag>(?=\n|$)/;
+const TOKEN = new RegExp(
+  `${COMMENT_OR_HERE_DOCUMENT.source}|(?<end>[\\n;]|&&|[|][|])|\\\\\\n|(?<word>${WORD.source})|[ \\t]+|.`,
+  'gy',
+);
+
+/** The first line has the number 1. */
+export function splitCommands(script: string): ShellCommand[] {
+  const commands: ShellCommand[] = [];
+  let words: ShellCommand['words'][number][] = [];
+  let operator: string | undefined;
+  let line = 1;
+  for (const { 0: token, groups = {} } of `${script.replace(/^\uFEFF/, '').replaceAll('\r\n', '\n')}\n`.matchAll(
+    TOKEN,
+  )) {
+    const { end, word } = groups;
+    if (word !== undefined) words.push({ text: word, line });
+    if (end !== undefined && words.length > 0) {
+      commands.push({ words, operator });
+      words = [];
+      operator = end === '&&' || end === '||' ? end : undefined;
+    }
+    line += token.split('\n').length - 1;
+  }
+  return commands;
+}
