@@ -169,6 +169,19 @@ describeIf(missingForFuse, 'quarry mount', () => {
     await service.stop();
   });
 
+  test('of two commands that begin at one path, only one reaches the daemon', async () => {
+    process.kill(node.process.pid, 'SIGSTOP');
+    onTestFinished(() => void process.kill(node.process.pid, 'SIGCONT'));
+    const commands = [1, 2].map(() => host.spawn(...quarry, ...words()));
+    expect(await Promise.race(commands.map((command) => once(command, 'exit')))).toEqual([6, null]);
+    process.kill(node.process.pid, 'SIGCONT');
+    await until(isMounted);
+    for (const command of commands.filter(({ exitCode }) => exitCode === null)) {
+      command.kill('SIGINT');
+      await once(command, 'exit');
+    }
+  });
+
   test('an ISO, which has no guest view, replaces the disk of a path', async () => {
     expect(await shows(iso, 'cd.iso')).toBe(true);
     expect((await keptFiles()).filter((name) => name.endsWith('.state'))).toHaveLength(1);

@@ -20,6 +20,7 @@ import {
   serveMount,
 } from './kept-mount.ts';
 import type { KeptMount, MountSource } from './kept-mount.ts';
+import { lockPath } from './lock-path.ts';
 import { createPlaceholder, isPlaceholder, readPlaceholder } from './placeholder.ts';
 
 export interface MountDeps {
@@ -31,6 +32,8 @@ export interface MountDeps {
    */
   readonly open: (path: string, lastName: string | undefined) => Promise<MountedFile>;
   readonly free: (path: string) => Promise<boolean>;
+  /** Returns the path of the daemon's control socket. */
+  readonly findSocket: () => string;
   /** Returns the user and group of the daemon. */
   readonly findUser: () => { readonly uid: number; readonly gid: number };
   readonly onMounted: (file: MountedFile, path: string) => void;
@@ -91,6 +94,7 @@ async function realPathOf(givenPath: string): Promise<string> {
 
 /** `target` leads to the same file as `path`, and no other user can redirect it. */
 async function mountAnew(deps: MountDeps, path: string, target: string): Promise<KeptMount> {
+  using _lock = lockPath(dirname(deps.findSocket()), path);
   removeDeadMounts(target);
   refuseData(path, target);
   const file = await deps.open(path, readPlaceholder(target));

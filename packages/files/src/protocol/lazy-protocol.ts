@@ -70,7 +70,7 @@ export const mountsDirectory = (dataDirectory: string): string => join(dataDirec
 export const mountFilePath = (
   directory: string,
   mountPath: string,
-  kind: 'mount' | 'permissions' | 'readers',
+  kind: 'lock' | 'mount' | 'permissions' | 'readers',
 ): string => join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.${kind}`);
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');

@@ -54,6 +54,7 @@ export async function mountImage(
       logger: createLog(LOG),
       open: (path, lastName) => send(openMounted, { ...request, path, lastName }),
       free: (path) => free(session, path),
+      findSocket: () => session.config().control.socket,
       findUser: () => findUserAt(session.config().control.socket),
       onMounted,
     },
