@@ -182,6 +182,16 @@ describeIf(missingForFuse, 'quarry mount', () => {
     }
   });
 
+  test('the file below a mount belongs to root, and a chmod of it does not stop the next mount', async () => {
+    await (await host.startService(...words())).stop();
+    for (const change of [() => chown(path, 107, 107), () => chmod(path, 0o660)]) {
+      await host.run('umount', '-c', path);
+      await change();
+      await (await host.startService(...words())).stop();
+      expect((await stat(path)).uid).toBe(0);
+    }
+  });
+
   test('an ISO, which has no guest view, replaces the disk of a path', async () => {
     expect(await shows(iso, 'cd.iso')).toBe(true);
     expect((await keptFiles()).filter((name) => name.endsWith('.state'))).toHaveLength(1);

@@ -9,12 +9,13 @@ import { callLibc } from '@quarry/runtime/linux';
 const ATTRIBUTE = 'trusted.quarry';
 const NAME_BYTES = 64;
 
-/** Replaces the file at `path`, unless it is a placeholder. `name` is that of the lazy file. */
+/** Replaces the file at `path`, unless it is a placeholder of root. `name` is that of the lazy file. */
 export function createPlaceholder(path: string, name: string): void {
   // Before version 2.33, the C library has no function `mknod`.
   const SYS_mknodat = process.arch === 'x64' ? 259 : 33;
   const AT_FDCWD = -100;
-  if (!isPlaceholder(path)) {
+  // The owner of the file can remove it from another mount namespace, also in /tmp. That ends the mount.
+  if (!isPlaceholder(path) || lstatSync(path).uid !== 0) {
     rmSync(path, { force: true });
     callLibc('long syscall(long, long, str, long, long)', SYS_mknodat, AT_FDCWD, path, constants.S_IFSOCK, 0);
   }
@@ -25,9 +26,10 @@ export function createPlaceholder(path: string, name: string): void {
   }
 }
 
+/** The attribute still marks it after a `chmod -R` of its directory. */
 export function isPlaceholder(path: string): boolean {
   const found = lstatSync(path, { throwIfNoEntry: false });
-  return found?.isSocket() === true && (found.mode & 0o777) === 0;
+  return found?.isSocket() === true && ((found.mode & 0o777) === 0 || readPlaceholder(path) !== undefined);
 }
 
 /** The name of the lazy file that was last mounted at `path`. */
