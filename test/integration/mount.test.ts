@@ -192,6 +192,17 @@ describeIf(missingForFuse, 'quarry mount', () => {
     }
   });
 
+  test('another image does not inherit the readers of the path', async () => {
+    let service = await host.startService(...words('cd.iso'));
+    await chown(host.path(path), 107, 107);
+    await chmod(host.path(path), 0o644);
+    await service.stop();
+    const umask = process.umask(0o077);
+    service = await host.startService(...words()).finally(() => process.umask(umask));
+    expect([await canRead(0), await canRead(107), await canRead(108)]).toEqual([true, false, false]);
+    await service.stop();
+  });
+
   test('an ISO, which has no guest view, replaces the disk of a path', async () => {
     expect(await shows(iso, 'cd.iso')).toBe(true);
     expect((await keptFiles()).filter((name) => name.endsWith('.state'))).toHaveLength(1);

@@ -105,9 +105,13 @@ async function mountAnew(deps: MountDeps, path: string, target: string): Promise
     const user = { uid, gid };
     const permissions = { uid: 0, gid: process.getgid?.() ?? 0, mode: 0o644 & ~process.umask() };
     const chosen = file.isRestored ? ONLY_ROOT : permissionsOfEmptyFile(target);
-    if (chosen) {
+    {
       using _rights = takeRightsOf(user);
-      savedPermissions(mountFilePath(directory, path, 'permissions'), chosen).change(chosen);
+      const saved = savedPermissions(mountFilePath(directory, path, 'permissions'), permissions);
+      // The readers of the earlier disk have no right to another one.
+      const isInherited = file.earlier === 'other' && saved.current() !== permissions;
+      if (chosen) saved.change(chosen);
+      else if (isInherited) saved.change({ ...permissions, mode: permissions.mode & saved.current().mode });
     }
     createPlaceholder(target, name);
     const mount = createMount(target, { directory, socket, name, permissions, user });
