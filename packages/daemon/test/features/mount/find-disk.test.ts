@@ -1,3 +1,4 @@
+import { imageRef } from '@quarry/content';
 import { expect, test, vi } from 'vitest';
 import { diskImage } from '../../../../image/test/support/any-image.ts';
 import { createFetchNode } from '../../../../image/test/support/fetch-node.ts';
@@ -29,4 +30,11 @@ test.for([
   const seeder = createTestNode();
   const image = { ...(await ingestBytes(seeder, bytes)), format: undefined };
   expect(await isRawDisk(createFetchNode(seeder, [seeder]), image, new AbortController())).toBe(isRaw);
+});
+
+test('a VHD that has lost its end is not shown as a shorter disk', async () => {
+  const seeder = createTestNode();
+  const image = await ingestBytes(seeder, Buffer.alloc(200 * 512, 'data').fill('55aa', 510, 512, 'hex'));
+  const cut = { ...image, record: { ...image.record, ref: imageRef('cut.vhd') }, format: undefined };
+  expect(await isRawDisk(createFetchNode(seeder, [seeder]), cut, new AbortController())).toBe(false);
 });
