@@ -139,6 +139,21 @@ describeIf(missingForFuse, 'quarry files', () => {
     expect(systemClock.now() - startMs).toBeGreaterThan(2400);
   });
 
+  test('a reader can exit while its asynchronous read waits', async () => {
+    await announce();
+    answer = () => {};
+    const [setup, submit] = process.arch === 'x64' ? [206, 209] : [0, 2];
+    const script = `
+import ctypes as c, os, struct, sys
+syscall, context, buffer = c.CDLL(None).syscall, c.c_ulong(), c.create_string_buffer(4096)
+syscall(${setup}, 1, c.byref(context))
+fd = os.open(sys.argv[1], os.O_DIRECT)
+read = c.c_char_p(struct.pack('20xIQQ24x', fd, c.addressof(buffer), 4096))
+os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
+    const outcome = await host.run('/usr/bin/python3', '-c', script, join(directory, 'lazy', name));
+    expect(outcome).toEqual({ code: 0, output: '' });
+  });
+
   test('a read of a file that was released before it was complete fails without waiting for the timeout', async () => {
     await announce();
     await using handle = await fs.open(file);

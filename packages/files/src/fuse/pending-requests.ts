@@ -3,13 +3,13 @@
  * server about the signal. So the server watches the senders of waiting requests itself.
  */
 import type { Clock } from '@quarry/runtime';
-import { describeTask, processOf } from './processes.ts';
+import { describeTask, isExiting, processOf } from './processes.ts';
 
 const CHECK_EVERY_MS = 250;
 
 export interface PendingRequests extends Disposable {
   count(): number;
-  /** Aborts `killed` if the process of the thread is killed before the result is disposed. */
+  /** Aborts `killed` if the process of the thread is killed or exits before the result is disposed. */
   add(thread: number, killed: AbortController): Disposable;
 }
 
@@ -20,7 +20,7 @@ export function createPendingRequests(clock: Clock): PendingRequests {
     for (const [thread, requests] of Map.groupBy(waiting, (request) => request.thread)) {
       // The thread of an asynchronous read can end before its process does.
       const process = requests[0]?.process ?? processOf(thread);
-      const isKilled = [thread, process].some((id) => describeTask(id)?.isKilled);
+      const isKilled = [thread, process].some((id) => describeTask(id)?.isKilled) || isExiting(process);
       for (const request of requests) {
         request.process = process;
         if (isKilled) request.killed.abort(new Error('the reader was killed'));
