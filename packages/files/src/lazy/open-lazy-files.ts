@@ -154,7 +154,7 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
   if (host.isDraining())
     throw new LazyError('LAZY_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
-  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
+  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Share or free mounts ("quarry free-mount"), or try again later`;
   throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
 }
 
