@@ -77,9 +77,10 @@ describe('a directory of images', () => {
   });
 
   test('offers images with their checksums and signatures, but no documents, settings or keys', async () => {
-    const images = ['a.qcow2', 'gentoo-openrc.img', 'vmlinuz', 'turnkey'];
+    const images = ['a.qcow2', 'gentoo-openrc.img', 'vmlinuz', 'turnkey', 'openrc.img', 'debian.12', 'a.raw.xz.asc'];
     const checksums = ['a.qcow2.sha256', 'a.qcow2.asc', 'SHA256SUMS', 'SHA256SUMS.gpg', 'md5sum.txt', 'f-CHECKSUM'];
     const keys = ['cluster.key', 'tls.pem', 'private.asc', 'secring.gpg', 'id_ed25519'];
+    keys.push('admin-openrc.sh.save', 'cluster.key.1', 'openrc.v3', 'openrc-admin');
     const others = [...keys, 'notes.txt', 'openrc', 'openrc.bak', 'admin-openrc', 'admin-openrc.sh~', 'clouds.yaml'];
     for (const name of [...images, ...checksums, ...others]) await writeFile(at(name), name);
     const skipped: string[] = [];
