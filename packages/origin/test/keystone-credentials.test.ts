@@ -66,6 +66,7 @@ export OS_CACERT=${path}
     ['OS_DEFAULT_DOMAIN=d', { project: { name: 'service', domain: { id: 'd' } } }],
     ['OS_DOMAIN_NAME=d', { project: { name: 'service', domain: { name: 'd' } } }],
     ['OS_PROJECT_ID=p OS_AUTH_TYPE=password OS_APPLICATION_CREDENTIAL_SECRET=old', { project: { id: 'p' } }],
+    ['OS_PROJECT_ID=p OS_APPLICATION_CREDENTIAL_ID=i OS_APPLICATION_CREDENTIAL_SECRET=s', { project: { id: 'p' } }],
     ['unset OS_PROJECT_NAME; OS_SYSTEM_SCOPE=all', { system: { all: true } }],
     ['unset OS_PROJECT_NAME; OS_DOMAIN_ID=d', { domain: { id: 'd' } }],
     ['unset OS_PROJECT_NAME; OS_TRUST_ID=t', { 'OS-TRUST:trust': { id: 't' } }],

@@ -90,7 +90,9 @@ function credentialsFrom(valueOf: (name: string) => string | undefined, where: s
     const named = domainIn(`OS_${part}_DOMAIN`) ?? (projectId || projectName ? domainIn('OS_DOMAIN') : undefined);
     return named ?? { id: find('OS_DEFAULT_DOMAIN') ?? 'default' };
   };
-  const type = find('OS_AUTH_TYPE') ?? (find('OS_APPLICATION_CREDENTIAL_SECRET') ? APPLICATION : 'password');
+  const guessType = (): string =>
+    find('OS_APPLICATION_CREDENTIAL_SECRET') && !find('OS_PASSWORD') ? APPLICATION : 'password';
+  const type = find('OS_AUTH_TYPE') ?? guessType();
   if (!AUTH_TYPES.includes(type)) throw bad(where, `OS_AUTH_TYPE must be one of ${AUTH_TYPES.join(', ')}`);
   if (type === APPLICATION) {
     const secret = get('OS_APPLICATION_CREDENTIAL_SECRET');
