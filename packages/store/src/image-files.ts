@@ -1,7 +1,7 @@
 // Files of whole images, whose new owner only reads them. A file is begun, filled, finished and linked, in this order.
 // The store writes only to unfinished files, and never uses the name of a file again.
 import { randomUUID } from 'node:crypto';
-import { constants, open, stat, statfs } from 'node:fs/promises';
+import { constants, open, stat, statfs, type FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { chunkOffset, hasChunk, NOWHERE } from '@quarry/content';
 import type { PackDescriptor, PackId, PackStore, StoredImage } from '@quarry/content';
@@ -31,8 +31,8 @@ export function createImageFiles(
   calls: Calls,
 ): Required<Pick<PackStore, 'beginImage' | 'linkImage'>> {
   const { lifecycle, sweeper } = parts;
-  /** The unfinished files that this process has created. It has verified each chunk that arrived in them. */
-  const ownFiles = new Set<string>();
+  /** The inodes of the unfinished files that this process has created, by path. It has verified each chunk in them. */
+  const ownFiles = new Map<string, string>();
 
   /** Runs `work` while the packs of the image are known and in use, and no other call works on the image. */
   const run = <T>(image: StoredImage, signal: AbortSignal | undefined, work: (job: ImageJob) => Promise<T>) =>
@@ -64,16 +64,13 @@ export function createImageFiles(
     const existing = found.find(({ condition }) => condition === 'filling');
     const path = existing?.path ?? imageFile(job.prefix, randomUUID());
     try {
-      if (!existing) {
-        await createFile(parts, job, path);
-        ownFiles.add(path);
-      }
+      if (!existing) ownFiles.set(path, await createFile(parts, job, path));
       await checkFreeSpace(parts, job, path);
       return await work(path);
     } finally {
       await sweeper.removeIfEmpty(path);
       const sources = parts.known.sourcePaths();
-      for (const gone of ownFiles) if (gone.startsWith(job.prefix) && !sources.has(gone)) ownFiles.delete(gone);
+      for (const gone of ownFiles.keys()) if (gone.startsWith(job.prefix) && !sources.has(gone)) ownFiles.delete(gone);
     }
   };
 
@@ -94,7 +91,7 @@ export function createImageFiles(
         const finished = await findReusable(job, found);
         if (finished !== undefined) return await giveName(parts, finished);
         return await withFillingFile(job, found, async (path) => {
-          await finishFile(parts, job, { path, isVerified: ownFiles.has(path) });
+          await finishFile(parts, job, { path, ownInode: ownFiles.get(path) });
           ownFiles.delete(path);
           return await giveName(parts, path);
         });
@@ -131,13 +128,19 @@ async function findReusable(job: ImageJob, found: readonly FoundFile[]): Promise
   return undefined;
 }
 
-/** Creates a file that is one hole. */
-async function createFile({ directories, fileNames }: PackStoreParts, job: ImageJob, path: string): Promise<void> {
+/** Creates a file that is one hole, and returns its inode. */
+async function createFile({ directories, fileNames }: PackStoreParts, job: ImageJob, path: string): Promise<string> {
   await directories.add(job.directory);
   await fileNames.create(path);
   await using file = await open(path, constants.O_WRONLY | constants.O_NOFOLLOW);
   await file.truncate(job.image.imageBytes);
   await syncDirectory(job.directory);
+  return await inodeOf(file);
+}
+
+async function inodeOf(file: FileHandle): Promise<string> {
+  const { dev, ino } = await file.stat({ bigint: true });
+  return `${dev}:${ino}`;
 }
 
 /** The reserve of the store protects only its own file system. */
@@ -194,10 +197,9 @@ async function assignFile(placed: PlacedPack, path: string): Promise<void> {
 async function finishFile(
   parts: PackStoreParts,
   job: ImageJob,
-  target: { readonly path: string; readonly isVerified: boolean },
+  { path, ownInode }: { readonly path: string; readonly ownInode: string | undefined },
 ): Promise<void> {
   const { known, files, batcher } = parts;
-  const { path } = target;
   // Two calls that stop the writers of several packs must do so in the same order.
   const packs = known.inFile(path).sort((a, b) => a.number - b.number);
   const countLosses = (): number => packs.reduce((sum, { presence }) => sum + presence.lossCount, 0);
@@ -206,7 +208,10 @@ async function finishFile(
   if (await isBesideStore(parts, path)) await parts.freeSpace.reserve(findMissingBytes(job, path));
   // A handle of its own, because the kernel reports a failed write once to each handle, and a flush must see it too.
   await using file = await open(path, 'r+');
-  await completeImage(parts, job, { ...target, file });
+  const isVerified = ownInode === (await inodeOf(file));
+  // An operator may have moved the directory to a new disk. The open handle then has chunks that this file lacks.
+  if (!isVerified) await batcher.sync().then(() => files.forget(path));
+  await completeImage(parts, job, { path, file, isVerified });
   const resumes: (() => void)[] = [];
   try {
     for (const pack of packs) resumes.push(await stopWriters(pack));

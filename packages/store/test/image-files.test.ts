@@ -1,6 +1,6 @@
 // Examples for image files. `agreement.test.ts` draws sequences of calls and crashes.
 import { execFileSync } from 'node:child_process';
-import { link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
+import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import type { CommonRange } from '@quarry/content';
@@ -93,6 +93,24 @@ test('chunks that an earlier process wrote into the file are compared with their
   await write(one);
   await take();
 });
+
+test.for([false, true])(
+  'an older copy that replaces an open file is completed. After a restart: %s',
+  async (restarts) => {
+    await subject.store.packs.beginImage(image);
+    await write(two);
+    await subject.store.packs.writePiece(one.piece(0));
+    if (restarts) await subject.reopen();
+    const [path = ''] = await imageFiles();
+    const copy = join(subject.directory, 'copy');
+    await copyFile(path, copy);
+    await write(one);
+    await rename(copy, path);
+    await expect(subject.store.packs.linkImage(image)).rejects.toMatchObject({ code: 'STORE_CHUNK_ABSENT' });
+    await write(one);
+    await take();
+  },
+);
 
 test('a file whose time Nova has set gets another name, and is not copied', async () => {
   await fetchAll();
