@@ -7,6 +7,8 @@ export type LazyErrorCode =
   | 'LAZY_NO_ROOM'
   /** No seeder keeps the image for this host, so a lazy file might never become complete. */
   | 'LAZY_NO_PEERS'
+  /** Earlier guests still read a complete copy of the lazy file, so the new base file is whole. */
+  | 'LAZY_FILE_EXISTS'
   /** The directory of lazy files cannot be used. */
   | 'LAZY_DIRECTORY_UNUSABLE';
 

@@ -5,8 +5,9 @@
  *   lazy-state       is what survives a restart
  */
 import { imageOfGuestView } from '@quarry/content';
-import { createKeyedSemaphore, createSemaphore, formatBytes, messageOf, unlessAborted, within } from '@quarry/runtime';
-import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore, exists, formatBytes, messageOf } from '@quarry/runtime';
+import { unlessAborted, within, type Abortable, type AbortOptions, type Lifecycle } from '@quarry/runtime';
+import { lazyRawPath } from '../protocol/lazy-protocol.ts';
 import { listMounts } from '../protocol/mount-notes.ts';
 import { findLazyReaders } from '../protocol/reader-report.ts';
 import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
@@ -87,6 +88,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       const add = async (): Promise<void> => {
         const known = files.get(id);
         if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, view);
+        if (!known && linkServices.has(directory)) await checkNoEarlierFile(directory, name);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
         const file =
@@ -156,6 +158,12 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
   const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Share or free mounts ("quarry free-mount"), or try again later`;
   throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
+}
+
+/** An operator may have deleted the base file because it is damaged. The store compares a whole file with its image. */
+async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
+  if (await exists(lazyRawPath(directory, name)))
+    throw new LazyError('LAZY_FILE_EXISTS', 'earlier guests still read a complete copy of this lazy file');
 }
 
 /** All incomplete files must fit on the disk together. */

@@ -203,6 +203,17 @@ test.each([
   await expectNothingKept(host);
 });
 
+test('a complete file that an earlier guest still reads goes to no new owner, because it may be damaged', async () => {
+  await using host = await createLazyHost(seeder);
+  host.world.mayFill = true;
+  const name = await open(host, view);
+  await untilGone(host);
+  await writeFile(join(host.root, 'base'), 'damage', { flag: 'r+' });
+  await expect(open(host, view)).rejects.toMatchObject({ code: 'LAZY_FILE_EXISTS' });
+  await expectNothingKept(host);
+  expect(await readdir(host.directory)).toContain(`${name}.raw`);
+});
+
 test('a file remains until its last owner releases it', async () => {
   await using host = await createLazyHost(seeder);
   const { directory, daemon } = host;
