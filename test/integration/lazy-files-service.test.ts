@@ -4,10 +4,11 @@ import { constants, existsSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { Server, ServerResponse } from 'node:http';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { closeServer } from '../../packages/daemon/src/control/sockets.ts';
+import { createBaseDirectory } from '../../packages/files/src/protocol/index.ts';
 import { findLazyReaders, lazyHeadPath, lazyInfoPath, lazyRawPath } from '../../packages/files/src/protocol/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import { createFuseHost, missingForFuse, quarry } from './support/fuse-host.ts';
@@ -239,6 +240,13 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     for (const script of ['ln -s /etc b.raw', 'rm -f a.image', 'mv a.image b.image'])
       expect((await runAs(NOBODY, script)).output, script).toContain('Permission denied');
     expect((await runAs(107, 'cat a.image')).output).toContain('Permission denied');
+  });
+
+  test.for(['755', 'g-w', 'go='])('the daemon can write again after "chmod -R %s" and its restart', async (mode) => {
+    await runAs(NOVA, `touch a.image a.raw; chmod 644 a.raw; ln a.raw ../base; chmod ${mode} . a.image`);
+    await createBaseDirectory(dirname(directory), NOBODY);
+    expect(await runAs(NOBODY, 'echo bytes > a.image')).toMatchObject({ code: 0 });
+    expect((await runAs(NOBODY, 'echo bytes > a.raw')).output).toContain('Permission denied');
   });
 
   test.for([512, 4096, 65_536])('Nova inspects a file in steps of %i bytes without the daemon', async (step) => {

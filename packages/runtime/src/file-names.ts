@@ -19,7 +19,7 @@ export interface FileNames {
 
 /** As Nova's own base files. The directory decides who can reach the file. */
 const READABLE_FILE = 0o644;
-const OTHERS_READ = 0o004;
+const OWNER_WRITES = 0o200;
 
 /** Changes names in this process. `privateMode` is the mode of new files. */
 export function createFileNames(privateMode = 0o600): FileNames {
@@ -28,7 +28,8 @@ export function createFileNames(privateMode = 0o600): FileNames {
     replace: (path, content) => replaceFile(path, content, { mode: privateMode }),
     async link(path, newPath) {
       await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK);
-      if (((await file.stat()).mode & OTHERS_READ) === 0) await file.chmod(READABLE_FILE);
+      // The owner of an earlier name may have made the file read-only on purpose.
+      if ((((await file.stat()).mode & 0o7777) | OWNER_WRITES) !== READABLE_FILE) await file.chmod(READABLE_FILE);
       await link(path, newPath);
     },
     rename,

@@ -1,6 +1,6 @@
 // Examples for image files. `agreement.test.ts` draws sequences of calls and crashes.
 import { execFileSync } from 'node:child_process';
-import { copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
+import { chmod, copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import type { CommonRange } from '@quarry/content';
@@ -111,6 +111,12 @@ test.for([false, true])(
     await take();
   },
 );
+
+test.for([0o600, 0o664, 0o755])('a file gets the mode of a base file, also after a chmod to %i', async (mode) => {
+  await fetchAll();
+  await chmod((await imageFiles())[0] ?? '', mode);
+  expect((await stat(await take())).mode & 0o777).toBe(0o644);
+});
 
 test('a file whose time Nova has set gets another name, and is not copied', async () => {
   await fetchAll();

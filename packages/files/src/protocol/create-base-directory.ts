@@ -51,12 +51,13 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 
-/** Files lose their lists when an operator copies them to a new disk. Finished files need none. */
+/** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file has two names, and needs none. */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
   // The placer may have removed the file meanwhile.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);
   const found = await file?.stat();
-  if (!file || !found?.isFile() || found.uid !== nova.uid || found.mode & OTHERS_READ) return;
+  if (!file || !found?.isFile() || found.uid !== nova.uid) return;
+  if (found.nlink > 1 && found.mode & OTHERS_READ) return;
   setAcl(file.fd, 'access', { mode: PRIVATE_FILE_MODE, uid, permissions: READ_AND_WRITE });
 }
 
