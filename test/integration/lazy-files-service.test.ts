@@ -242,6 +242,27 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     expect((await runAs(107, 'cat a.image')).output).toContain('Permission denied');
   });
 
+  test.for(['chmod -R go= .', 'rm *.raw'])('a guest keeps its complete file after "%s"', async (repair) => {
+    await Promise.all([announce(), complete(), complete(otherName)]);
+    await using handle = await fs.open(file, DIRECT);
+    await fs.rm(lazyInfoPath(directory, name));
+    // The service removes a released file in its sweep. The second removal shows a sweep that has seen the handle.
+    await until(() => !existsSync(lazyRawPath(directory, otherName)));
+    await complete(otherName);
+    await until(() => !existsSync(lazyRawPath(directory, otherName)));
+    answer = (response) => response.writeHead(404).end();
+    await runAs(NOVA, repair);
+    await expectRead(handle, 0, 4096);
+  });
+
+  test('a read goes to the daemon, and waits for it, while a chmod has closed the directory', async () => {
+    await announce();
+    await using handle = await fs.open(file, DIRECT);
+    await fs.chmod(directory, 0o700);
+    answer = (response, bytes) => (requests < 3 ? response.writeHead(503).end() : response.end(bytes));
+    await expectRead(handle, 0, 4096);
+  });
+
   test.for(['755', 'g-w', 'go='])('the daemon can write again after "chmod -R %s" and its restart', async (mode) => {
     await runAs(NOVA, `touch a.image a.raw; chmod 644 a.raw; ln a.raw ../base; chmod ${mode} . a.image`);
     await createBaseDirectory(dirname(directory), NOBODY);

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { promisify } from 'node:util';
-import { errorCode, messageOf, unlessAborted, within } from '@quarry/runtime';
+import { messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { amount, fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -12,6 +12,7 @@ import { isLazyName, lazyHeadPath, lazyInfoPath, lazyRawPath, maxLazyRangeBytes 
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import { asOwnerOf } from './as-owner.ts';
 import type { FilePermissions } from './file-permissions.ts';
+import { isMissing, openIfThere } from './open-if-there.ts';
 import type { RangeClient } from './range-client.ts';
 import { seek } from './seek.ts';
 
@@ -120,7 +121,11 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     sweep(openNodes) {
       for (const [node, file] of files) {
         file.isLogged = false;
-        if (openNodes.has(node)) continue;
+        if (openNodes.has(node)) {
+          // As with a plain file, a later `rm` or `chmod` must not reach a running guest.
+          file.raw ??= openIfThere(lazyRawPath(directory, file.name));
+          continue;
+        }
         files.delete(node);
         deps.daemon.forget(file.name);
         if (file.raw !== undefined) fs.closeSync(file.raw);
@@ -155,7 +160,7 @@ async function awaitComplete(
 ): Promise<void> {
   const endMs = clock.now() + timeoutMs - waitedMs;
   for (;;) {
-    const isReleased = !fs.existsSync(lazyInfoPath(directory, name));
+    const isReleased = isMissing(lazyInfoPath(directory, name));
     if (fs.existsSync(lazyRawPath(directory, name))) return;
     if (isReleased || clock.now() >= endMs) break;
     await clock.sleep(RETRY_MS, killed);
@@ -181,7 +186,7 @@ async function readWithRetries(
         reason = messageOf(error);
       }
       await clock.sleep(RETRY_MS, options);
-      const isReleased = !fs.existsSync(lazyInfoPath(directory, name));
+      const isReleased = isMissing(lazyInfoPath(directory, name));
       if (openRaw() !== undefined) return await readRaw();
       if (isReleased) throw new Error('the lazy file was released before it was complete');
     }
@@ -199,17 +204,6 @@ async function readWithRetries(
     killed.signal.throwIfAborted();
     if (file.isLogged !== true) logger.error('a read fails with an I/O error', { name, offset, length, reason, error });
     file.isLogged = true;
-    throw error;
-  }
-}
-
-/** Follows no link, and does not wait for a pipe. */
-function openIfThere(path: string): number | undefined {
-  if (fs.lstatSync(path, { throwIfNoEntry: false })?.isFile() !== true) return undefined;
-  try {
-    return fs.openSync(path, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW | fs.constants.O_NONBLOCK);
-  } catch (error) {
-    if (errorCode(error) === 'ENOENT') return undefined;
     throw error;
   }
 }
