@@ -43,8 +43,10 @@ async function findDirectories({ config, logger }: Parts): Promise<string[]> {
 
 async function hostOf(parts: Parts): Promise<LazyFilesHost> {
   const { config, operator } = parts;
+  const directories = await findDirectories(parts);
   return {
-    directories: await findDirectories(parts),
+    directories,
+    hasBaseFiles: directories.some((directory) => directory !== mountsDirectory(config.node.dataDirectory)),
     async listen(answer, { maxConnections }) {
       const path = lazySocketPath(config.control.socket);
       const server = http.createServer({ keepAliveTimeout: 0 }, answer);

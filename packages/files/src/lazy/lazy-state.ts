@@ -35,8 +35,8 @@ export const lazyId = (name: string, directory: string): string => `${name}-${sh
 export const LAZY_PIN_PREFIX = 'lazy:';
 
 export interface LazyStates {
-  /** Never rejects. A damaged state is renamed, so that the placer removes its links. */
-  load(directory: string, onError: (error: unknown) => void): Promise<LazyState[]>;
+  /** Loads all states, or `only` one. Never rejects. A damaged state is renamed, so that the placer removes its links. */
+  load(directory: string, onError: (error: unknown) => void, only?: string): Promise<LazyState[]>;
   /** Resolves when the state is on the disk. */
   save(state: LazyState): Promise<void>;
   remove(state: LazyState): Promise<void>;
@@ -55,9 +55,10 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
     }
   };
   return {
-    async load(directory, onError) {
-      const reads = (await listStates(directory).catch(onError))?.map((name) => read(directory, name).catch(onError));
-      return (await Promise.all(reads ?? [])).filter((state) => state !== undefined);
+    async load(directory, onError, only) {
+      const names = (await listStates(directory).catch(onError))?.filter((name) => name === (only ?? name)) ?? [];
+      const reads = names.map((name) => read(directory, name).catch(onError));
+      return (await Promise.all(reads)).filter((state) => state !== undefined);
     },
     async save(state) {
       const { view, owners, directory: _directory, ...rest } = state;

@@ -51,7 +51,12 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
         if (file.state.owners.get(label) === openedAtMs) await drop(file, label);
       }).catch((error: unknown) => logger.warn('cannot remove a lazy file', { error })),
   };
-  const listen = createListener(files, host, lifecycle);
+  const listen = createListener(files, host, lifecycle, (name) => {
+    for (const directory of host.directories) {
+      const id = lazyId(name, directory);
+      if (!files.has(id)) void exclusively(id, () => resumeLate(fileDeps, files, { name, directory }, lifecycle));
+    }
+  });
   lifecycle.onClose('lazy files', async () => {
     await Promise.all([...files].map(([id, file]) => file.stop().then(() => exclusively(id, async () => {}))));
   });
@@ -64,6 +69,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       else await file.remove().catch(warn);
     }
     if (files.size > 0) await listen();
+    else if (host.hasBaseFiles) await listen().catch(() => {}); // `open` tries again, and reports the error
   } catch (error) {
     warn(error);
   }
@@ -136,17 +142,35 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   };
 }
 
-/** The socket exists only on hosts that have had a lazy file. */
+/** Takes over a file that was not there at the start, because its disk was not mounted. Never rejects. */
+async function resumeLate(
+  deps: LazyFileDeps,
+  files: Map<string, LazyFile>,
+  { name, directory }: { readonly name: string; readonly directory: string },
+  { signal }: Abortable,
+): Promise<void> {
+  const id = lazyId(name, directory);
+  if (files.has(id)) return;
+  const [state] = await deps.states.load(directory, (error) => deps.observer.resumeFailed(error), name);
+  if (!state || state.owners.size === 0 || signal.aborted) return;
+  const file = new LazyFile(deps, state);
+  files.set(id, file);
+  file.wake();
+}
+
+/** The socket exists only on hosts that can have a lazy file. A server repeats a read that has called `onUnknown`. */
 function createListener(
   files: ReadonlyMap<string, LazyFile>,
   host: LazyFilesHost,
   lifecycle: Lifecycle,
+  onUnknown: (name: string) => void,
 ): () => Promise<void> {
   const changing = createSemaphore(1);
   let close: (() => Promise<void>) | undefined;
   lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
   const find = (name: string): LazySource | undefined => {
     const file = files.values().find(({ state, isComplete }) => state.view.manifest.id === name && !isComplete);
+    if (!file) onUnknown(name);
     return file && { sizeBytes: file.state.view.manifest.imageBytes, read: file.read };
   };
   return () => changing.run(async () => void (close ??= await serveLazyReads(host, find)), lifecycle);

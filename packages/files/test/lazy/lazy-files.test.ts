@@ -1,4 +1,4 @@
-import { readdir, readFile, stat, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rename, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { removeImage } from '@quarry/image';
 import fc from 'fast-check';
@@ -212,6 +212,19 @@ test('a complete file that an earlier guest still reads goes to no new owner, be
   await expect(open(host, view)).rejects.toMatchObject({ code: 'LAZY_FILE_EXISTS' });
   await expectNothingKept(host);
   expect(await readdir(host.directory)).toContain(`${name}.raw`);
+});
+
+test('a file is read and filled if its disk is mounted after the start of the daemon', async () => {
+  await using host = await createLazyHost(seeder);
+  const { directory } = host;
+  const name = await open(host, view);
+  await host.restart({ whileStopped: () => rename(directory, `${directory}.away`) });
+  await rename(`${directory}.away`, directory);
+  await until(async () => expect(await host.read(name, 7, 200)).toEqual(view.bytes.subarray(7, 207)));
+  host.world.mayFill = true;
+  await untilGone(host);
+  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  await expectNothingKept(host);
 });
 
 test('a file remains until its last owner releases it', async () => {

@@ -94,6 +94,7 @@ export async function createLazyHost(seeder: TestNode) {
         fileNames: createFileNames(),
         host: {
           directories: [directory],
+          hasBaseFiles: true,
           listen: listenAt(join(root, 'lazy.sock')),
           findFreeBytes: async () => world.freeBytes,
           isDraining: () => world.isDraining,
@@ -138,8 +139,9 @@ export async function createLazyHost(seeder: TestNode) {
     world,
     daemon: await start(),
     read: (name: string, offset: number, length: number) => readLazy(join(root, 'lazy.sock'), { name, offset, length }),
-    async restart({ isWiped = false } = {}): Promise<void> {
+    async restart({ isWiped = false, whileStopped = async (): Promise<void> => {} } = {}): Promise<void> {
       await host.daemon.close();
+      await whileStopped();
       if (isWiped) await rm(join(root, 'store'), { recursive: true });
       host.daemon = await start();
     },
