@@ -346,6 +346,28 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     await expect.poll(() => findLazyReaders([directory])).toMatchObject({ open: [] });
   });
 
+  test('a stopped instance is named, and keeps its files, if the settings have lost its directory', async () => {
+    const disk = join(root, 'instances', INSTANCE, 'disk');
+    const base = join(directory, '..', 'c3'.repeat(20));
+    await fs.mkdir(dirname(disk));
+    await fs.writeFile(disk, base);
+    await fs.symlink(`quarry/lazy/${name}`, base);
+    await fs.mkdir(join(root, 'data/store'));
+    await fs.writeFile(join(root, 'data/store/directories'), `\n${directory}\n`);
+    await put(join(directory, 'a.image'), 'chunks');
+    await fs.writeFile(join(root, 'quarry.toml'), `[node]\ndataDirectory = "${root}/data"\n`);
+    const run = (command: string) => host.run(...quarry, command, ...words().slice(1));
+    expect(await run('dependents')).toMatchObject({ code: 6, output: expect.stringContaining(INSTANCE) });
+
+    await service.stop();
+    await host.run('umount', join(directory, 'lazy'));
+    expect(await run('remove-images')).toMatchObject({ code: 0, output: expect.stringContaining(directory) });
+    expect(await fs.readdir(directory)).toContain('a.image');
+    await fs.rm(dirname(disk), { recursive: true });
+    expect(await run('remove-images')).toMatchObject({ code: 0 });
+    expect(await fs.readdir(dirname(directory))).toEqual([]);
+  });
+
   test('replaces a dead mount, and refuses a live one and a link', async () => {
     await announce();
     expect((await host.run(...quarry, ...words())).output).toContain('MOUNT_EXISTS');

@@ -3,6 +3,8 @@ import { dirname, join } from 'node:path';
 import { IMAGE, namesIn, PRIVATE_FILE, TAKEN } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
 
+const LIST = 'directories';
+
 /**
  * The directories with image files: that of the store, and those that callers have named. A file lists the latter, so
  * that leftovers are found after a crash, and after the loss of the index.
@@ -15,11 +17,16 @@ export interface ImageDirectories {
   list(): Promise<string[]>;
 }
 
-export async function openImageDirectories({ path, images }: StoreDirectory): Promise<ImageDirectories> {
-  const file = join(path, 'directories');
+/** The directories outside of a store in which it has made image files. Needs no lock. */
+export async function readImageDirectories(storePath: string): Promise<string[]> {
   // A new store has no list. If it is lost, `add` names the directories again.
-  const lines = (await readFile(file, 'utf8').catch(() => '')).split('\n');
-  const all = new Set([images, ...lines.filter((line) => line.startsWith('/'))]);
+  const lines = (await readFile(join(storePath, LIST), 'utf8').catch(() => '')).split('\n');
+  return lines.filter((line) => line.startsWith('/'));
+}
+
+export async function openImageDirectories({ path, images }: StoreDirectory): Promise<ImageDirectories> {
+  const file = join(path, LIST);
+  const all = new Set([images, ...(await readImageDirectories(path))]);
   return {
     async add(directory) {
       if (all.has(directory)) return;

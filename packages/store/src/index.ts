@@ -36,4 +36,5 @@ export type { DiskPackStore } from './disk-pack-store.ts';
 export { openOptionalStore } from './optional-store.ts';
 export { StoreError } from './errors.ts';
 export type { StoreErrorCode } from './errors.ts';
+export { readImageDirectories } from './image-directories.ts';
 export { findNewerFormat } from './store-directory.ts';

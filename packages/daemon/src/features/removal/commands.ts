@@ -1,9 +1,10 @@
 import { readdir, readFile, rm, stat } from 'node:fs/promises';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { errorCode, exists, within } from '@quarry/runtime';
+import { readImageDirectories } from '@quarry/store';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
@@ -16,12 +17,14 @@ const STATUS_MS = 20_000;
 
 /** Reads Nova's files and the notes of mounts, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
-  const instancesPath = resolve(novaSectionOf(session.config()).instancesPath);
+  // `quarry files` keeps its mount when the operator changes `nova.instancesPath`.
+  const served = (await listMountPoints()).filter(isOfFiles).flatMap((path) => instancesPathOf(dirname(path)));
+  const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
-    ...(await findLazyInstances(instancesPath)).map(
+    ...[...new Set((await Promise.all(instancesPaths.map(findLazyInstances))).flat())].map(
       (instance) => `instance ${instance}: its base file is not complete. "quarry drain" waits for it`,
     ),
-    ...(await findLazyReaders([novaLazyDirectory(instancesPath)])).open.map(
+    ...(await findLazyReaders(instancesPaths.map(novaLazyDirectory))).open.map(
       (reader) => `${reader}: it reads through quarry-files. Stop, hard-reboot or migrate it`,
     ),
   ];
@@ -46,8 +49,14 @@ export async function removeImages(session: Session): Promise<void> {
   await refuseDependents(session, { isOnlyFiles: false });
   if ((await findStatus(session)) || (await listMountPoints()).length > 0)
     throw new CliError('CLI_IN_USE', 'Quarry still runs. Stop its services, and unmount _base/quarry/lazy');
-  if (await exists(instancesPath)) await asOwnerOf(instancesPath, () => removeOwnFiles(instancesPath));
   const store = join(dataDirectory, 'store');
+  const earlierPaths = (await readImageDirectories(store)).flatMap(instancesPathOf);
+  for (const path of new Set([instancesPath, ...earlierPaths])) {
+    // An earlier path can be an old copy of Nova's directory, so its disks do not stop the removal.
+    if ((await findLazyInstances(path)).length > 0)
+      session.terminal.note(`${novaLazyDirectory(path)} stays, because disks in ${path} need its files.`);
+    else if (await exists(path)) await asOwnerOf(path, () => removeOwnFiles(path));
+  }
   if (await exists(join(store, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
       await removeStateOfStore(dataDirectory);
@@ -82,6 +91,12 @@ async function findStatus({ send, clock, signal }: Session): Promise<DaemonStatu
     if (errorCode(error) === 'CONTROL_NO_DAEMON') return undefined;
     throw error;
   }
+}
+
+/** Nova's directory of instances above a directory of lazy files. Empty for other directories. */
+function instancesPathOf(directory: string): string[] {
+  const path = resolve(directory, '../..');
+  return novaLazyDirectory(path) === directory ? [path] : [];
 }
 
 const isOfFiles = (path: string): boolean => path.endsWith(lazyMountPath('/quarry'));
