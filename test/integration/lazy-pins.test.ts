@@ -19,6 +19,7 @@ import { openOperatorState } from '../../packages/daemon/src/operator/operator-s
 import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/view-host.ts';
 import { streamOf } from '../../packages/image/test/support/streams.ts';
 import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
+import { runQuarry } from './support/cluster.ts';
 import { until } from './support/until.ts';
 
 async function createCores() {
@@ -75,6 +76,30 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   expect(bytes.equals(rawBytes(1))).toBe(true);
   second.release();
   await until(async () => seeder.store.usage().storedBytes === 0);
+});
+
+test('a stopped seeder names the host for which it keeps a view, until that host has released it', async () => {
+  const { root, open } = await createCores();
+  const findDependents = () => runQuarry(['dependents', '--data', join(root, 'seeder')]);
+  let seeder = await open('seeder');
+  const openHost = () =>
+    open('host', { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
+  await publish(seeder, 1, 'image');
+  const view = await publish(seeder, 1, 'view');
+  let host = await openHost();
+  const first = host.pinLazyView(view.record);
+  await until(() => first.isKept());
+  await Promise.all([host.close(), seeder.close()]);
+  expect(await findDependents()).toMatchObject({ code: 6, err: expect.stringContaining(host.self.peer) });
+
+  seeder = await open('seeder');
+  host = await openHost();
+  const second = host.pinLazyView(view.record);
+  await until(() => second.isKept());
+  second.release();
+  await until(async () => (await seeder.store.pins()).size === 0);
+  await seeder.close();
+  expect((await findDependents()).err).not.toContain(host.self.peer);
 });
 
 test('a view that has the chunks of a file of the origin outlives that file, once a host has asked to keep it', async () => {

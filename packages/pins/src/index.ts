@@ -12,6 +12,7 @@ export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
 export { rehearsePins } from './cluster/rehearse-pins.ts';
 export { findLocalManifests } from './host/local-work.ts';
 export type { PinService } from './host/pin-service.ts';
+export { pinOfReason } from './host/pin-table.ts';
 export { openPins } from './open-pins.ts';
 export { nameOfPin, pinOwners } from './pin.ts';
 export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';

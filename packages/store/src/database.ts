@@ -231,7 +231,7 @@ async function hasData(location: string): Promise<boolean> {
 }
 
 /** The first key after all keys with this prefix. The first byte of a prefix is below 0xff. */
-function afterPrefix(prefix: Uint8Array): Uint8Array {
+export function afterPrefix(prefix: Uint8Array): Uint8Array {
   let length = prefix.length;
   while (prefix[length - 1] === 0xff) length -= 1;
   const end = new Uint8Array(prefix.subarray(0, length));

@@ -37,4 +37,5 @@ export { openOptionalStore } from './optional-store.ts';
 export { StoreError } from './errors.ts';
 export type { StoreErrorCode } from './errors.ts';
 export { readImageDirectories } from './image-directories.ts';
+export { readPinReasons } from './read-pin-reasons.ts';
 export { findNewerFormat } from './store-directory.ts';

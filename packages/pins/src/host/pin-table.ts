@@ -46,6 +46,11 @@ export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<P
   return `${owner} ${requester} ${manifest} ${image}`;
 }
 
+/** The pin that a reason of the store stands for. Undefined for other reasons, and for pins of a later version. */
+export function pinOfReason(reason: string): Pin | undefined {
+  return reason.startsWith(REASON_PREFIX) ? tryJson(pinSchema, reason.slice(REASON_PREFIX.length)) : undefined;
+}
+
 export function createPinTable(store: Pick<PackStore, 'pin' | 'unpin' | 'pins' | 'reference'>): PinTable {
   const rows = new Map<string, SavedPin & { readonly reason: string }>();
   const changing = createSemaphore(1);
@@ -78,9 +83,8 @@ export function createPinTable(store: Pick<PackStore, 'pin' | 'unpin' | 'pins' |
     const known = new Set(Array.from(rows.values(), ({ reason }) => reason));
     const found: SavedPin[] = [];
     for (const [reason, packs] of stored) {
-      if (known.has(reason) || !reason.startsWith(REASON_PREFIX)) continue;
-      const pin = tryJson(pinSchema, reason.slice(REASON_PREFIX.length));
-      if (!pin) continue; // a later version has written it
+      const pin = known.has(reason) ? undefined : pinOfReason(reason);
+      if (!pin) continue;
       if (rows.has(keyOfPin(pin)))
         await store.unpin(reason); // a renewal was interrupted
       else {

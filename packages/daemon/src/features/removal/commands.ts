@@ -3,8 +3,9 @@ import { dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
+import { pinOfReason } from '@quarry/pins';
 import { errorCode, exists, within } from '@quarry/runtime';
-import { readImageDirectories } from '@quarry/store';
+import { readImageDirectories, readPinReasons } from '@quarry/store';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
@@ -35,8 +36,11 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
     for (const path of await listMountPoints())
       if (!isOfFiles(path) && !mounts.some((mount) => mount.path === path))
         lines.push(`mount ${path}: end its "quarry mount"`);
-    for (const host of (await findStatus(session))?.lazyHosts ?? [])
+    const status = await findStatus(session);
+    for (const host of status?.lazyHosts ?? [])
       lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);
+    for (const host of status ? [] : await findSavedLazyHosts(session))
+      lines.push(`host ${host}: its lazy files needed this seeder when it stopped. Start the seeder, and try again`);
   }
   if (lines.length > 0) throw new CliError('CLI_IN_USE', 'Quarry is still needed on this host', { details: { lines } });
 }
@@ -68,15 +72,27 @@ export async function removeImages(session: Session): Promise<void> {
   session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
 }
 
+/** The ids of the hosts for which a stopped seeder keeps views. It may have the only copy of a deleted image. */
+async function findSavedLazyHosts({ config, clock }: Session): Promise<string[]> {
+  const { dataDirectory } = config().node;
+  const store = join(dataDirectory, 'store');
+  if (!(await exists(join(store, 'index')))) return [];
+  // A broken store serves no host, and must not keep the operator from removing Quarry.
+  const reasons = await asOwnerOf(dataDirectory, () => readPinReasons(store)).catch(() => []);
+  const pins = reasons.flatMap((reason) => pinOfReason(reason) ?? []);
+  const live = pins.filter(({ owner, untilMs }) => owner === 'lazy' && untilMs > clock.wallMs());
+  return [...new Set(live.map(({ requester }) => requester))];
+}
+
 /** The owner of a directory can put links into it. So root does not delete there with its own rights. */
-async function asOwnerOf(directory: string, work: () => Promise<void>): Promise<void> {
+async function asOwnerOf<T>(directory: string, work: () => Promise<T>): Promise<T> {
   if (process.geteuid?.() !== 0) return await work();
   const { uid, gid } = await stat(directory);
   process.setgroups?.([]);
   process.setegid?.(gid);
   process.seteuid?.(uid);
   try {
-    await work();
+    return await work();
   } finally {
     process.seteuid?.(0);
     process.setegid?.(0);
