@@ -161,7 +161,7 @@ export interface RunningSummary extends DownloadOnHost {
 /** A download that has ended. */
 export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
-  /** Also true if Quarry has cancelled its own work. `cause` then says so. */
+  /** Also true if Quarry has cancelled its own work. `cause` then has the reason. */
   readonly isOk: boolean;
   readonly error: string | null;
   /** The sum of `bytesBySource`. */

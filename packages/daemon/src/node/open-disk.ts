@@ -26,6 +26,9 @@ import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
 
+// The removal of Quarry reads a store that no daemon has open.
+export { readImageDirectories, readPinReasons } from '@quarry/store';
+
 /** The parts that every part of the daemon uses. */
 export interface Base {
   readonly config: Config;

@@ -5,7 +5,6 @@ import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDi
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { pinOfReason } from '@quarry/pins';
 import { errorCode, exists, within } from '@quarry/runtime';
-import { readImageDirectories, readPinReasons } from '@quarry/store';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
@@ -13,6 +12,7 @@ import { mountLines } from '../../common/mount-lines.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { removeStateOfStore } from '../../node/data-version.ts';
+import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
 
 const STATUS_MS = 20_000;
 
