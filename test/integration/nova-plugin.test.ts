@@ -97,6 +97,10 @@ describeWith(['glance-api', 'python3-nova', 'python3-setuptools'], 'the plug-in 
     await expect(unittest(one, { QUARRY_NOVA_SCHEMES: 'rbd' })).rejects.toThrow('no logs of level INFO or higher');
   });
 
+  test('lets the scheduler prefer the host that shelved an instance', async () => {
+    await unittest('tests.test_weigher');
+  });
+
   test('works on green threads, and lets others go on', async () => {
     await unittest('tests.test_green');
   });

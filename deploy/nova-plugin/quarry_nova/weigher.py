@@ -1,0 +1,55 @@
+"""A weigher for nova-scheduler: an unshelve prefers the host that shelved the instance.
+
+That host keeps the changed blocks and the original image, so the unshelve needs no network. The weigher reads only
+Nova's database. It never sees a host that is full or disabled, because Placement and the filters come first.
+"""
+from nova import context as nova_context
+from nova import objects
+from nova.compute import vm_states
+from nova.scheduler import utils
+from nova.scheduler import weights
+from oslo_config import cfg
+from oslo_log import log as logging
+
+LOG = logging.getLogger(__name__)
+MULTIPLIER = 'shelved_host_weight_multiplier'
+
+cfg.CONF.register_opt(
+    # The default is above the sum of Nova's usual weighers, which have 1 each, and below that of failed builds.
+    cfg.FloatOpt(MULTIPLIER, default=10.0, help='Weight of the host that shelved an instance.'),
+    group='filter_scheduler',
+)
+
+
+class ShelvedHostWeigher(weights.BaseHostWeigher):
+    minval = 0
+    maxval = 1
+
+    def weight_multiplier(self, host_state):
+        """The metadata of an aggregate overrides the setting, as with Nova's own weighers."""
+        return utils.get_weight_multiplier(host_state, MULTIPLIER, cfg.CONF.filter_scheduler[MULTIPLIER])
+
+    def weigh_objects(self, weighed_hosts, request_spec):
+        """Asks the database once for all hosts. After an error, all hosts have the same weight."""
+        try:
+            shelved_host = find_shelved_host(request_spec)
+        except Exception:
+            LOG.exception('Quarry cannot find the host that shelved instance %s', request_spec.instance_uuid)
+            shelved_host = None
+        return [self._weigh_object(weighed.obj, shelved_host) for weighed in weighed_hosts]
+
+    def _weigh_object(self, host_state, shelved_host):
+        return 1 if host_state.host == shelved_host else 0
+
+
+def find_shelved_host(request_spec):
+    """Returns the name of the host that made the snapshot. None unless the instance is shelved and has no host."""
+    destination = request_spec.requested_destination if 'requested_destination' in request_spec else None
+    # The conductor names the cell of an instance that exists. So a new instance costs no query.
+    if destination is None or 'cell' not in destination or destination.cell is None:
+        return None
+    with nova_context.target_cell(nova_context.get_admin_context(), destination.cell) as context:
+        instance = objects.Instance.get_by_uuid(context, request_spec.instance_uuid, expected_attrs=['system_metadata'])
+    if instance.vm_state != vm_states.SHELVED_OFFLOADED:
+        return None
+    return instance.system_metadata.get('shelved_host')
