@@ -15,7 +15,8 @@ import { createClientBody, peekBody, type ClientBody } from './client-body.ts';
 import { streamUpload, type PutAnswer } from './put-image.ts';
 import { startSeeding, type Seeding, type SeedingDeps, type SeedingEnd } from './seeding.ts';
 import { uploadAnswer } from './upload-answer.ts';
-import { findDoubt, HEAD_BYTES, needsPermit, type UploadPermit, type UploadPermits } from './upload-permits.ts';
+import { findDoubt, HEAD_BYTES, isFromService, mayBeSnapshot } from './upload-permits.ts';
+import type { UploadHistory, UploadPermits } from './upload-permits.ts';
 
 const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
@@ -37,11 +38,11 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
     };
     let seeding: Seeding | undefined;
     let failure: unknown;
-    const permit = permits.take(exchange);
+    const history = permits.take(exchange);
     try {
       const record = (await tryShowImage(deps, exchange))?.record;
       if (record) exchange.accept();
-      if (needsPermit(exchange, record)) await requireFirstTry(exchange, client, permit, record);
+      if (mayBeSnapshot(exchange, record)) await requireFirstTry(exchange, client, history, record);
       const put = await streamUpload(deps, {
         exchange,
         client,
@@ -75,12 +76,14 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
 
 /** @throws GatewayError GATEWAY_UPLOAD_CUT if the body may be only the rest of a file; as ClientBody.read */
 async function requireFirstTry(
-  { route: { image }, signal }: Exchange,
+  exchange: Exchange,
   client: ClientBody,
-  permit: UploadPermit | undefined,
+  history: UploadHistory,
   record: GlanceMetadata | undefined,
 ): Promise<void> {
-  const doubt = findDoubt(permit, record?.diskFormat, await peekBody(client, HEAD_BYTES, { signal }));
+  const { image } = exchange.route;
+  const head = await peekBody(client, HEAD_BYTES, { signal: exchange.signal });
+  const doubt = findDoubt({ history, isFromService: isFromService(exchange), diskFormat: record?.diskFormat, head });
   if (doubt === undefined) return;
   const message = `Quarry did not send image ${image} to Glance, because this may be only the rest of the file: ${doubt}. Repeat the shelve or snapshot`;
   throw new GatewayError('GATEWAY_UPLOAD_CUT', message, { details: { image } });

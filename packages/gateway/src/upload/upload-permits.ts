@@ -7,48 +7,49 @@
  *
  * Nova reads the record of the image before its first try, and never between tries. That read grants a permit for one
  * upload. Permits are kept in memory only, so a crash can lose one, but cannot make a used one valid again.
+ *
+ * An OpenStack service sends a request id, whichever library it uses. Other clients need not read the record first.
  */
-import type { Clock } from '@quarry/runtime';
+import { setRecent, type Clock } from '@quarry/runtime';
 import { downloadKey, type Exchange } from '../exchange.ts';
 import type { GlanceMetadata } from '../glance/image-metadata.ts';
 
 /** Shows that this process has received no upload since the client read the record of the image. */
-export interface UploadPermit {
+interface UploadPermit {
   /** Milliseconds from the answer with the record to the upload. */
   readonly ageMs: number;
   /** Whether the upload came over the connection that carried the record. */
   readonly isSameConnection: boolean;
 }
 
+/** What this process knows of the time before an upload. `used`: another upload came since the record was read. */
+export type UploadHistory = UploadPermit | 'used' | 'unknown';
+
 export interface UploadPermits {
   /** Call this before the record is sent to the client, so that `ageMs` is never too small. */
   grant(show: Exchange): void;
-  /** Returns the permit for an upload, and removes it. */
-  take(upload: Exchange): UploadPermit | undefined;
+  /** Returns the permit for an upload, and marks it as used. */
+  take(upload: Exchange): UploadHistory;
 }
 
-/** Maximum number of unused permits. Downloads also read records; the oldest permit is dropped first. */
+/** Maximum number of permits. Downloads also read records; the oldest permit is dropped first. */
 const MAX_PERMITS = 4096;
 /** Maximum length of a key in characters. A request id and an image id have 77 together. */
 const MAX_KEY_LENGTH = 128;
 
 export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
-  const permits = new Map<string, { readonly atMs: number; readonly socket: WeakRef<object> }>();
+  const permits = new Map<string, { readonly atMs: number; readonly socket: WeakRef<object> } | 'used'>();
   const keyOf = (exchange: Exchange): string =>
     (downloadKey(exchange) ?? `${exchange.route.image}`).slice(-MAX_KEY_LENGTH);
   return {
     grant(show) {
-      const key = keyOf(show);
-      permits.delete(key);
-      permits.set(key, { atMs: clock.now(), socket: new WeakRef(show.request.socket) });
-      const [oldest] = permits.keys();
-      if (permits.size > MAX_PERMITS && oldest !== undefined) permits.delete(oldest);
+      setRecent(permits, keyOf(show), { atMs: clock.now(), socket: new WeakRef(show.request.socket) }, MAX_PERMITS);
     },
     take(upload) {
       const key = keyOf(upload);
-      const permit = permits.get(key);
-      permits.delete(key);
-      if (!permit) return undefined;
+      const permit = permits.get(key) ?? 'unknown';
+      setRecent(permits, key, 'used', MAX_PERMITS);
+      if (typeof permit === 'string') return permit;
       return {
         ageMs: upload.startedAtMs - permit.atMs,
         isSameConnection: permit.socket.deref() === upload.request.socket,
@@ -57,13 +58,13 @@ export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
   };
 }
 
-/**
- * Whether an upload may be a snapshot that Nova sends. Other clients need not read the record before an upload.
- * @param record undefined if Glance did not send it. Then every upload of an OpenStack service may be a snapshot.
- */
-export function needsPermit({ request: { headers } }: Exchange, record: GlanceMetadata | undefined): boolean {
-  if (!headers['user-agent']?.startsWith('python-glanceclient')) return false;
-  return record ? record.instance !== undefined : headers['x-openstack-request-id'] !== undefined;
+export function isFromService({ request: { headers } }: Exchange): boolean {
+  return headers['x-openstack-request-id'] !== undefined || headers['x-service-token'] !== undefined;
+}
+
+/** @param record undefined if Glance did not send it. Then every upload of an OpenStack service may be a snapshot. */
+export function mayBeSnapshot(exchange: Exchange, record: GlanceMetadata | undefined): boolean {
+  return record ? record.instance !== undefined : isFromService(exchange);
 }
 
 const QCOW2_MAGIC = Buffer.from('QFI\xfb', 'latin1');
@@ -72,19 +73,22 @@ export const HEAD_BYTES: number = QCOW2_MAGIC.length;
 /** A retry of Nova arrives later than this many milliseconds after the record: Nova sleeps for 1 s between tries. */
 const BEFORE_RETRY_MS = 900;
 
-/**
- * Returns the reason why an upload may be a retry, or undefined for a first try.
- * @param head the first `HEAD_BYTES` of the body, or fewer if it is shorter
- */
-export function findDoubt(
-  permit: UploadPermit | undefined,
-  diskFormat: string | undefined,
-  head: Uint8Array,
-): string | undefined {
-  if (!permit) return 'an earlier try failed, or Quarry has restarted';
+export interface SnapshotUpload {
+  readonly history: UploadHistory;
+  readonly isFromService: boolean;
+  readonly diskFormat: string | undefined;
+  /** The first `HEAD_BYTES` of the body, or fewer if it is shorter. */
+  readonly head: Uint8Array;
+}
+
+/** Returns the reason why an upload may be a retry, or undefined for a first try. */
+export function findDoubt({ history, isFromService, diskFormat, head }: SnapshotUpload): string | undefined {
+  if (history === 'used') return 'an earlier try failed';
+  if (history === 'unknown' && isFromService) return 'Quarry has restarted, or the client has not read the record';
   // A proxy can lose the first try before the gateway sees it. The permit is still unused then.
   if (diskFormat === 'qcow2') return QCOW2_MAGIC.equals(head) ? undefined : 'the data has no qcow2 header';
+  if (history === 'unknown' || !isFromService) return undefined;
   // Other formats may have no header. A lost try closes its connection, and delays the next try.
-  if (permit.isSameConnection || permit.ageMs < BEFORE_RETRY_MS) return undefined;
-  return `it came on a new connection, ${Math.round(permit.ageMs)} ms after the previous request`;
+  if (history.isSameConnection || history.ageMs < BEFORE_RETRY_MS) return undefined;
+  return `it came on a new connection, ${Math.round(history.ageMs)} ms after the previous request`;
 }

@@ -5,11 +5,11 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { startUploadGateway, type UploadGateway } from './support/upload-gateway.ts';
 import { uploadLikeNova } from './support/upload-like-nova.ts';
 
-const NOVA = { 'User-Agent': 'python-glanceclient', 'X-OpenStack-Request-ID': 'req-1' };
 const QCOW2 = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), Buffer.alloc(3 * 2 ** 20, 1)]);
 const TAIL = QCOW2.subarray(65_536);
 
-describe('the upload of a snapshot', () => {
+describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', ''])('a snapshot from %j', (name) => {
+  const NOVA = { 'User-Agent': name, 'X-OpenStack-Request-ID': 'req-1' };
   let running: UploadGateway;
   let agent: http.Agent;
   let nowMs: number;
@@ -92,11 +92,19 @@ describe('the upload of a snapshot', () => {
     expect(await call('PUT', `${id}/file`, NOVA, TAIL)).toBe(204);
   });
 
-  test('needs a permit without a request id too', async () => {
-    const headers = { 'User-Agent': NOVA['User-Agent'] };
+  test('needs a permit with a service token instead of a request id', async () => {
+    expect(await put(add('raw'), [TAIL], { 'User-Agent': name, 'X-Service-Token': 'nova' })).toBe(502);
+  });
+
+  test('needs no permit from a client that is no service, but is not tried again, and needs its header', async () => {
+    const headers = { 'User-Agent': name };
     const id = add('raw');
-    expect(await put(id, [TAIL], headers)).toBe(502);
+    running.glance.puts = [(scene) => scene.answer(503), (scene) => scene.take()];
+    await put(id, [QCOW2], headers);
+    expect([await put(id, [TAIL], headers), await put(add('qcow2'), [TAIL], headers)]).toEqual([502, 502]);
+    expect(uploadsInGlance()).toBe(1);
     await call('GET', id, headers);
+    nowMs += 3_600_000;
     expect(await put(id, [TAIL], headers)).toBe(204);
   });
 
@@ -105,8 +113,7 @@ describe('the upload of a snapshot', () => {
     expect([await put(add('raw'), [TAIL]), uploadsInGlance()]).toEqual([502, 0]);
   });
 
-  test('needs no permit from another client, and neither does another image', async () => {
-    expect(await put(add('qcow2'), [], { 'User-Agent': 'curl/8' })).toBe(204);
+  test('is the only kind of image that needs a permit', async () => {
     expect(await put(running.glance.add({ disk_format: 'qcow2' }).id, [TAIL])).toBe(204);
   });
 });
