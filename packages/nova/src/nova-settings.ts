@@ -1,7 +1,8 @@
 /** Reads the configuration files of nova-compute. */
 import { readdir, readFile } from 'node:fs/promises';
-import { join } from 'node:path';
+import { isAbsolute, join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
+import type { NovaProcess } from './nova-process.ts';
 
 /** Where nova-compute finds its settings: in these files, and in those of the directories. Later ones win. */
 const FILES = ['usr/share/nova/nova-dist.conf', 'etc/nova/nova.conf', 'etc/nova/nova-compute.conf'];
@@ -13,38 +14,76 @@ export interface NovaFiles {
   readonly unreadable: readonly string[];
 }
 
+/** A file of settings, or a directory with such files. A usual one may be missing. */
+interface Source {
+  readonly path: string;
+  readonly isDirectory: boolean;
+  readonly isUsual: boolean;
+}
+
+const usualSources = (paths: readonly string[], isDirectory: boolean): Source[] =>
+  paths.map((path) => ({ path, isDirectory, isUsual: true }));
+
 /** Reads `files`. Without them, reads those of the usual files below `root` that exist. */
-export async function readNovaFiles({
+export function readNovaFiles({
   files,
   root = '/',
 }: {
   readonly files?: readonly string[] | undefined;
   readonly root?: string;
 }): Promise<NovaFiles> {
-  const unreadable: string[] = [];
-  const texts: string[] = [];
-  const onUnreadable = (path: string, error: unknown): void => {
-    const code = errorCode(error) ?? String(error);
-    if (code !== 'ENOENT' || files) unreadable.push(`${path} (${code})`);
-  };
-  for (const file of files ?? (await usualFiles(root, onUnreadable)))
-    try {
-      texts.push(await readFile(file, 'utf8'));
-    } catch (error) {
-      onUnreadable(file, error);
-    }
-  return { texts, unreadable };
+  if (files) return readSources(files.map((path) => ({ path, isDirectory: false, isUsual: false })));
+  return readSources(below(root, [...usualSources(FILES, false), ...usualSources(DIRECTORIES, true)]));
 }
 
-async function usualFiles(root: string, onUnreadable: (path: string, error: unknown) => void): Promise<string[]> {
-  const files = FILES.map((file) => join(root, file));
-  for (const directory of DIRECTORIES.map((name) => join(root, name)))
-    try {
-      files.push(...(await filesIn(directory)));
-    } catch (error) {
-      onUnreadable(directory, error);
-    }
-  return files;
+/** Reads what a running nova-compute has read, in the order of oslo.config. Its environment is the last text. */
+export async function readFilesOfProcess({ directory, words }: NovaProcess): Promise<NovaFiles> {
+  const named = [...words.join('\0').matchAll(/\0--config-(file|dir)[=\0]([^\0]+)/g)].map(([, kind, path = '']) => ({
+    path: join(isAbsolute(path) ? 'root' : 'cwd', path),
+    isDirectory: kind === 'dir',
+    isUsual: false,
+  }));
+  const usual = [...usualSources(FILES, false), ...usualSources(DIRECTORIES, true)].filter(
+    (source) => !named.some(({ isDirectory }) => isDirectory === source.isDirectory),
+  );
+  const files = await readSources(below(directory, [...below('root', usual), ...named]));
+  const environment = await readSources([{ path: join(directory, 'environ'), isDirectory: false, isUsual: false }]);
+  return {
+    texts: [...files.texts, ...environment.texts.flatMap(settingsIn)],
+    unreadable: [...files.unreadable, ...environment.unreadable],
+  };
+}
+
+/** `OS_GLANCE__API_SERVERS` sets `api_servers` in the section `[glance]`. */
+function settingsIn(environment: string): string[] {
+  return environment.split('\0').flatMap((variable) => {
+    const [, section, name = '', value] = /^OS_(\w+?)__(\w+)=(.*)$/.exec(variable) ?? [];
+    if (section === undefined) return [];
+    return [`[${section === 'DEFAULT' ? section : section.toLowerCase()}]\n${name.toLowerCase()} = ${value}`];
+  });
+}
+
+function below(root: string, sources: readonly Source[]): Source[] {
+  return sources.map((source) => ({ ...source, path: join(root, source.path) }));
+}
+
+async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
+  const unreadable: string[] = [];
+  const texts: string[] = [];
+  for (const { path, isDirectory, isUsual } of sources) {
+    const report = (file: string, error: unknown): [] => {
+      const code = errorCode(error) ?? String(error);
+      if (code !== 'ENOENT' || !isUsual) unreadable.push(`${file} (${code})`);
+      return [];
+    };
+    for (const file of isDirectory ? await filesIn(path).catch((error: unknown) => report(path, error)) : [path])
+      try {
+        texts.push(await readFile(file, 'utf8'));
+      } catch (error) {
+        report(file, error);
+      }
+  }
+  return { texts, unreadable };
 }
 
 async function filesIn(directory: string): Promise<readonly string[]> {

@@ -6,6 +6,7 @@ import { lazyMountPath } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import type { NovaProcess } from '../nova-process.ts';
 import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
 import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
@@ -123,7 +124,21 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
 
 /** Also examines the directories of Nova. */
 export async function findProblems(nova: NovaConfig): Promise<readonly HostProblem[]> {
-  return [...findConfigProblems(nova), ...(await findDirectoryProblems(nova))];
+  return [...findConfigProblems(nova), ...(await findHashProblems()), ...(await findDirectoryProblems(nova))];
+}
+
+/** Nova gets no SHA-512 for a prepared download. If the preparation fails, it needs MD5 to check the image. */
+export async function findHashProblems(root = '/'): Promise<readonly HostProblem[]> {
+  // Only kernels that have this mode have the file.
+  const fips = await readFile(join(root, 'proc/sys/crypto/fips_enabled'), 'utf8').catch(() => '');
+  if (!fips.startsWith('1')) return [];
+  return [{ message: 'this host is in FIPS mode, so Nova has no MD5', advice: 'Only other hosts can do this.' }];
+}
+
+/** The modes of its files stop Nova from taking an empty download, and from writing into a file of the store. */
+export function findProcessProblems(processes: readonly (NovaProcess | undefined)[]): readonly HostProblem[] {
+  if (!processes.some((process) => process?.ignoresModes)) return [];
+  return [{ message: 'nova-compute runs as root, which ignores file modes', advice: 'Run it as the user "nova".' }];
 }
 
 /** Why base files cannot be links on this host. */

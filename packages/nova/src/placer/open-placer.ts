@@ -1,6 +1,7 @@
 import { lstat, rename } from 'node:fs/promises';
 import { createKeyedSemaphore, syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
+import { findNovaProcesses } from '../nova-process.ts';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
 import { changeName } from './change-name.ts';
 import { checkRaw } from './check-raw.ts';
@@ -16,7 +17,7 @@ import {
   stateOf,
 } from './instance-files.ts';
 import { mayFetchKernel } from './kernels.ts';
-import { findLazyProblems, findProblems, isLazyMounted, type NovaConfig } from './nova-config.ts';
+import { findLazyProblems, findProblems, findProcessProblems, isLazyMounted, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
 import type { PlaceDeps } from './place-download.ts';
@@ -79,8 +80,8 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
 
     async status() {
       const { instancesPath, baseDirectory } = nova;
-      const [problems, lazyProblems] = await Promise.all([findProblems(nova), findLazyProblems(nova)]);
-      return { instancesPath, baseDirectory, problems, lazyProblems };
+      const problems = [...findProcessProblems(await findNovaProcesses()), ...(await findProblems(nova))];
+      return { instancesPath, baseDirectory, problems, lazyProblems: await findLazyProblems(nova) };
     },
 
     async recover() {
@@ -115,10 +116,11 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
   if ((await placed.settle(files)) === request) return { stage: 'placed', baseDirectory };
   if (await exists(files.base)) return { stage: 'cached', baseDirectory };
   if (!busy.has(image)) await removeDownloadLock(files.part);
-  if ((await findLockHolder(nova, files.base)) === undefined)
+  const holder = await findLockHolder(nova, files.base);
+  if (holder === undefined)
     return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.message };
   const isLimited = diskFormat === 'vmdk' && nova.limitsVmdk;
-  const obstacle = (await findDownloadObstacle(deps, files)) ?? (isLimited ? LIMITED_VMDK : undefined);
+  const obstacle = (await findDownloadObstacle(deps, files, holder)) ?? (isLimited ? LIMITED_VMDK : undefined);
   return {
     stage: 'locked',
     baseDirectory,

@@ -1,9 +1,10 @@
 import { link, rename, rm } from 'node:fs/promises';
 import { syncDirectory, type Clock } from '@quarry/runtime';
+import { describeNovaProcess } from '../nova-process.ts';
 import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
 import { baseFilesOf, diskFormatOf, exists, instanceFilesOf, type BaseFiles } from './instance-files.ts';
 import { refuseKernel } from './kernels.ts';
-import { findProblems, isInside, type NovaConfig } from './nova-config.ts';
+import { findProblems, findProcessProblems, isInside, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
 import { refused, type NewDisk, type Placement, type PlaceOptions } from './placer.ts';
@@ -27,7 +28,8 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined) throw refused('Nova does not wait for it any more');
-  const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
+  const obstacle =
+    (await findDownloadObstacle(deps, files, holder)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
   try {
     await takeFile(nova, clock, placement, { signal });
@@ -66,10 +68,15 @@ export async function findAdditionObstacle({ nova, placed }: PlaceDeps, files: B
   return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
 }
 
-/** Why Nova's download cannot be replaced, as a clause. Undefined: it can. */
-export async function findDownloadObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
+/** Why the download of the process `holder` cannot be replaced, as a clause. Undefined: it can. */
+export async function findDownloadObstacle(
+  deps: PlaceDeps,
+  files: BaseFiles,
+  holder: string,
+): Promise<string | undefined> {
   for (const path of [files.part, files.converted, files.base]) if (await exists(path)) return OTHER_DOWNLOAD;
-  return await findAdditionObstacle(deps, files);
+  const [problem] = findProcessProblems([await describeNovaProcess(holder)]);
+  return problem?.message ?? (await findAdditionObstacle(deps, files));
 }
 
 /** Why this instance cannot get a disk, as a clause. Undefined: it can. */

@@ -36,6 +36,7 @@ test.for([
   [`#${ADVICE}`, 'warning', 'is not set'],
   [`[cinder]\n${ADVICE}`, 'warning', 'is not set'],
   [`${ADVICE}\napi_servers = http://controller:9292`, 'warning', 'api_servers'],
+  [`${ADVICE}\nenable_rbd_download = True`, 'warning', 'Ceph'],
   [`${ADVICE} # Quarry`, 'error', 'not a URL'],
   ['endpoint_override = 127.0.0.1:9292', 'error', 'not a URL'],
   ['endpoint_override = https://127.0.0.1:9292', 'error', 'the gateway is at'],
@@ -67,8 +68,27 @@ test('another address is correct if it leads to a gateway, and not if Glance ans
   expect(await check()).toMatchObject([{ level: 'ok' }]);
 });
 
-test('a host with the plug-in, without a gateway or without nova.conf needs no endpoint_override', async () => {
-  expect(await check()).toMatchObject([{ level: 'ok', message: expect.stringContaining('not checked') }]);
+test('a Nova that cannot be found is never ok', async () => {
+  expect(await check()).toMatchObject([{ level: 'warning', message: expect.stringContaining('cannot check') }]);
+});
+
+test('a nova-compute in a container is checked with its own files, and another process hides no finding', async () => {
+  await write('nova.conf', `[glance]\n${ADVICE}`);
+  const addNova = async (pid: number, lines: string): Promise<void> => {
+    await write(`../../proc/${pid}/cmdline`, '/var/lib/kolla/venv/bin/python3\0/var/lib/kolla/venv/bin/nova-compute\0');
+    await write(`../../proc/${pid}/environ`, '');
+    await write(`../../proc/${pid}/root/etc/nova/nova.conf`, `[glance]\n${lines}`);
+  };
+  const bypassed = { level: 'warning', message: expect.stringContaining('api_servers') };
+  await addNova(7, `${ADVICE}\napi_servers = http://controller:9292`);
+  expect(await check()).toMatchObject([bypassed]);
+  await addNova(8, ADVICE);
+  expect(await check()).toMatchObject([bypassed, { level: 'ok' }]);
+  await addNova(7, ADVICE);
+  expect(await check()).toMatchObject([{ level: 'ok' }]);
+});
+
+test('a host with the plug-in or without a gateway needs no endpoint_override', async () => {
   await write('nova.conf', '');
   await write('quarry.conf', '[quarry]');
   expect(await check()).toMatchObject([{ level: 'ok' }]);

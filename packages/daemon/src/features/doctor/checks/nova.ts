@@ -2,36 +2,59 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
-import { parseNovaSettings, readNovaFiles } from '@quarry/nova/host';
+import { findNovaProcesses, parseNovaSettings, readFilesOfProcess } from '@quarry/nova/host';
+import { readNovaFiles, type NovaFiles } from '@quarry/nova/host';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
+
+type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
+interface Address {
+  readonly host: string;
+  readonly port: number;
+}
 
 const ANSWER_WITHIN_MS = 5000;
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
 const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
 
 /**
- * Checks that nova-compute sends its requests for images to the gateway. The command runs this check, not the daemon:
- * root may read nova.conf, and the user of the daemon may not. Rejects only with the signal's reason.
+ * Checks that nova-compute sends its requests for images to the gateway. A running one shows its own files, also in a
+ * container. The command runs this check, not the daemon: root may read nova.conf, and the user of the daemon may not.
+ * Rejects only with the signal's reason.
  */
-export async function checkNova(
-  { config, root, clock }: Pick<ExaminedHost, 'config' | 'root' | 'clock'>,
+export async function checkNova(host: Host, { signal }: Abortable): Promise<readonly Finding[]> {
+  const { config, root } = host;
+  const gateway = parseHostAndPort(config.gateway.listen);
+  if (!gateway || config.gateway.glance === '') return [];
+  const findings: Finding[] = [];
+  const processes = await findNovaProcesses(root);
+  for (const process of processes) {
+    const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
+    findings.push(...(await checkSettings(host, gateway, nova, { signal })));
+  }
+  // Each of its children has the same findings.
+  if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
+  return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
+}
+
+/** `root` is the root directory of nova-compute. */
+async function checkSettings(
+  { config, clock }: Host,
+  gateway: Address,
+  { files: { texts, unreadable }, root }: { readonly files: NovaFiles; readonly root: string },
   { signal }: Abortable,
 ): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('nova');
-  const gateway = parseHostAndPort(config.gateway.listen);
-  if (!gateway || config.gateway.glance === '') return [];
-  const { texts, unreadable } = await readNovaFiles({ root });
-  if (unreadable.length > 0)
-    return [
-      warning(
-        `cannot check whether Nova uses Quarry: cannot read ${unreadable.join(', ')}`,
-        'Run this command as root.',
-      ),
-    ];
+  const unchecked = (why: string, what: string): Finding[] => [
+    warning(`cannot check whether Nova uses Quarry: ${why}`, what),
+  ];
+  if (unreadable.length > 0) return unchecked(`cannot read ${unreadable.join(', ')}`, 'Run this command as root.');
   if (texts.length === 0)
-    return [ok('the settings of Nova were not checked: there is no /etc/nova/nova.conf. Nova may run in a container')];
+    return unchecked(
+      'no nova-compute runs, and there is no /etc/nova/nova.conf',
+      'Start nova-compute. Run this command as root, on the host or in a container that sees its processes.',
+    );
 
   const settings = parseNovaSettings(texts);
   const valueOf = (name: string): string => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
@@ -42,10 +65,17 @@ export async function checkNova(
   const advice = `Set "endpoint_override = ${gatewayUrl}" in the section [glance] of nova.conf, and restart nova-compute.`;
   const bypassed = (message: string, what = advice): Finding[] => [hasPlugIn ? withPlugIn : warning(message, what)];
 
+  if (/^(true|yes|on|1)$/i.test(valueOf('enable_rbd_download')))
+    return [
+      warning(
+        '[glance] enable_rbd_download is on, so Nova reads images from Ceph without Quarry',
+        `Turn it off. ${advice}`,
+      ),
+    ];
   if (valueOf('api_servers') !== '')
     return bypassed(
       '[glance] api_servers is set in nova.conf, so Nova ignores endpoint_override',
-      `Remove api_servers. ${advice}`,
+      `Remove api_servers, or give it an empty value. ${advice}`,
     );
   if (endpoint === '') return bypassed('Nova does not use Quarry: [glance] endpoint_override is not set in nova.conf');
   const setting = `[glance] endpoint_override of Nova is ${JSON.stringify(endpoint)}`;
@@ -70,7 +100,7 @@ export async function checkNova(
   }
 }
 
-function isAddressOf({ host, port }: { readonly host: string; readonly port: number }, url: URL): boolean {
+function isAddressOf({ host, port }: Address, url: URL): boolean {
   const named = url.hostname.replace(/^\[|\]$/g, '');
   const isLocal = (name: string): boolean => ['localhost', '127.0.0.1', '::1'].includes(name);
   const isHost = named === host || (isLocal(named) && isLocal(host) && [named, host].includes('localhost'));

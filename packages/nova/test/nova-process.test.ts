@@ -1,0 +1,79 @@
+// A real process with this name would disturb the tests that run beside this one. The test cloud has one.
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { findNovaProcesses } from '../src/nova-process.ts';
+import { parseNovaSettings, readFilesOfProcess } from '../src/nova-settings.ts';
+import { findHashProblems, findProcessProblems } from '../src/placer/nova-config.ts';
+
+let root: string;
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-nova-process-'));
+});
+afterEach(() => rm(root, { recursive: true }));
+
+async function write(file: string, text: string): Promise<void> {
+  const path = join(root, 'proc', file);
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(path, text);
+}
+const start = (line: string): Promise<void> => write('7/cmdline', `${line.replaceAll(' ', '\0')}\0`);
+
+test.for([
+  ['/usr/bin/python3 /usr/bin/nova-compute --config-file=/etc/nova/nova.conf', 1],
+  ['/var/lib/openstack/bin/python3.12 -s /var/lib/openstack/bin/nova-compute', 1],
+  ['nova-compute', 1],
+  ['/usr/bin/python3 /usr/bin/privsep-helper --config-file /etc/nova/nova-compute', 0],
+  ['journalctl -u nova-compute', 0],
+  ['', 0],
+] as const)('%j counts as %i nova-compute', async ([line, count]) => {
+  await start(line);
+  expect(await findNovaProcesses(root)).toHaveLength(count);
+});
+
+test.for([
+  [0, '000001ffffffffff', 1],
+  [0, '00000000a80425fb', 1],
+  [0, '0000000000000000', 0],
+  [42436, '0000000000000000', 0],
+  [1000, '000001ffffffffff', 0],
+] as const)('user %i with the capabilities %s has %i problems', async ([uid, capabilities, count]) => {
+  await start('nova-compute');
+  await write('7/status', `Name:\tnova-compute\nUid:\t${uid}\t${uid}\t${uid}\t${uid}\nCapEff:\t${capabilities}\n`);
+  expect(findProcessProblems(await findNovaProcesses(root))).toHaveLength(count);
+});
+
+test.for([
+  ['', '', 'directory'],
+  ['--config-file /a.conf --config-file=b.conf', '', 'b'],
+  ['--config-file=b.conf --config-file /a.conf', '', 'a'],
+  ['--config-dir /empty', '', 'file'],
+  ['--config-file /a.conf --config-dir=/etc/nova/nova.conf.d', '', 'directory'],
+  ['--config-file /a.conf', 'HOME=/\0OS_GLANCE__API_SERVERS=environment\0', 'environment'],
+] as const)(
+  'with the options %j and the environment %j, the value is from: %s',
+  async ([options, variables, value]) => {
+    await start(`nova-compute ${options}`);
+    await write('7/environ', variables);
+    await write('7/root/empty/README', '');
+    const files = {
+      file: 'root/etc/nova/nova.conf',
+      directory: 'root/etc/nova/nova.conf.d/x.conf',
+      a: 'root/a.conf',
+      b: 'cwd/b.conf',
+    };
+    for (const [name, path] of Object.entries(files)) await write(`7/${path}`, `[glance]\napi_servers = ${name}`);
+    const [found] = await Promise.all((await findNovaProcesses(root)).map(readFilesOfProcess));
+    expect(found?.unreadable).toEqual([]);
+    expect(parseNovaSettings(found?.texts ?? []).get('glance.api_servers')).toBe(value);
+  },
+);
+
+test('a host in FIPS mode has a problem', async () => {
+  expect(await findHashProblems(root)).toEqual([]);
+  await write('sys/crypto/fips_enabled', '0\n');
+  expect(await findHashProblems(root)).toEqual([]);
+  await write('sys/crypto/fips_enabled', '1\n');
+  expect(await findHashProblems(root)).toMatchObject([{ message: expect.stringContaining('MD5') }]);
+});
