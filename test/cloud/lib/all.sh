@@ -56,7 +56,7 @@ run_scenario() {
 
 for file in "$HERE"/lib/{hosts,build,openstack,quarry,base-files}.sh \
   "$HERE"/scenarios/{lifecycle,shelved-copy,cases,disturbances,faults,upgrade,cinder,rehearse,base-files}.sh \
-  "$HERE"/scenarios/{repairs,timings,boot-timings}.sh; do
+  "$HERE"/scenarios/{repairs,moves,nova-setups,timings,boot-timings}.sh; do
   # shellcheck disable=SC1090
   . "$file"
 done

@@ -27,15 +27,20 @@ install_quarry() {
 nova_starts() { grep -ac 'Creating RPC server for service compute' "$CLOUD/$1/var/log/nova/nova-compute.log" || true; }
 has_nova_started() { [ "$(nova_starts "$1")" -gt "$2" ]; }
 
-# set_endpoint HOST URL: an empty URL lets Nova use Glance directly.
-set_endpoint() {
-  local setting=(/etc/nova/nova.conf glance endpoint_override) starts
-  [ "$(on "$1" crudini --get "${setting[@]}" 2> /dev/null || true)" != "$2" ] || return 0
-  if [ -n "$2" ]; then on "$1" crudini --set "${setting[@]}" "$2"; else on "$1" crudini --del "${setting[@]}"; fi
+restart_nova() {
+  local starts
   wait_until 200 has_nova_started "$1" 0
   starts=$(nova_starts "$1")
   on "$1" systemctl restart nova-compute
   wait_until 200 has_nova_started "$1" "$starts"
+}
+
+# set_endpoint HOST URL: an empty URL lets Nova use Glance directly.
+set_endpoint() {
+  local setting=(/etc/nova/nova.conf glance endpoint_override)
+  [ "$(on "$1" crudini --get "${setting[@]}" 2> /dev/null || true)" != "$2" ] || return 0
+  if [ -n "$2" ]; then on "$1" crudini --set "${setting[@]}" "$2"; else on "$1" crudini --del "${setting[@]}"; fi
+  restart_nova "$1"
 }
 
 # nova_settings MODE: prints the section of the configuration for this mode.
