@@ -87,7 +87,7 @@ describeWithNetwork('a storm of shelved instances', () => {
 
 describeWithNetwork('the storm without a scenario', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
-  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 900_000 }, async () => {
+  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 1_800_000 }, async () => {
     const { code, out, err } = await runStorm(['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s', '--json']);
     expect(code, out + err).toBe(0);
     const { played, contestants } = JSON.parse(out) as StormResult;

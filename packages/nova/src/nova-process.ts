@@ -29,7 +29,8 @@ export async function findNovaProcesses(root = '/'): Promise<readonly NovaProces
 /** Undefined if the process is another program, or has ended. */
 export async function describeNovaProcess(pid: string, root = '/'): Promise<NovaProcess | undefined> {
   const directory = join(root, 'proc', pid);
-  const read = (name: string): Promise<string> => readFile(join(directory, name), 'utf8').catch(() => ''); // it has ended
+  // A process that has ended has no files.
+  const read = (name: string): Promise<string> => readFile(join(directory, name), 'utf8').catch(() => '');
   const words = (await read('cmdline')).split('\0');
   const [interpreter = '', ...rest] = words;
   const program = /\/?python[\d.]*$/.test(interpreter) ? rest.find((word) => !word.startsWith('-')) : interpreter;

@@ -51,7 +51,7 @@ export async function createBaseDirectory(baseDirectory: string, uid: number): P
   await setOwner(directory, { uid: nova.uid === ROOT ? uid : nova.uid, gid: nova.gid }, DIRECTORY_MODE);
 }
 
-/** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file has two names, and needs none. */
+/** A copy to a new disk drops the list of a file, and a `chmod` limits it. A base file (two names) needs none. */
 async function shareFile(path: string, nova: Owner, uid: number): Promise<void> {
   // The placer may have removed the file meanwhile.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);

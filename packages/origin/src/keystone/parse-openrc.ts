@@ -70,7 +70,7 @@ function followKeywords(words: Words, blocks: Block[], hasSucceeded: Truth): Wor
   return followKeywords(text === 'function' ? rest.slice(1) : rest, blocks, hasSucceeded);
 }
 
-/** Returns whether the command succeeds. If it is not certain to run, a variable that it would change loses its value. */
+/** Returns whether the command succeeds. If it may not run, a variable that it would change loses its value. */
 function runCommand(words: Words, variables: Variables, isCertain: boolean): Truth {
   const [program = '', ...args] = words.map(({ text }) => text);
   if (/^(\[\[?|test)$/.test(program)) return testEmptiness(args, variables);
