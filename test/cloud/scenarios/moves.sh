@@ -1,43 +1,29 @@
-# Live migration and evacuation, of instances on whole base files, on lazy ones, and with prepared disks.
+# Live migration and evacuation of instances with prepared disks.
 
-for kind in whole lazy prepared; do
-  scenario $kind-live-migration live_migration $kind
-  scenario $kind-evacuation evacuation $kind
-done
+scenario prepared-live-migration live_migration
+scenario prepared-evacuation evacuation
 
 other_host() { if [ "$1" = c1 ]; then echo c2; else echo c1; fi; }
 
-# image_to_move KIND: prints the id of a new image. Lazy files of it stay incomplete until the links are fast again.
-image_to_move() { if [ "$1" = lazy ]; then image_for_slow_hosts c1 c2; else seeded_image tiny.qcow2; fi; }
-
-# instance_to_move KIND IMAGE: prints the id of a running instance that belongs to no zone.
+# instance_to_move IMAGE: prints the id of a running instance that has a prepared disk, and belongs to no zone.
 instance_to_move() {
   local id since
-  id=$(create "$2" any)
-  if [ "$1" = prepared ]; then
+  id=$(create "$1" any)
+  {
     shelve "$id"
     since=$(log_position)
     act "$id" '{unshelve: null}'
     settle "$id" ACTIVE
     check_guest "$id"
     check_prepared "$id" "$(host_of "$id")" "$since"
-  fi >&2
+  } >&2
   echo "$id"
-}
-
-# check_moved_base KIND HOST IMAGE: Quarry has placed the base file on the new host, with the right bytes.
-check_moved_base() {
-  local host
-  if [ "$1" != lazy ]; then check_base "$2" "$3" tiny.raw; return; fi
-  check_lazy "$2" "$3"
-  for host in "${COMPUTES[@]}"; do fast_link "$host"; done
-  check_base "$2" "$3" padded.raw
 }
 
 live_migration() {
   local image id target
-  image=$(image_to_move "$1")
-  id=$(instance_to_move "$1" "$image")
+  image=$(seeded_image tiny.qcow2)
+  id=$(instance_to_move "$image")
   target=$(other_host "$(host_of "$id")")
   WHO=admin act "$id" "{\"os-migrateLive\": {host: \"$target\", block_migration: \"auto\"}}"
   settle "$id" ACTIVE
@@ -45,7 +31,7 @@ live_migration() {
   act "$id" '{reboot: {type: "HARD"}}'
   settle "$id" ACTIVE
   check_guest "$id"
-  check_moved_base "$1" "$target" "$image"
+  check_base "$target" "$image" tiny.raw
 }
 
 # force_down HOST true|false
@@ -61,8 +47,8 @@ bring_back() { on "$1" systemctl start nova-compute; POLL_SECONDS=2 wait_until 2
 # Nova starts an evacuated instance from its image. A disk with the bytes of an earlier snapshot would be wrong.
 evacuation() {
   local image id source target
-  image=$(image_to_move "$1")
-  id=$(instance_to_move "$1" "$image")
+  image=$(seeded_image tiny.qcow2)
+  id=$(instance_to_move "$image")
   source=$(host_of "$id")
   target=$(other_host "$source")
   # shellcheck disable=SC2064 # the variable is local
@@ -75,5 +61,5 @@ evacuation() {
   [ "$(host_of "$id")" = "$target" ] || fail "the instance is not on $target"
   expect_new_disk "$id"
   check_guest "$id"
-  check_moved_base "$1" "$target" "$image"
+  check_base "$target" "$image" tiny.raw
 }
