@@ -7,7 +7,7 @@ export interface NovaProcess {
   readonly directory: string;
   /** Its command line. */
   readonly words: readonly string[];
-  /** Whether it can write to a file whatever the mode is, as root can. */
+  /** Whether it is root with CAP_DAC_OVERRIDE. Another user with that capability is not recognised. */
   readonly ignoresModes: boolean;
 }
 
@@ -15,7 +15,7 @@ const PROGRAM = 'nova-compute';
 /** From linux/capability.h. */
 const CAP_DAC_OVERRIDE = 1n << 1n;
 
-/** Any local user can give a process this name. So a result may add a warning, but must never remove one. */
+/** Any local user can give a process this name. So callers examine all results, and not only the first. */
 export async function findNovaProcesses(root = '/'): Promise<readonly NovaProcess[]> {
   const names = await readdir(join(root, 'proc')).catch(() => []); // without /proc, no process is found
   const found: NovaProcess[] = [];

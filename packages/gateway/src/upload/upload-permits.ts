@@ -3,7 +3,7 @@
  *
  * After a reset or a 503, Nova waits one second and sends only the rest of its open file, with the same headers. Glance
  * accepts that, and Nova deletes the disk. The gateway may never have seen the first try, so it does not look for signs
- * of a retry. It rejects every snapshot that is not known to be a first try.
+ * of a retry. It rejects every snapshot of Nova that is not known to be a first try.
  *
  * Nova reads the record of the image before its first try, and never between tries. That read grants a permit for one
  * upload. Permits are kept in memory only, so a crash can lose one, but cannot make a used one valid again.
