@@ -1,24 +1,25 @@
 import type { MessageStream } from '@quarry/network';
-import { batchMessage, HEARTBEAT_TICKS, MAX_PART_BYTES, MAX_PARTS } from './stream-messages.ts';
+import type { Clock } from '@quarry/runtime';
+import { batchMessage, HEARTBEAT_MS, MAX_PART_BYTES, MAX_PARTS } from './stream-messages.ts';
 import type { Part } from './stream-messages.ts';
 
 /** Collects parts, and sends them in as few batches as the limits allow. */
 export interface Outbox {
   add(part: Part): void;
   flush(): void;
-  /** Sends a heartbeat if nothing was sent for `HEARTBEAT_TICKS`. */
+  /** Sends a heartbeat if nothing was sent for `HEARTBEAT_MS`. */
   tick(): void;
 }
 
-export function createOutbox(stream: MessageStream): Outbox {
+export function createOutbox(stream: MessageStream, clock: Clock): Outbox {
   let parts: Part[] = [];
   let bytes = 0;
-  let idleTicks = 0;
+  let sentAtMs = clock.now();
   const send = (): void => {
     const batch = batchMessage.encode({ parts });
     parts = [];
     bytes = 0;
-    idleTicks = 0;
+    sentAtMs = clock.now();
     stream.send(batch);
   };
   return {
@@ -28,7 +29,9 @@ export function createOutbox(stream: MessageStream): Outbox {
       if (bytes >= MAX_PART_BYTES || parts.length >= MAX_PARTS) send();
     },
     flush: () => void (parts.length > 0 && send()),
-    tick: () => void ((idleTicks += 1) >= HEARTBEAT_TICKS && send()),
+    tick() {
+      if (clock.now() - sentAtMs >= HEARTBEAT_MS) send();
+    },
   };
 }
 

@@ -49,6 +49,19 @@ describe('the choice of the tracker', () => {
     }
   });
 
+  test.each([500, 1000, 1800, 2600])('nodes stay with a seeder whose timers are %i ms late', async (ms) => {
+    const { clock, start } = createCluster();
+    let lateMs = 0;
+    start('s', { role: 'seeder', lateMs: () => lateMs });
+    const nodes = [start('a'), start('b')];
+    await clock.advance(5000);
+    let losses = 0;
+    for (const { client } of nodes) client.open(segmentChannel, { onNotice() {}, onDisconnect: () => (losses += 1) });
+    lateMs = ms;
+    await clock.advance(60_000);
+    expect(losses).toBe(0);
+  });
+
   test('nodes return to a seeder that is back', async () => {
     const { clock, start } = createCluster();
     const seeder = start('s', { role: 'seeder' });

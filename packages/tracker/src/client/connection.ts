@@ -52,7 +52,7 @@ export function openConnection(
 ): Connection {
   const { clock, logger } = deps;
   const self = deps.self().peer;
-  const outbox = createOutbox(stream);
+  const outbox = createOutbox(stream, clock);
   const members = new Map<PeerId, Member>();
   const urgentUpdates = createTokenBucket({ ...URGENT_UPDATES, nowMs: clock.now() });
   let isReady = false;

@@ -107,7 +107,7 @@ export class Server implements TrackerServer {
     const earlier = this.#links.get(peer);
     if (earlier) this.#end(earlier);
     const machine = machineOf({ peer, seenAt });
-    const outbox = createOutbox(stream);
+    const outbox = createOutbox(stream, this.#deps.clock);
     const link: Link = { peer, seenAt, machine, stream, outbox, joined: undefined, changesSent: 0, silentTicks: 0 };
     stream.listen({ onMessage: (bytes) => this.#receive(link, bytes), onClose: () => this.#end(link) });
     const siblings = [...this.#links.values()].filter((other) => other.machine === machine).length;

@@ -2,7 +2,7 @@
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
-import type { Random, VirtualClock } from '@quarry/runtime';
+import type { Clock, Random, VirtualClock } from '@quarry/runtime';
 import { openTracker } from '../../src/index.ts';
 import type { Member, OpenedTracker, Role } from '../../src/index.ts';
 import { createMemoryNetworks } from './memory-network.ts';
@@ -16,6 +16,8 @@ export interface HostOptions {
   /** Default: all seeders that were added before this host starts. Also the default of `bootstrap`. */
   readonly trusted?: readonly PeerId[];
   readonly bootstrap?: readonly PeerId[];
+  /** By how much each timer of the host is late, as on a host whose processors are busy. Default: 0. */
+  readonly lateMs?: () => number;
 }
 
 export interface LocalHost extends OpenedTracker {
@@ -38,6 +40,15 @@ export interface LocalCluster {
   readonly add: (name: string, options?: HostOptions) => LocalHost;
 }
 
+function withLateTimers(clock: Clock, lateMs: () => number): Clock {
+  return {
+    now: () => clock.now(),
+    wallMs: () => clock.wallMs(),
+    sleep: (ms, options) => clock.sleep(ms + lateMs(), options),
+    after: (ms, callback) => clock.after(ms + lateMs(), callback),
+  };
+}
+
 export function createLocalCluster(clock: VirtualClock = createVirtualClock()): LocalCluster {
   const random = createSeededRandom(1);
   const networks = createMemoryNetworks(clock);
@@ -56,7 +67,7 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
       expectsPeers: bootstrap.some((other) => other !== peer),
       savedMembers: saved.get(peer) ?? [],
       saveMembers: (members) => saved.set(peer, members),
-      clock,
+      clock: options.lateMs ? withLateTimers(clock, options.lateMs) : clock,
       random,
       logger: silentLogger,
     });
