@@ -39,6 +39,19 @@ lazy_chown_of_nova() {
   done
 }
 
+# A chmod takes the right of the daemon to write an incomplete file. No process restarts.
+scenario lazy-chmod-of-nova
+lazy_chmod_of_nova() {
+  local id image
+  image=$(image_for_slow_hosts c1)
+  id=$(create "$image" c1)
+  check_lazy c1 "$image"
+  on c1 chmod -R go-w $INSTANCES/_base/quarry 2> /dev/null || true # The lazy files themselves are read-only.
+  guest_reads "$id" 1050 || fail "the guest gets I/O errors"
+  fast_link c1
+  check_base c1 "$image" padded.raw
+}
+
 # A guest reads through quarry-files until its next hard reboot, also when its file is complete.
 scenario lazy-users-are-named
 lazy_users_are_named() {

@@ -22,11 +22,7 @@ export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserv
   for (const { name, instances, problem } of files) {
     const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';
     if (problem !== null)
-      add(
-        'warning',
-        `the lazy file of ${name}${users} is not being filled: ${problem}`,
-        'Check that a seeder runs. After a chmod of Nova\'s directory, run "systemctl restart quarry-node".',
-      );
+      add('warning', `the lazy file of ${name}${users} is not being filled: ${problem}`, 'Check that a seeder runs.');
   }
   return findings;
 }

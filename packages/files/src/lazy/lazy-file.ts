@@ -182,10 +182,9 @@ export class LazyFile {
         if (this.problem === undefined)
           logger.warn('cannot finish a lazy file. Quarry keeps trying', { image: this.state.view.record.ref, error });
         this.problem = messageOf(error);
-        if (codesOf(error).some((code) => NO_SOURCE.has(code)))
-          await this.#abandonIfDead({ signal }).catch((cause: unknown) =>
-            logger.warn('cannot remove the link to a lazy file', { error: cause }),
-          );
+        await this.#repair(codesOf(error), { signal }).catch((cause: unknown) =>
+          logger.warn('cannot repair a lazy file', { error: cause }),
+        );
       }
       const waking = { signal: AbortSignal.any([signal, this.#waking.signal]) };
       await clock.sleep(pauseMs, waking).catch(() => signal.throwIfAborted());
@@ -232,6 +231,12 @@ export class LazyFile {
     ]);
     this.#hasReplacedLinks = results.every(({ status }) => status === 'fulfilled');
     for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  /** Acts on the errors of a round that the next round would only repeat. */
+  async #repair(codes: readonly string[], options: Abortable): Promise<void> {
+    if (codes.includes('EACCES')) await this.#deps.linkServiceOf(this.state.directory)?.restoreAccess?.(options);
+    if (codes.some((code) => NO_SOURCE.has(code))) await this.#abandonIfDead(options);
   }
 
   /** A running guest keeps its handle. So the file stays, and is filled from what the owner fetches instead. */

@@ -90,6 +90,8 @@ export interface LinkService {
   checkLink?(link: IdleLink, abortOptions: Abortable): Promise<LinkState>;
   /** Removes a link whose file gets no chunks, so that the owner fetches the image again. The call is repeated. */
   abandonLink?(link: DeadLink, abortOptions: Abortable): Promise<AbandonedLink>;
+  /** Gives this process the right to write its files in the directory again, after a `chmod`. */
+  restoreAccess?(abortOptions: Abortable): Promise<void>;
   /** Returns the ids of the instances that read the file through this owner's link. */
   findInstances?(file: LazyOwner & { readonly name: string }, abortOptions: AbortOptions): Promise<readonly string[]>;
 }

@@ -285,3 +285,11 @@ test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
     if (world.isLinkUsed) expect((await readFile(join(host.directory, `${name}.raw`))).equals(view.bytes)).toBe(true);
   },
 );
+
+test('a file becomes complete although a chmod has taken the right to write it', async () => {
+  await using host = await createLazyHost(seeder);
+  await open(host, plain);
+  Object.assign(host.world, { isClosedToDaemon: true, mayFill: true });
+  await untilGone(host);
+  expect((await readFile(join(host.root, 'base'))).equals(plain.bytes)).toBe(true);
+});

@@ -33,6 +33,8 @@ export async function createLazyHost(seeder: TestNode) {
     abandonedAtMs: undefined as number | undefined,
     isStoreFailing: false,
     isPlacerAway: false,
+    /** A `chmod` has taken the right to write the file. */
+    isClosedToDaemon: false,
     isKept: true,
     isDraining: false,
     /** Whether a disk names the link of an idle owner. */
@@ -58,6 +60,7 @@ export async function createLazyHost(seeder: TestNode) {
     <Args extends unknown[], T>(call: (...args: Args) => Promise<T>) =>
     async (...args: Args): Promise<T> => {
       if (world.isStoreFailing) throw new Error('the disk fails');
+      if (world.isClosedToDaemon) throw Object.assign(new Error('permission denied'), { code: 'EACCES' });
       return await call(...args);
     };
   const start = async () => {
@@ -128,6 +131,7 @@ export async function createLazyHost(seeder: TestNode) {
         world.abandonedAtMs ??= world.skippedMs;
         return { path: join(root, 'fetched-again'), isUsed: world.isLinkUsed };
       },
+      restoreAccess: async () => void (world.isClosedToDaemon = false),
       findInstances: async ({ label }) => [`instance of ${label}`],
     });
     files.start();

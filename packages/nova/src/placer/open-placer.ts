@@ -1,5 +1,6 @@
 import { lstat, rename } from 'node:fs/promises';
-import { createKeyedSemaphore, syncDirectory } from '@quarry/runtime';
+import { createBaseDirectory } from '@quarry/files/protocol';
+import { createKeyedSemaphore, createSemaphore, syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
 import { findNovaProcesses } from '../nova-process.ts';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
@@ -42,6 +43,8 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
   const deps = { nova, clock, placed, unused };
   /** Calls for one image share its unfinished name. */
   const lock = createKeyedSemaphore(1);
+  /** A file gets the mode of a base file with its second name. `shareDirectory` must not come between the two. */
+  const changingModes = createSemaphore(1);
   /** Ids of the images and instances for which a download is being replaced. */
   const busy = new Set<string>();
 
@@ -75,7 +78,9 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
     checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
     abandonLink: (link, options) => lock(link.image, () => abandonLink(nova, base.logger, link), options),
     removeDeadLinks: () => removeDeadLinks(nova, base.logger),
-    changeName: (change) => changeName(nova, change),
+    shareDirectory: (uid) => changingModes.run(() => createBaseDirectory(nova.baseDirectory, uid)),
+    changeName: (change) =>
+      change.action === 'link' ? changingModes.run(() => changeName(nova, change)) : changeName(nova, change),
     findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
 
     async status() {

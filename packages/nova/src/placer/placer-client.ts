@@ -71,6 +71,7 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),
     abandonLink: (link, abortOptions) => call('/abandon-link', { ...link }, abortOptions),
     removeDeadLinks: (abortOptions) => call('/remove-dead-links', {}, abortOptions),
+    shareDirectory: (uid, abortOptions) => call('/share-directory', { uid }, abortOptions),
     changeName: ({ content, ...change }, abortOptions) => call('/change-name', change, abortOptions, content),
     findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
     status: (abortOptions) => call('/status', {}, abortOptions),

@@ -29,6 +29,7 @@ const calls: Readonly<Record<string, Call>> = {
   '/abandon-link': (placer, { image = '', lazyName = '', isReplaceable }) =>
     placer.abandonLink({ image, lazyName, isReplaceable: isReplaceable === 'true' }),
   '/remove-dead-links': (placer) => placer.removeDeadLinks(),
+  '/share-directory': (placer, { uid }) => placer.shareDirectory(Number(uid)),
   '/change-name': (placer, { action = '', name = '', newName }, content) =>
     placer.changeName({ action, name, newName, content }),
   '/find-instances': (placer, { image = '' }) => placer.findInstances(image),

@@ -37,6 +37,8 @@ export interface Placer {
   abandonLink(link: LazyLink & { readonly isReplaceable: boolean }, options?: AbortOptions): Promise<AbandonedLink>;
   /** Removes the links to lazy files that have lost their state, so that Nova fetches these images again. */
   removeDeadLinks(abortOptions?: AbortOptions): Promise<void>;
+  /** Lets the user `uid` write the bytes of unfinished files in `_base/quarry` again. A `chmod` takes that right. */
+  shareDirectory(uid: number, abortOptions?: AbortOptions): Promise<void>;
   /** Makes a call of `FileNames` in `_base/quarry`, where the daemon can only write the bytes of files. */
   changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
   /** The instances whose disks are on the base file of an image. */

@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { basename } from 'node:path';
+import process from 'node:process';
 import type { LinkService } from '@quarry/files';
 import type { Logger } from '@quarry/runtime';
 import type { Placer } from '../placer/placer.ts';
@@ -24,6 +25,7 @@ export function createLinkService(placer: Placer, logger: Logger): LinkService {
       if (state === 'removed') logger.info('removed the unused base file of a snapshot', { image });
       return state;
     },
+    restoreAccess: (options) => placer.shareDirectory(process.getuid?.() ?? -1, options),
     findInstances: ({ label }, options) => placer.findInstances(label, options),
   };
 }
