@@ -1,5 +1,9 @@
 import { execFileSync } from 'node:child_process';
-import { describe, expect, test } from 'vitest';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { readCredentials } from '../src/keystone/keystone-credentials.ts';
 import { parseOpenrc } from '../src/keystone/parse-openrc.ts';
 
 /** What `bash` says the variable is after the script has run. */
@@ -49,6 +53,34 @@ describe('an openrc file', () => {
     ['a function', 'OS_X=a\nfunction f {\n  unset OS_X\n}\ng() { :; }\nOS_X=${OS_X}b'],
   ])('with %s has the value that a shell gives it', (_, script) => {
     expect(parseOpenrc(script).get('OS_X')?.value).toBe(byShell(script, 'OS_X'));
+  });
+
+  test.each([
+    ['before a variable', 'source FILE\nOS_X=${OS_X}c', 'OS_X=b'],
+    ['after a variable', 'OS_X=a\n. "FILE"', 'export OS_X=${OS_X}b'],
+    ['in a branch that is skipped', 'OS_X=a\n[ -z "$OS_X" ] && source FILE', 'OS_X=b'],
+    ['by a variable', 'F=FILE\nsource $F', 'OS_X=b'],
+    ['that names itself', 'source FILE', 'if [ -z "$OS_X" ]; then OS_X=b; source FILE; fi'],
+    ['that is missing', 'OS_X=a\nsource FILE.missing 2> /dev/null', ''],
+  ])('reads another file %s, as a shell does', (_, template, sourced) => {
+    const directory = mkdtempSync(join(tmpdir(), 'quarry-openrc-'));
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    const file = join(directory, 'other');
+    writeFileSync(file, sourced.replace('FILE', file));
+    const script = template.replace('FILE', file);
+    const variables = parseOpenrc(script, (path) => (path === file ? readFileSync(path, 'utf8') : undefined));
+    expect(variables.get('OS_X')?.value).toBe(byShell(script, 'OS_X'));
+  });
+
+  test('takes the account from a file beside it, unless other users may read that password', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'quarry-openrc-'));
+    onTestFinished(() => rmSync(directory, { recursive: true }));
+    const [openrc, account] = [join(directory, 'openrc'), join(directory, 'account')];
+    writeFileSync(openrc, 'OS_AUTH_URL=http://k OS_USERNAME=a OS_PROJECT_NAME=p\n. ./account', { mode: 0o600 });
+    writeFileSync(account, 'OS_USERNAME=b OS_PASSWORD=x\nsource account', { mode: 0o600 });
+    expect((await readCredentials(openrc, {})).who).toBe('user b');
+    chmodSync(account, 0o644);
+    await expect(readCredentials(openrc, {})).rejects.toThrow(`${account}: other users may read it`);
   });
 
   test('may come from Windows', () => {

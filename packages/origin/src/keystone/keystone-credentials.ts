@@ -1,11 +1,13 @@
-import { accessSync, constants, readFileSync } from 'node:fs';
+import { accessSync, constants, readFileSync, statSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
+import { dirname, resolve } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import { OriginError } from '../options.ts';
 import { parseOpenrc } from './parse-openrc.ts';
 
 const APPLICATION = 'v3applicationcredential';
 const AUTH_TYPES = ['password', 'v3password', APPLICATION];
+const SECRET = /\bOS_(PASSWORD|APPLICATION_CREDENTIAL_SECRET)=/;
 
 /** An account of Keystone. */
 export interface KeystoneCredentials {
@@ -29,7 +31,7 @@ export async function readCredentials(
   environment: Readonly<Record<string, string | undefined>>,
 ): Promise<KeystoneCredentials> {
   if (path === 'env') return credentialsFrom((name) => environment[name], 'the environment');
-  const variables = parseOpenrc(await readOwn(path));
+  const variables = parseOpenrc(await readOwn(path), (sourced) => readSourced(path, sourced));
   return credentialsFrom((name) => {
     const variable = variables.get(name);
     if (!variable || variable.value !== undefined) return variable?.value;
@@ -46,8 +48,8 @@ export function authorityFileOf(
   environment: Readonly<Record<string, string | undefined>>,
 ): string | undefined {
   try {
-    const file =
-      path === 'env' ? environment.OS_CACERT : parseOpenrc(readFileSync(path, 'utf8')).get('OS_CACERT')?.value;
+    const parse = () => parseOpenrc(readFileSync(path, 'utf8'), (sourced) => readSourced(path, sourced));
+    const file = path === 'env' ? environment.OS_CACERT : parse().get('OS_CACERT')?.value;
     if (file) accessSync(file, constants.R_OK);
     return file || undefined;
   } catch {
@@ -57,14 +59,30 @@ export function authorityFileOf(
 
 async function readOwn(path: string): Promise<string> {
   try {
-    const { mode } = await stat(path);
-    if ((mode & 0o077) !== 0)
-      throw bad(path, 'other users may read it. Run "chmod 600" on it, and change the password', undefined);
+    checkPrivate(path, await stat(path));
     return await readFile(path, 'utf8');
   } catch (cause) {
     if (cause instanceof OriginError) throw cause;
     throw bad(path, `cannot read it (${errorCode(cause) ?? String(cause)})`, cause);
   }
+}
+
+/** A relative path begins beside the openrc file. A shell goes on without a missing file, and so does Quarry. */
+function readSourced(openrc: string, sourced: string): string | undefined {
+  const path = resolve(dirname(openrc), sourced);
+  let text: string;
+  try {
+    text = statSync(path).isFile() ? readFileSync(path, 'utf8') : '';
+  } catch (cause) {
+    if (errorCode(cause) === 'ENOENT') return undefined;
+    throw bad(openrc, `cannot read ${path}, which it names (${errorCode(cause) ?? String(cause)})`, cause);
+  }
+  if (SECRET.test(text)) checkPrivate(path, statSync(path));
+  return text;
+}
+
+function checkPrivate(path: string, { mode }: { readonly mode: number }): void {
+  if ((mode & 0o077) !== 0) throw bad(path, 'other users may read it. Run "chmod 600" on it, and change the password');
 }
 
 /** @throws OriginError ORIGIN_BAD_CREDENTIALS, which names missing variables but no values */

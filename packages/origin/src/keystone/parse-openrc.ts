@@ -12,12 +12,20 @@ type Words = ShellCommand['words'];
 /** Undefined if only a shell can know it. */
 type Truth = boolean | undefined;
 
+interface Shell {
+  readonly variables: Variables;
+  readonly readSourced: (path: string) => string | undefined;
+  sourcedFiles: number;
+}
+
 /** A condition, a loop or a function. `isTaken`: an earlier branch of the condition has run. */
 interface Block {
   runs: Truth;
   isTaken: Truth;
 }
 
+/** A file may name itself. */
+const MAX_SOURCED_FILES = 16;
 /** A password with an apostrophe in single quotes. */
 const APOSTROPHE = /^'([^'\n]*'[^'\n]*)(?<!\\)'$/;
 const PART = /\\([\s\S])|'([^']*)'|"((?:\\[\s\S]|[^"\\])*)"|([^\\'"]+)|[\s\S]/g;
@@ -36,21 +44,42 @@ const or = (...truths: Truth[]): Truth => not(and(...truths.map(not)));
 /**
  * Parses the variables of an openrc file, as Horizon, Kolla and DevStack write it. The file is a shell script, but no
  * shell runs: this function knows quotes, escapes, comments, references to earlier variables and default values,
- * `unset`, and conditions that test whether a variable is empty. It ignores all other commands.
+ * `unset`, `source`, and conditions that test whether a variable is empty. It ignores all other commands.
+ * `readSourced` returns the text of a file that `source` names, or undefined if there is none.
  */
-export function parseOpenrc(text: string): ReadonlyMap<string, OpenrcVariable> {
-  const variables: Variables = new Map();
+export function parseOpenrc(
+  text: string,
+  readSourced: Shell['readSourced'] = () => undefined,
+): ReadonlyMap<string, OpenrcVariable> {
+  const shell: Shell = { variables: new Map(), readSourced, sourcedFiles: 0 };
+  runScript(splitCommands(text), shell, true);
+  return shell.variables;
+}
+
+function runScript(commands: Iterable<ShellCommand>, shell: Shell, scriptRuns: Truth): void {
   const blocks: Block[] = [];
   let hasSucceeded: Truth;
-  for (const command of splitCommands(text)) {
+  for (const command of commands) {
     const words = followKeywords(command.words, blocks, hasSucceeded);
     const isReached = { '&&': hasSucceeded, '||': not(hasSucceeded), '': true }[command.operator ?? ''];
-    const runs = and(isReached, ...blocks.map((block) => block.runs));
-    const result = runs === false ? undefined : runCommand(words, variables, runs === true);
+    const runs = and(scriptRuns, isReached, ...blocks.map((block) => block.runs));
+    if (runs !== false) runScript(sourcedCommands(words, shell), shell, runs);
+    const result = runs === false ? undefined : runCommand(words, shell.variables, runs === true);
     if (command.operator === undefined) hasSucceeded = result;
     else hasSucceeded = (command.operator === '&&' ? and : or)(hasSucceeded, result);
   }
-  return variables;
+}
+
+/** The commands of the file that a `source` command names. They get the line of that command. */
+function sourcedCommands([program, argument]: Words, shell: Shell): ShellCommand[] {
+  if (!program || !argument || !/^(source|[.])$/.test(program.text)) return [];
+  shell.sourcedFiles += 1;
+  const path = shell.sourcedFiles > MAX_SOURCED_FILES ? undefined : valueOf(argument.text, shell.variables);
+  const text = (path && shell.readSourced(path)) ?? '';
+  return Array.from(splitCommands(text), (command) => ({
+    ...command,
+    words: command.words.map((word) => ({ ...word, line: program.line })),
+  }));
 }
 
 /** Opens and closes `blocks`, and returns the words after the keywords. */
