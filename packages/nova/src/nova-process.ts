@@ -7,7 +7,7 @@ export interface NovaProcess {
   readonly directory: string;
   /** Its command line. */
   readonly words: readonly string[];
-  /** Whether it is root with CAP_DAC_OVERRIDE. Another user with that capability is not recognised. */
+  /** Whether it has CAP_DAC_OVERRIDE for the files of other users, as root usually has. */
   readonly ignoresModes: boolean;
 }
 
@@ -39,5 +39,6 @@ export async function describeNovaProcess(pid: string, root = '/'): Promise<Nova
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`);
   // In a user namespace, any user has all capabilities, but only for her own files.
   const isRoot = /^Uid:\s*\d+\s+0\s/m.test(status);
-  return { directory, words, ignoresModes: isRoot && (capabilities & CAP_DAC_OVERRIDE) !== 0n };
+  const mapsAllUsers = /^\s*0\s+0\s+4294967295$/m.test(await read('uid_map'));
+  return { directory, words, ignoresModes: (isRoot || mapsAllUsers) && (capabilities & CAP_DAC_OVERRIDE) !== 0n };
 }

@@ -7,6 +7,8 @@ import { findNovaProcesses } from '../src/nova-process.ts';
 import { parseNovaSettings, readFilesOfProcess } from '../src/nova-settings.ts';
 import { findHashProblems, findProcessProblems } from '../src/placer/nova-config.ts';
 
+const ALL_USERS = '         0          0 4294967295';
+
 let root: string;
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), 'quarry-nova-process-'));
@@ -33,13 +35,15 @@ test.for([
 });
 
 test.for([
-  [0, '000001ffffffffff', 1],
-  [0, '00000000a80425fb', 1],
-  [0, '0000000000000000', 0],
-  [42436, '0000000000000000', 0],
-  [1000, '000001ffffffffff', 0],
-] as const)('user %i with the capabilities %s has %i problems', async ([uid, capabilities, count]) => {
+  [0, '000001ffffffffff', ALL_USERS, 1],
+  [0, '00000000a80425fb', ALL_USERS, 1],
+  [0, '0000000000000000', ALL_USERS, 0],
+  [42436, '0000000000000000', ALL_USERS, 0],
+  [42436, '0000000000000002', ALL_USERS, 1],
+  [1000, '000001ffffffffff', '0 1000 1', 0],
+] as const)('user %i with the capabilities %s for %j has %i problems', async ([uid, capabilities, users, count]) => {
   await start('nova-compute');
+  await write('7/uid_map', `${users}\n`);
   await write('7/status', `Name:\tnova-compute\nUid:\t${uid}\t${uid}\t${uid}\t${uid}\nCapEff:\t${capabilities}\n`);
   expect(findProcessProblems(await findNovaProcesses(root))).toHaveLength(count);
 });

@@ -138,7 +138,8 @@ export async function findHashProblems(root = '/'): Promise<readonly HostProblem
 /** The modes of its files stop Nova from taking an empty download, and from writing into a file of the store. */
 export function findProcessProblems(processes: readonly (NovaProcess | undefined)[]): readonly HostProblem[] {
   if (!processes.some((process) => process?.ignoresModes)) return [];
-  return [{ message: 'nova-compute runs as root, which ignores file modes', advice: 'Run it as the user "nova".' }];
+  const message = 'nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes';
+  return [{ message, advice: 'Run it as the user "nova", without capabilities.' }];
 }
 
 /** Why base files cannot be links on this host. */
