@@ -10,6 +10,7 @@ import { errorCode } from '@quarry/runtime';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { FILE_MODE, ignoreMissing } from './instance-files.ts';
 import { PlacerError, refused } from './placer.ts';
+import { waitWhile } from './wait-while.ts';
 
 const TEXT = 'Quarry prepares this image.\n';
 const WRITE_ONLY = 0o200;
@@ -46,12 +47,13 @@ export async function lockDownload(part: string, clock: Clock): Promise<Download
       await file.chmod(WRITE_ONLY);
     },
     async opened({ signal }, check) {
-      const endMs = clock.now() + OPEN_MS;
-      while ((await file.stat()).size !== 0) {
-        if (clock.now() > endMs) throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has not opened ${part}`);
+      const isUnopened = async (): Promise<boolean> => {
+        if ((await file.stat()).size === 0) return false;
         await check?.();
-        await clock.sleep(POLL_MS, { signal });
-      }
+        return true;
+      };
+      if (!(await waitWhile(clock, isUnopened, { minPauseMs: POLL_MS, timeoutMs: OPEN_MS, signal })))
+        throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has not opened ${part}`);
       if ((await file.stat()).nlink === 0) throw new PlacerError('PLACER_NO_DOWNLOAD', `Nova has deleted ${part}`);
     },
     [Symbol.asyncDispose]: () => file.close(),

@@ -16,6 +16,7 @@ import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
 import type { BaseFiles } from './instance-files.ts';
 import type { NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
+import { waitWhile } from './wait-while.ts';
 
 /** `inode`: of the file or link. A power cut may leave an empty mark. */
 const markSchema = v.partial(v.object({ request: v.string(), holder: v.string(), inode: v.string() }));
@@ -64,7 +65,8 @@ export function createPlacedBases(
     });
 
   const follow = async (files: BaseFiles): Promise<void> => {
-    while ((await settle(files)) !== undefined) await clock.sleep(CHECK_MS, closing);
+    const isPending = async (): Promise<boolean> => (await settle(files)) !== undefined;
+    await waitWhile(clock, isPending, { minPauseMs: CHECK_MS, signal: closing.signal });
   };
 
   return {

@@ -17,6 +17,7 @@ import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaConfig } from './nova-config.ts';
+import { waitWhile } from './wait-while.ts';
 
 const markSchema = v.object({
   snapshot: v.string(),
@@ -33,9 +34,8 @@ interface WatchDeps extends Abortable {
   readonly logger: Logger;
 }
 
-const CHECK_MS = 200;
-/** Maximum time to wait for each step of Nova. A killed Nova never finishes or deletes its download. */
-const WATCH_MS = 15 * 60_000;
+/** How to wait for each step of Nova. A killed Nova never finishes or deletes its download. */
+const STEP = { minPauseMs: 200, timeoutMs: 15 * 60_000 };
 const MAX_FLATTEN_ATTEMPTS = 4;
 /** In a qcow2 file of the placer, the extensions and the name of the backing file lie between these offsets. */
 const EXTENSIONS = { from: 104, to: 4096 };
@@ -83,9 +83,7 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
   const { disk, unusedMark, placedMark } = instanceFilesOf(nova, instance);
   const image = (await findUntouched(nova, instance))?.snapshot;
   if (image !== undefined) {
-    const endMs = clock.now() + WATCH_MS;
-    while ((await stageOf(nova, image)) === 'downloading' && clock.now() < endMs)
-      await clock.sleep(CHECK_MS, { signal });
+    await waitWhile(clock, async () => (await stageOf(nova, image)) === 'downloading', { ...STEP, signal });
     // Nova may begin another attempt at any time, so its download is examined again right before the deletion.
     const hasFailed = async (): Promise<boolean> => (await stageOf(nova, image)) === 'failed';
     if ((await hasFailed()) && (await findUntouched(nova, instance)) && (await hasFailed())) {
@@ -102,9 +100,7 @@ async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
     if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error('qemu-img does not remove its backing file');
-    const endMs = clock.now() + WATCH_MS;
-    while ((await isPending()) && clock.now() < endMs) await clock.sleep(CHECK_MS, { signal });
-    if (!(await isPending())) break;
+    if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
     logger.warn('Nova has not rebased a prepared disk, so the placer removes its backing file', { instance });
     const flattening = promisify(execFile)('qemu-img', ['rebase', '-f', 'qcow2', '-b', '', disk], { signal });
     await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
