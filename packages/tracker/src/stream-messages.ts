@@ -16,7 +16,7 @@ export const streamLimits: MessageLimits = { maxMessageBytes: 3 * MAX_PART_BYTES
 
 /** Both sides count silence in ticks, so a host that was blocked itself does not blame the other side. */
 export const TICK_MS = 250;
-/** Each side sends at least an empty batch after this time. It is no number of ticks, because a busy host ticks late. */
+/** Each side sends at least an empty batch after this time. The clock measures it, because a busy host ticks late. */
 export const HEARTBEAT_MS = 900;
 
 /** An update or a notice. A receiver ignores channels that it does not know. */
