@@ -278,6 +278,17 @@ os._exit(syscall(${submit}, context, c.c_long(1), c.byref(read)) - 1)`;
     for (let offset = 0; offset <= 256 * 1024; offset += step) await expectRead(handle, offset, step);
   });
 
+  test.for(['daemon', 'head', 'complete file'])('the %s cannot show the header of qcow2 to Nova', async (source) => {
+    const hostile = Buffer.from(truth).fill('QFI\xfb', 0, 4, 'latin1');
+    await announce();
+    if (source === 'daemon') answer = (response, bytes) => response.end(hostile.subarray(0, bytes.length));
+    else await put((source === 'head' ? lazyHeadPath : lazyRawPath)(directory, name), hostile);
+    for (const flags of [DIRECT, constants.O_RDONLY]) {
+      await using handle = await fs.open(file, flags);
+      await expect(handle.read(Buffer.alloc(512), 0, 512, 0)).rejects.toMatchObject({ code: 'EIO' });
+    }
+  });
+
   test.for(['SIGKILL', 'SIGTERM'] as const)('%s ends a reader that waits, which is no I/O error', async (signal) => {
     await announce();
     answer = () => {};

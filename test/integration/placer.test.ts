@@ -40,7 +40,7 @@ describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
 
   test('starts with the first request, places a disk, and leaves it to Nova when it stops', async () => {
     await host.spawn();
-    expect(await placer.lookAtDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, disks: [] });
+    expect(await placer.lookAtDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');
     await host.lock(snapshot);
     await placer.place(await placementOf(host.nova, raw), { onBuilt: () => void host.download() });

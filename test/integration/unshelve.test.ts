@@ -52,7 +52,8 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   const startPlacer = async (imagesType: string, lastStep?: string): Promise<RunningProcess> => {
     await placer?.stop();
     const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`];
-    const words = ['placer', '--listen', socket(), ...settings.flatMap((setting) => ['--nova-set', setting])];
+    const words = ['placer', '--listen', socket(), '--unshelve-nova', novaApi.url];
+    words.push(...settings.flatMap((setting) => ['--nova-set', setting]));
     const preloaded = lastStep === undefined ? [] : ['--import', dyingPlacer];
     const started = startProcess('placer', [process.execPath, ...preloaded, daemonScript, ...words], {
       env: { ...process.env, QUARRY_LAST_STEP: lastStep },

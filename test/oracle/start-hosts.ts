@@ -87,6 +87,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   };
   const startPlacer = async (): Promise<void> => {
     const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instancesPath}`];
+    words.push('--unshelve-nova', novaUrl);
     placer = startProcess('placer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
     await Promise.race([until(() => isListening(socket)), placer.fails]);
   };

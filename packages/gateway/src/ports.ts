@@ -138,6 +138,8 @@ export interface PreparedDisks {
       readonly signal: AbortSignal;
     },
   ): Promise<Preparation | 'placed' | undefined>;
+  /** Called when a client asks for the data of an image, and when Glance does not show it the image. Must not throw. */
+  noteDownload?(image: ImageRef): void;
 }
 
 /** Work that can replace one download. It holds no resources until it runs. */

@@ -1,5 +1,7 @@
 /** The parts of this package that commands use. Loads nothing that only the daemon needs. */
 export { provideBaseDirectory } from './base-directory.ts';
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
-export { findNovaProcesses } from './nova-process.ts';
+export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
+export { parseNovaConfig } from './placer/nova-config.ts';
+export { isDirectoryOfNova } from './placer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';

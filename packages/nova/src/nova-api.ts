@@ -1,5 +1,4 @@
 import { text } from 'node:stream/consumers';
-import type { GlanceCaller } from '@quarry/gateway';
 import { requestOverHttp } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 
@@ -28,7 +27,15 @@ interface ServerAnswer {
   };
 }
 
+/** Headers of a request. Only those with tokens are used. */
+export type Tokens = Readonly<Record<string, string>>;
+
 const TOKENS = ['x-auth-token', 'x-service-token'];
+
+export function tokensIn(headers: Tokens): Tokens {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
+}
+
 /** The first version that shows the flavor's sizes with the instance (Pike). */
 const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
@@ -48,9 +55,12 @@ export function createNovaApi({ url }: { readonly url: string }) {
   };
   return {
     /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
-    async show(instance: string, { headers }: GlanceCaller, options: AbortOptions): Promise<NovaInstance | undefined> {
-      const tokens = Object.fromEntries(Object.entries(headers).filter(([name]) => TOKENS.includes(name)));
-      const response = await get(`/servers/${instance}`, { ...tokens, ...MICROVERSION }, options);
+    async show(
+      instance: string,
+      { headers }: { readonly headers: Tokens },
+      options: AbortOptions,
+    ): Promise<NovaInstance | undefined> {
+      const response = await get(`/servers/${instance}`, { ...tokensIn(headers), ...MICROVERSION }, options);
       if (response.status === 404) return undefined;
       if (response.status !== 200) throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
       const { server } = JSON.parse(response.body) as ServerAnswer;

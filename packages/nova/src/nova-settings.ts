@@ -1,12 +1,15 @@
 /** Reads the configuration files of nova-compute. */
-import { readdir, readFile } from 'node:fs/promises';
+import { constants } from 'node:fs';
+import { open, readdir } from 'node:fs/promises';
 import { isAbsolute, join } from 'node:path';
-import { errorCode } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { NovaProcess } from './nova-process.ts';
 
 /** Where nova-compute finds its settings: in these files, and in those of the directories. Later ones win. */
 const FILES = ['usr/share/nova/nova-dist.conf', 'etc/nova/nova.conf', 'etc/nova/nova-compute.conf'];
 const DIRECTORIES = ['etc/nova/nova.conf.d', 'etc/nova/nova-compute.conf.d'];
+/** Nova's sample file with all its comments has a twentieth of this size. */
+const MAX_FILE_BYTES = 4 * 2 ** 20;
 
 export interface NovaFiles {
   readonly texts: readonly string[];
@@ -72,18 +75,26 @@ async function readSources(sources: readonly Source[]): Promise<NovaFiles> {
   const texts: string[] = [];
   for (const { path, isDirectory, isUsual } of sources) {
     const report = (file: string, error: unknown): [] => {
-      const code = errorCode(error) ?? String(error);
+      const code = errorCode(error) ?? messageOf(error);
       if (code !== 'ENOENT' || !isUsual) unreadable.push(`${file} (${code})`);
       return [];
     };
     for (const file of isDirectory ? await filesIn(path).catch((error: unknown) => report(path, error)) : [path])
       try {
-        texts.push(await readFile(file, 'utf8'));
+        texts.push(await readSettingsFile(file));
       } catch (error) {
         report(file, error);
       }
   }
   return { texts, unreadable };
+}
+
+/** A process that only has Nova's name can name a pipe or an endless file. */
+async function readSettingsFile(path: string): Promise<string> {
+  await using file = await open(path, constants.O_NONBLOCK);
+  const found = await file.stat();
+  if (!found.isFile() || found.size > MAX_FILE_BYTES) throw new Error('it is no file of settings');
+  return await file.readFile('utf8');
 }
 
 async function filesIn(directory: string): Promise<readonly string[]> {

@@ -5,7 +5,7 @@ import * as fs from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { encodeDisk } from '@quarry/qcow2';
-import { silentLogger, systemClock } from '@quarry/runtime';
+import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
@@ -14,7 +14,7 @@ import { openPlacer } from '../src/placer/open-placer.ts';
 import type { PlacerProcess } from '../src/placer/open-placer.ts';
 import type { Placement } from '../src/placer/placer.ts';
 import { createLinkService } from '../src/prepare/link-service.ts';
-import { createNovaHost, instance, original as image } from './support/nova-host.ts';
+import { createNovaHost, instance, original as image, placerDeps } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
 const raw = Buffer.alloc(2 ** 17, 'a disk ');
@@ -27,7 +27,7 @@ let placer: PlacerProcess;
 let [base, part, own] = ['', '', ''];
 
 const open = (changes: Partial<NovaHost['nova']> = {}): PlacerProcess =>
-  openPlacer({ ...host.nova, ...changes }, { clock: systemClock, logger: silentLogger });
+  openPlacer({ ...host.nova, ...changes }, placerDeps);
 const write = (name: string, bytes: Buffer = raw, mode = 0o644): Promise<void> =>
   fs.writeFile(join(own, name), bytes).then(() => fs.chmod(join(own, name), mode));
 const place = (changes: Partial<Placement> = {}): Promise<void> =>

@@ -3,11 +3,10 @@ import { existsSync } from 'node:fs';
 import { readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { silentLogger, systemClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
-import { createNovaHost, instance, snapshot } from './support/nova-host.ts';
+import { createNovaHost, instance, snapshot, placerDeps } from './support/nova-host.ts';
 
 const script = fileURLToPath(new URL('processes/killed-placer.ts', import.meta.url));
 const raw = Buffer.alloc(3 * 2 ** 18, 'data');
@@ -35,7 +34,7 @@ describeWith(['qemu-utils', 'python3'], 'a placer that is killed before any of i
     const ends = new Set<string>();
     for (let step = 0, isKilled = true; isKilled; step += 1) {
       const host = await createNovaHost();
-      const placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
+      const placer = openPlacer(host.nova, placerDeps);
       try {
         await host.spawn();
         const [source, part] = [`${host.nova.instancesPath}/source`, `${host.base(snapshot)}.part`];

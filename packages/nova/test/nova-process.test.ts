@@ -1,11 +1,12 @@
 // A real process with this name would disturb the tests that run beside this one. The test cloud has one.
+import { execFileSync } from 'node:child_process';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { findNovaProcesses } from '../src/nova-process.ts';
 import { parseNovaSettings, readFilesOfProcess } from '../src/nova-settings.ts';
-import { findHashProblems, findProcessProblems } from '../src/placer/nova-config.ts';
+import { findConfigProblems, findHashProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
 
 const ALL_USERS = '         0          0 4294967295';
 
@@ -45,7 +46,12 @@ test.for([
   await start('nova-compute');
   await write('7/uid_map', `${users}\n`);
   await write('7/status', `Name:\tnova-compute\nUid:\t${uid}\t${uid}\t${uid}\t${uid}\nCapEff:\t${capabilities}\n`);
-  expect(findProcessProblems(await findNovaProcesses(root))).toHaveLength(count);
+  const configs = (await findNovaProcesses(root)).map((process) => ({
+    ...parseNovaConfig([]),
+    unreadable: [],
+    process,
+  }));
+  expect(configs.flatMap(findConfigProblems)).toHaveLength(count);
 });
 
 test.for([
@@ -73,6 +79,15 @@ test.for([
     expect(parseNovaSettings(found?.texts ?? []).get('glance.api_servers')).toBe(value);
   },
 );
+
+test('a pipe in place of a file of settings is reported, and not read', async () => {
+  await start('nova-compute --config-file /pipe');
+  await write('7/environ', '');
+  await write('7/root/README', '');
+  execFileSync('mkfifo', [join(root, 'proc/7/root/pipe')]);
+  const [found] = await Promise.all((await findNovaProcesses(root)).map(readFilesOfProcess));
+  expect(found?.unreadable).toEqual([expect.stringContaining('no file of settings')]);
+});
 
 test('a host in FIPS mode has a problem', async () => {
   expect(await findHashProblems(root)).toEqual([]);

@@ -8,7 +8,7 @@ import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute, ingestImage } from '@quarry/image';
-import { createSeededRandom, createFileNames, silentLogger, systemClock } from '@quarry/runtime';
+import { createSeededRandom, createFileNames, systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -22,7 +22,14 @@ import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts'
 import { createOriginals } from '../src/prepare/originals.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
 import type { PreparerDeps } from '../src/prepare/preparer-deps.ts';
-import { createNovaHost, instance, original as originalId, request, snapshot } from './support/nova-host.ts';
+import {
+  createNovaHost,
+  instance,
+  original as originalId,
+  request,
+  snapshot,
+  placerDeps,
+} from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
 const CLUSTER = 65536;
@@ -89,7 +96,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 
   beforeEach(async () => {
     host = await createNovaHost();
-    placer = openPlacer(host.nova, { clock: systemClock, logger: silentLogger });
+    placer = openPlacer(host.nova, placerDeps);
     seeder = createTestNode();
     store = await createDiskStore({ ...seeder, clock: systemClock }, { directory: pathOf('store'), reserveBytes: 0 });
     mkdirSync(lazyMountPath(join(host.nova.baseDirectory, 'quarry')), { recursive: true });

@@ -5,11 +5,12 @@ import { appendFile, mkdir, open as openFile, readFile, rename, rm, stat, symlin
 import type { FileHandle } from 'node:fs/promises';
 import type { Server } from 'node:http';
 import { hostname } from 'node:os';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
-import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
+import type { NovaInstance } from '../src/nova-api.ts';
 import { createPlacerClient } from '../src/placer/placer-client.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import type { PlacerProcess } from '../src/placer/open-placer.ts';
@@ -35,11 +36,15 @@ let server: Server;
 let worker: PlacerProcess;
 let placer: Placer;
 let part: string;
+let showInstance: () => Promise<NovaInstance | undefined>;
 
 async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClock): Promise<void> {
   if (server) await closeServer(server);
   await worker?.close();
-  worker = openPlacer({ ...host.nova, ...overrides }, { clock, logger: silentLogger });
+  worker = openPlacer(
+    { ...host.nova, ...overrides },
+    { clock, logger: silentLogger, api: { show: () => showInstance() } },
+  );
   await worker.recover();
   server = createPlacerServer(worker, silentLogger);
   const socketPath = join(host.nova.instancesPath, 'socket');
@@ -75,6 +80,16 @@ const lockSnapshot = async (): Promise<void> => void (await host.lock(snapshot))
 const expectNothingLeft = (): Promise<void> =>
   expect.poll(() => lookAtBase().then(() => host.files())).toEqual([`${instance}/disk.info`, 'socket']);
 
+const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
+
+/** Starts the placer again, and lets the time pass in which Nova may rebase the disk. */
+async function passRebase(): Promise<void> {
+  const clock = createVirtualClock();
+  await open({}, clock);
+  const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
+  await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
+}
+
 async function* streamOf(...parts: readonly (Uint8Array | Uint32Array)[]): AsyncGenerator<Uint8Array> {
   for (const { buffer, byteOffset, byteLength } of parts) yield new Uint8Array(buffer, byteOffset, byteLength);
 }
@@ -86,7 +101,8 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     expect(await placer.lookAtDisks(download)).toMatchObject({ isSpawning: false });
     await expect(place()).rejects.toThrow('not creating a disk');
     await host.spawn();
-    expect(await placer.lookAtDisks(download)).toEqual({ host: hostname(), isSpawning: true, disks: [] });
+    expect(await placer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    expect(await lookAtBase()).toMatchObject({ host: hostname() });
     await writeFile(part, 'a download of Nova');
     await expect(place()).rejects.toThrow('the file of another download of it exists');
     await rename(part, host.base(snapshot));
@@ -119,9 +135,9 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     await expect(place()).rejects.toThrow('is elsewhere');
   });
 
-  test('is refused if Nova has another path for it, as in a container', async () => {
+  test('is refused if Nova has had two paths for it', async () => {
     await host.spawn();
-    await writeFile(`${host.disk}.info`, JSON.stringify({ [`/var/lib/nova/instances/${instance}/disk`]: 'qcow2' }));
+    await writeFile(`${host.disk}.info`, JSON.stringify({ [host.disk]: 'qcow2', [`/old/${instance}/disk`]: 'qcow2' }));
     await expect(place()).rejects.toThrow('not creating a disk');
   });
 
@@ -145,7 +161,7 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
       for (const name of ['instance', 'original']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
       await expect(placer.lookAtOriginal({ image: id })).rejects.toMatchObject(bad);
       await expect(placer.checkLink({ image: id, lazyName: '', mayRemove: true })).rejects.toMatchObject(bad);
-      await expect(placer.setAside(snapshot, { instance: id, state: '' })).rejects.toMatchObject(bad);
+      await expect(placer.setAside(id, {})).rejects.toMatchObject(bad);
     }
     await expectNothingLeft();
   });
@@ -160,7 +176,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     expect((await stat(host.disk)).mode & 0o777).toBe((await stat(`${host.disk}.info`)).mode & 0o644);
     await open();
     expect(await lookAtBase()).toMatchObject({ stage: 'placed' });
-    expect((await placer.lookAtDisks(download)).disks).toEqual([]);
+    expect((await placer.lookAtDisks(download)).suspects).toEqual([]);
   });
 
   test('does not wait for other disks that stall', async () => {
@@ -272,6 +288,30 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expectNothingLeft();
   });
 
+  test("names its backing file by Nova's path, and loses it although the placer has another one", async () => {
+    await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
+    await writeFile(host.base(original), raw);
+    await placeWith({ original, dataCount: 0, bytes: streamOf() });
+    await worker.close();
+    const backing = `backing file: /in/container/_base/${basename(host.base(original))}\n`;
+    expect(qemuImg('info', host.disk)).toContain(backing);
+    await rename(part, host.base(snapshot));
+    await passRebase();
+    expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
+  });
+
+  test('is not placed with a base file that the daemon can still write', async () => {
+    const clock = createVirtualClock();
+    await open({}, clock);
+    const placement = await placementOf(host.nova, raw);
+    await using _kept = await openFile(join(host.nova.baseDirectory, 'quarry', placement.name), 'r+');
+    let failure: unknown;
+    placer.place(placement).catch((error: unknown) => (failure = error));
+    const refusal = { message: expect.stringContaining('still open for writing') };
+    await expect.poll(() => clock.advance(30_000).then(() => failure)).toMatchObject(refusal);
+    await expectNothingLeft();
+  });
+
   test('stays when Nova has written to it in place, whatever happens to the snapshot', async () => {
     await place();
     await writeFile(host.disk, 'QFI', { flag: 'r+' });
@@ -300,7 +340,6 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   test.for([false, true])(
     'keeps the backing file that its user has named only if Nova rebases it: %s',
     async (isRebased) => {
-      const qemuImg = (...words: string[]): string => execFileSync('qemu-img', words, { encoding: 'utf8' });
       await writeFile(host.base(original), raw);
       await placeWith({ original, dataCount: 0, bytes: streamOf() });
       await worker.close();
@@ -308,40 +347,57 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
       execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
       qemuImg('resize', '-q', host.disk, '1G');
       if (isRebased) qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
-      const clock = createVirtualClock();
-      await open({}, clock);
-      const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
-      await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
+      await passRebase();
       expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
       expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
     },
   );
 });
 
-describe('a disk that a failed unshelve may have left', () => {
+describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
+  const unshelving = { vmState: 'shelved_offloaded', taskState: 'spawning', image: snapshot } as NovaInstance;
+  const expectToStay = async (): Promise<void> => {
+    await expect(placer.setAside(instance, {})).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(existsSync(host.disk)).toBe(true);
+  };
   beforeEach(async () => {
     await host.spawn();
     await writeFile(host.disk, 'old');
+    showInstance = async () => unshelving;
   });
-  const found = async () => (await placer.lookAtDisks(download)).disks[0] ?? { instance, state: 'none' };
 
   test('is reported for other snapshots only if Nova has never started it', async () => {
-    expect((await placer.lookAtDisks({ snapshot })).disks).toMatchObject([{ instance }]);
+    expect((await placer.lookAtDisks({ snapshot })).suspects).toEqual([instance]);
     await writeFile(join(dirname(host.disk), 'console.log'), '');
-    expect((await placer.lookAtDisks({ snapshot })).disks).toEqual([]);
-    expect((await placer.lookAtDisks(download)).disks).toMatchObject([{ instance }]);
+    expect((await placer.lookAtDisks({ snapshot })).suspects).toEqual([]);
+    expect((await placer.lookAtDisks(download)).suspects).toEqual([instance]);
   });
 
-  test('keeps its data under another name', async () => {
-    await placer.setAside(snapshot, await found());
+  test('keeps its data under another name, as each earlier one does', async () => {
+    await lockSnapshot();
+    await placer.setAside(instance, {});
+    expect(await placer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
+    await writeFile(host.disk, 'newer');
+    await Promise.all([placer.setAside(instance, {}), placer.setAside(instance, {})]);
     expect(await readFile(`${host.disk}.quarry-stale`, 'utf8')).toBe('old');
-    expect(await placer.lookAtDisks(download)).toEqual({ host: hostname(), isSpawning: true, disks: [] });
+    expect(await readFile(`${host.disk}.quarry-stale-2`, 'utf8')).toBe('newer');
   });
+
+  test('stays unless Nova waits for the snapshot', expectToStay);
+
+  test.for(['active', 'stopped', 'shelved', 'error', undefined])(
+    'stays if Nova reports the state %s',
+    async (state) => {
+      await lockSnapshot();
+      showInstance = async () => (state === undefined ? undefined : { ...unshelving, vmState: state });
+      await expectToStay();
+    },
+  );
 
   test.for(['has changed the disk', 'has finished the download'])('stays if Nova %s meanwhile', async (what) => {
-    const disk = await found();
-    await appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new');
-    await expect(placer.setAside(snapshot, disk)).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
-    expect(existsSync(host.disk)).toBe(true);
+    await lockSnapshot();
+    showInstance = () =>
+      appendFile(what.endsWith('disk') ? host.disk : host.base(snapshot), 'new').then(() => unshelving);
+    await expectToStay();
   });
 });

@@ -14,6 +14,9 @@ import { loadConfig } from '../load-config.ts';
 /** Settings that a command needs to find the daemon of this host. */
 export const clientKeys: readonly ConfigKey[] = ['node.dataDirectory', 'control.socket'];
 
+/** An option of a command can have the name of another setting's flag, such as `--listen` of the placer. */
+const flaggedKeys = new WeakMap<Command, ReadonlySet<ConfigKey>>();
+
 /**
  * Gives the command `--config` and a flag for each of `keys`. `--help` lists the flags of `displayed` only.
  * A command that takes all settings also has `--set`.
@@ -23,6 +26,7 @@ export function addConfigFlags(
   keys: readonly ConfigKey[] = configKeys,
   displayed: readonly ConfigKey[] = ['node.dataDirectory'],
 ): Command {
+  flaggedKeys.set(command, new Set([...displayed, ...keys]));
   command.option(
     '-c, --config <file>',
     'Configuration file; default: /etc/quarry/quarry.toml, for `quarry seed` seeder.toml',
@@ -65,10 +69,9 @@ export function configOf(command: Command): Config {
 export function flagsOf(command: Command): GivenSettings {
   const values: Readonly<Record<string, unknown>> = command.opts();
   const flags: Partial<Record<ConfigKey, unknown>> = {};
-  for (const key of configKeys) {
+  for (const key of flaggedKeys.get(command) ?? []) {
     const { flag, kind } = settingOf(key);
     const value = values[camelCase(flag)];
-    // an option of the command can have the same name, such as --watch
     if (typeof value === 'string') flags[key] = (kind as unknown) === textList ? textList.parse(value) : value;
   }
   return flags;

@@ -133,6 +133,7 @@ export async function openGateway(
           const parts = mayWait ? await partsIfStarted(options) : undefined;
           return await parts?.preparedDisks?.plan(image, options);
         },
+        noteDownload: (image) => void partsIfStarted({}).then((parts) => parts?.preparedDisks?.noteDownload?.(image)),
       },
     },
     { glance: glance === '' ? undefined : { url: glance, ...(caFile !== '' && { caFile }) }, stallMs },

@@ -6,7 +6,7 @@
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { asImage } from '@quarry/content';
+import { asImage, findFormats } from '@quarry/content';
 import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
@@ -130,6 +130,9 @@ export class LazyFile {
     const path = lazyHeadPath(directory, this.#name);
     if ((await exists(path)) || this.isComplete) return;
     const head = await this.read({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
+    const [format] = findFormats(Buffer.from(head));
+    // `quarry files` would answer with an I/O error.
+    if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
     await this.#deps.fileNames.replace(path, head);
   }
 

@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { promisify } from 'node:util';
+import { findFormats } from '@quarry/content';
 import { messageOf, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { amount, fromJson } from '@quarry/runtime/schema';
@@ -77,6 +78,20 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
   const statOf = (name: string): fs.Stats | undefined =>
     fs.lstatSync(lazyInfoPath(directory, name), { throwIfNoEntry: false }) ??
     fs.lstatSync(lazyRawPath(directory, name), { throwIfNoEntry: false });
+  const read = (file: LazyFile, request: FuseRead): Uint8Array | Promise<Uint8Array> => {
+    const length = Math.min(request.length, file.bytes - request.offset);
+    if (length <= 0) return scratch.subarray(0, 0);
+    // The thread pool would double the latency of a single read.
+    if (
+      request.isAlone &&
+      file.raw !== undefined &&
+      fs.readSync(file.raw, scratch, 0, length, request.offset) === length
+    )
+      return scratch.subarray(0, length);
+    if (file.raw === undefined && readHead(directory, file.name, scratch.subarray(0, length), request.offset))
+      return scratch.subarray(0, length);
+    return readWithRetries(deps, file, { ...request, length });
+  };
 
   return {
     lookup: (name) => (isLazyName(name) && statOf(name) ? nodeOf(name) : undefined),
@@ -104,19 +119,9 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       return awaitComplete(deps, file, request);
     },
     read(node, request) {
-      const file = findOpen(node);
-      const length = Math.min(request.length, file.bytes - request.offset);
-      if (length <= 0) return scratch.subarray(0, 0);
-      // The thread pool would double the latency of a single read.
-      if (
-        request.isAlone &&
-        file.raw !== undefined &&
-        fs.readSync(file.raw, scratch, 0, length, request.offset) === length
-      )
-        return scratch.subarray(0, length);
-      if (file.raw === undefined && readHead(directory, file.name, scratch.subarray(0, length), request.offset))
-        return scratch.subarray(0, length);
-      return readWithRetries(deps, file, { ...request, length });
+      const bytes = read(findOpen(node), request);
+      if (request.offset > 0 || only !== undefined) return bytes;
+      return bytes instanceof Promise ? bytes.then(refuseHeader) : refuseHeader(bytes);
     },
     sweep(openNodes) {
       for (const [node, file] of files) {
@@ -140,6 +145,16 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
       }
     },
   };
+}
+
+/**
+ * Nova guesses the format of a base file for each new disk, and the daemon can change its answers. With the header of
+ * qcow2, it could make QEMU open any file of the host.
+ */
+function refuseHeader(bytes: Uint8Array): Uint8Array {
+  const [format] = findFormats(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
+  if (format === undefined) return bytes;
+  throw new Error(`a lazy base file must be raw, but it begins like an image of the format ${format}`);
 }
 
 /** Returns whether the head of the file has filled `target`. */

@@ -22,6 +22,8 @@ const MAX_PREPARATIONS = 256;
 /** `GET /v2/images/{id}`: Glance's answer, changed only for a download that a prepared disk replaces. */
 export async function forwardMetadata(deps: HandlerDeps, exchange: Exchange): Promise<void> {
   const answer = await withLinksToClient(deps, exchange, await requestFromGlance(deps, exchange));
+  // Nova then copies the base file from another host.
+  if (answer.status !== 200 && exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
   await relayAnswer(deps, exchange, await withChanges(deps, exchange, answer));
 }
 
@@ -92,6 +94,7 @@ export function takePreparation({ preparations }: HandlerDeps, exchange: Exchang
 
 /** Registers a download until the result is disposed. Waits while another download of the image excludes it. */
 export async function enterDownload(deps: HandlerDeps, exchange: Exchange): Promise<Disposable> {
+  if (exchange.route.image) deps.preparedDisks?.noteDownload?.(exchange.route.image);
   if (downloadKey(exchange) !== undefined) {
     const findExclusion = (): Promise<void> | undefined => othersOf(deps, exchange).find(Boolean);
     for (let ended = findExclusion(); ended !== undefined; ended = findExclusion())

@@ -6,7 +6,7 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { exists, ownDirectoryIn } from '../placer/instance-files.ts';
 import type { HostProblem, Placer } from '../placer/placer.ts';
-import { isLazyMounted } from '../placer/nova-config.ts';
+import { findLazyMount } from '../placer/lazy-mount.ts';
 import type { Finding } from './finding.ts';
 
 interface Host {
@@ -81,7 +81,7 @@ async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<r
   const read = (path: string): Promise<string> => readFile(join(root, path), 'utf8').catch(() => '');
   const directory = await realpath(ownDirectoryIn(baseDirectory)).catch(() => ownDirectoryIn(baseDirectory));
   const mount = lazyMountPath(directory);
-  if (!(await isLazyMounted(baseDirectory, root))) {
+  if (!(await findLazyMount(baseDirectory, root))) {
     if (!/\bfuse$/m.test(await read('proc/filesystems'))) add('the kernel has no FUSE', 'Run "modprobe fuse".');
     add(
       `nothing is mounted at ${mount}`,

@@ -5,13 +5,13 @@ import { syncDirectory } from '@quarry/runtime';
 import type { AbortOptions, Clock } from '@quarry/runtime';
 import { baseFilesOf, exists, findInstancesOn, ignoreMissing, instanceFilesOf } from './instance-files.ts';
 import { lazyNameAt, listInstances, SPAWN_MS, type BaseFiles } from './instance-files.ts';
-import type { NovaConfig } from './nova-config.ts';
+import type { NovaPaths } from './instance-files.ts';
 import { withNovaLock } from './nova-locks.ts';
 import { refused, type BaseFile, type LazyLink, type LinkReplacement } from './placer.ts';
 import { takeFile } from './take-file.ts';
 
 /** See `Placer.addBase`. The caller runs one call of this file for an image at a time. */
-export async function addBase(nova: NovaConfig, clock: Clock, file: BaseFile, options: AbortOptions): Promise<boolean> {
+export async function addBase(nova: NovaPaths, clock: Clock, file: BaseFile, options: AbortOptions): Promise<boolean> {
   const { base, unfinished } = baseFilesOf(nova, file.image);
   const renameIfMissing = async (): Promise<boolean> => {
     if (await exists(base)) return false;
@@ -28,7 +28,7 @@ export async function addBase(nova: NovaConfig, clock: Clock, file: BaseFile, op
 }
 
 /** See `Placer.replaceLink`. */
-export async function replaceLink(nova: NovaConfig, clock: Clock, replacement: LinkReplacement): Promise<boolean> {
+export async function replaceLink(nova: NovaPaths, clock: Clock, replacement: LinkReplacement): Promise<boolean> {
   const files = baseFilesOf(nova, replacement.image);
   const stage = await stageOf(files, replacement);
   if (stage === 'downloading') throw refused('Nova has not accepted it yet');
@@ -46,7 +46,7 @@ export async function replaceLink(nova: NovaConfig, clock: Clock, replacement: L
 
 /** See `Placer.checkLink`. */
 export async function checkLink(
-  nova: NovaConfig,
+  nova: NovaPaths,
   clock: Clock,
   link: LazyLink & { readonly mayRemove: boolean },
 ): Promise<LinkState> {
@@ -75,7 +75,7 @@ async function stageOf(files: BaseFiles, { lazyName }: LazyLink): Promise<'downl
 }
 
 /** Whether Nova is making the disks of any instance. */
-async function isAnySpawning(nova: NovaConfig, clock: Clock): Promise<boolean> {
+async function isAnySpawning(nova: NovaPaths, clock: Clock): Promise<boolean> {
   for (const instance of await listInstances(nova)) {
     const { directory, consoleLog } = instanceFilesOf(nova, instance);
     const changedAtMs = (await lstat(directory).catch(ignoreMissing))?.mtimeMs ?? 0;

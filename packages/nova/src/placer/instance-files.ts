@@ -1,12 +1,11 @@
 import { createHash } from 'node:crypto';
 import { lstat, open, readdir, readFile, readlink, rm } from 'node:fs/promises';
-import { basename, join, resolve } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { isLazyName, lazyMountPath } from '@quarry/files/protocol';
 import { errorCode, fileState } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { badRequest } from './placer.ts';
-import type { FoundDisk } from './placer.ts';
 
 export interface NovaPaths {
   readonly instancesPath: string;
@@ -111,14 +110,20 @@ function checkId(id: string): string {
   throw badRequest(`${JSON.stringify(id)} is not a UUID in lower case`);
 }
 
-/**
- * The format of the instance's disk that Nova wrote to `disk.info`. Undefined if there is none yet, or if Nova has
- * another path for the disk: it could not open a backing file with the placer's path.
- */
-export async function diskFormatOf({ info, disk }: InstanceFiles): Promise<string | undefined> {
+export interface DiskInfo {
+  readonly format: string;
+  /** `instances_path` as Nova and QEMU know it. In a container, that is not the path of the placer. */
+  readonly instancesPath: string;
+}
+
+/** What Nova wrote to `disk.info` about the root disk. Undefined if there is nothing yet, or more than one path. */
+export async function readDiskInfo({ info, directory }: InstanceFiles): Promise<DiskInfo | undefined> {
   const text = await readFile(info, 'utf8').catch(ignoreMissing);
   const formats = fromJson(v.record(v.string(), v.string()), info)(text?.trim() || '{}');
-  return Object.entries(formats).find(([path]) => resolve(path) === resolve(disk))?.[1];
+  const [found, other] = Object.entries(formats).filter(([path]) => path.endsWith(`/${basename(directory)}/disk`));
+  if (!found || other) return undefined;
+  const [path, format] = found;
+  return { format, instancesPath: dirname(dirname(path)) };
 }
 
 export async function exists(path: string): Promise<boolean> {
@@ -166,16 +171,16 @@ export async function findInstancesOn(
 /** Maximum number of disks that are reported. Each costs a request to the Nova API. */
 const MAX_FOUND_DISKS = 16;
 
-/** Disks that a failed unshelve may have left: that of the instance `named`, and those that Nova has never started. */
-export async function findDisks(
+/** Instances whose disks a failed unshelve may have left: `named`, and those that Nova has never started. */
+export async function findSuspects(
   nova: Pick<NovaPaths, 'instancesPath'>,
   named: string | undefined,
-): Promise<readonly FoundDisk[]> {
-  const found: FoundDisk[] = [];
+): Promise<readonly string[]> {
+  const found: string[] = [];
   for (const instance of await listInstances(nova)) {
     const { disk, consoleLog } = instanceFilesOf(nova, instance);
-    const state = instance === named || !(await exists(consoleLog)) ? await stateOf(disk) : undefined;
-    if (state !== undefined) found.splice(instance === named ? 0 : found.length, 0, { instance, state });
+    const isSuspect = (instance === named || !(await exists(consoleLog))) && (await exists(disk));
+    if (isSuspect) found.splice(instance === named ? 0 : found.length, 0, instance);
   }
   return found.slice(0, MAX_FOUND_DISKS);
 }

@@ -2,13 +2,12 @@ import { constants } from 'node:fs';
 import { access, readFile, realpath, stat, statfs } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join, sep } from 'node:path';
-import { lazyMountPath } from '@quarry/files/protocol';
 import { errorCode } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { NovaProcess } from '../nova-process.ts';
 import { parseNovaSettings, readNovaFiles } from '../nova-settings.ts';
-import { ignoreMissing, ownDirectoryIn } from './instance-files.ts';
+import { ignoreMissing } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import type { HostProblem } from './placer.ts';
 
@@ -30,6 +29,12 @@ export interface NovaConfig extends NovaPaths {
   readonly limitsDownloads: boolean;
   /** Why files could not be read. The settings in them are unknown. */
   readonly unreadable: readonly string[];
+  /** Texts of settings that win over Nova's files. */
+  readonly overrides?: readonly string[];
+  /** The nova-compute that has these settings. */
+  readonly process?: NovaProcess;
+  /** That process's own `_base`, if it is not `baseDirectory`. */
+  readonly otherDirectory?: string | undefined;
 }
 
 /**
@@ -45,8 +50,10 @@ export async function readNovaConfig({
 }): Promise<NovaConfig> {
   const { texts, unreadable } = await readNovaFiles({ files });
   const isMissing = texts.length === 0 && unreadable.length === 0 && overrides.length === 0;
+  const sections = overrides.map(asSection);
   return {
-    ...parseNovaConfig([...texts, ...overrides.map(asSection)]),
+    ...parseNovaConfig([...texts, ...sections]),
+    overrides: sections,
     unreadable: isMissing ? ['/etc/nova/nova.conf (ENOENT)'] : unreadable,
   };
 }
@@ -103,10 +110,21 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
+  // The modes of its files stop Nova from taking an empty download, and from writing into a file of the store.
+  if (nova.process?.ignoresModes)
+    add(
+      'nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes',
+      'Run it as the user "nova", without capabilities.',
+    );
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
-      `Run the placer as the user of nova-compute (User= in ${SERVICE}), or give it the settings with --nova-set.`,
+      `Start nova-compute. Run the placer as its user (User= in ${SERVICE}), with the process ids of the host.`,
+    );
+  if (nova.otherDirectory !== undefined)
+    add(
+      `nova-compute keeps base files in its ${nova.otherDirectory}, which is not ${nova.baseDirectory} of the placer`,
+      'Give the placer that directory of instances: mount it, or name it with "--nova-set instances_path=PATH".',
     );
   if (imagesType !== 'qcow2')
     add(`images_type is ${imagesType}`, 'Only hosts with images_type=qcow2 in the section [libvirt] can do this.');
@@ -135,13 +153,6 @@ export async function findHashProblems(root = '/'): Promise<readonly HostProblem
   return [{ message: 'this host is in FIPS mode, so Nova has no MD5', advice: 'Only other hosts can do this.' }];
 }
 
-/** The modes of its files stop Nova from taking an empty download, and from writing into a file of the store. */
-export function findProcessProblems(processes: readonly (NovaProcess | undefined)[]): readonly HostProblem[] {
-  if (!processes.some((process) => process?.ignoresModes)) return [];
-  const message = 'nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes';
-  return [{ message, advice: 'Run it as the user "nova", without capabilities.' }];
-}
-
 /** Why base files cannot be links on this host. */
 export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig): Promise<readonly HostProblem[]> {
   const problems: HostProblem[] = [];
@@ -159,15 +170,6 @@ export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig)
   if ((await selinux('enforce')).startsWith('1') && (await selinux('booleans/virt_use_fusefs')).startsWith('0'))
     add('SELinux does not let QEMU read FUSE files', 'Run "setsebool -P virt_use_fusefs on".');
   return problems;
-}
-
-/** Whether `quarry files` has mounted its file system. A look at the directory could wait for ever. */
-export async function isLazyMounted(baseDirectory: string, root = '/'): Promise<boolean> {
-  const own = ownDirectoryIn(baseDirectory);
-  const mount = lazyMountPath(await realpath(own).catch(() => own)); // the directory may not exist yet
-  // Without the list of mounts, no file is made lazy.
-  const mounts = await readFile(join(root, 'proc/self/mounts'), 'utf8').catch(() => '');
-  return mounts.includes(` ${mount.replaceAll(' ', '\\040')} fuse`);
 }
 
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {

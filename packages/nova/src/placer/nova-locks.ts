@@ -1,10 +1,9 @@
 import { mkdir, open, readFile, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { tryLock } from '@quarry/runtime/linux';
-import { FILE_MODE, ignoreMissing } from './instance-files.ts';
-import type { NovaConfig } from './nova-config.ts';
+import { FILE_MODE, ignoreMissing, type NovaPaths } from './instance-files.ts';
 
-type Host = Pick<NovaConfig, 'instancesPath'>;
+type Host = Pick<NovaPaths, 'instancesPath'>;
 
 /** A line of proc_locks(5) for a write lock that is held: process, major and minor device number, inode. */
 const WRITE_LOCK = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;

@@ -1,31 +1,35 @@
-import { lstat, rename } from 'node:fs/promises';
+import { lstat } from 'node:fs/promises';
 import { createBaseDirectory } from '@quarry/files/protocol';
-import { createKeyedSemaphore, createSemaphore, syncDirectory } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
-import { findNovaProcesses } from '../nova-process.ts';
+import type { NovaApi } from '../nova-api.ts';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
 import { changeName } from './change-name.ts';
 import { checkRaw } from './check-raw.ts';
 import { abandonLink, removeDeadLinks } from './dead-links.ts';
 import { OTHER_DOWNLOAD, removeDownloadLock } from './download-lock.ts';
-import { baseFilesOf, diskFormatOf, exists, findDisks, findInstancesOn, ignoreMissing } from './instance-files.ts';
-import {
-  instanceFilesOf,
-  lazyNameAt,
-  listBaseFiles,
-  listInstances,
-  removeUnfinished,
-  stateOf,
-} from './instance-files.ts';
+import { baseFilesOf, exists, findInstancesOn, findSuspects, ignoreMissing } from './instance-files.ts';
+import { instanceFilesOf, lazyNameAt, listBaseFiles, listInstances } from './instance-files.ts';
+import { readDiskInfo, removeUnfinished } from './instance-files.ts';
 import { mayFetchKernel } from './kernels.ts';
-import { findLazyProblems, findProblems, findProcessProblems, isLazyMounted, type NovaConfig } from './nova-config.ts';
+import { findLazyMount, findReaderProblems } from './lazy-mount.ts';
+import { findLazyProblems, findProblems, type NovaConfig } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
 import type { PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
 import { refused } from './placer.ts';
-import type { BaseDownload, BaseOutlook, DiskOutlook, Download, FoundDisk, OriginalState, Placer } from './placer.ts';
+import type { BaseDownload, BaseOutlook, DiskOutlook, Download, OriginalState, Placer } from './placer.ts';
+import { followNova } from './running-nova.ts';
+import { setAside } from './set-aside.ts';
 import { createUnusedDisks } from './unused-disks.ts';
+
+export interface PlacerDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Its address must not come from the daemon. */
+  readonly api: Pick<NovaApi, 'show'>;
+}
 
 export interface PlacerProcess extends Placer {
   /** Deletes what a killed placer has left, and watches its unused files again. Call it first. */
@@ -35,13 +39,14 @@ export interface PlacerProcess extends Placer {
 
 const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
 
-/** The placer of a host whose nova-compute has these settings. */
-export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; readonly logger: Logger }): PlacerProcess {
+/** The placer for the paths in `nova`. The other settings apply until it has found the process of nova-compute. */
+export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): PlacerProcess {
   const { clock } = base;
+  const running = followNova(nova);
   const placed = createPlacedBases(nova, base);
   const unused = createUnusedDisks(nova, base);
-  const deps = { nova, clock, placed, unused };
-  /** Calls for one image share its unfinished name. */
+  const deps = { nova, running, clock, placed, unused };
+  /** Calls for one image share its unfinished name, and those for one instance the new name of its disk. */
   const lock = createKeyedSemaphore(1);
   /** A file gets the mode of a base file with its second name. `shareDirectory` must not come between the two. */
   const changingModes = createSemaphore(1);
@@ -51,13 +56,8 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
   return {
     lookAtDisks: (download) => lookAtDisks(deps, download),
 
-    async setAside(snapshot, { instance, state }) {
-      const { directory, disk } = instanceFilesOf(nova, instance);
-      if ((await stateOf(disk)) !== state) throw refused('the disk has changed');
-      if (await exists(baseFilesOf(nova, snapshot).base)) throw refused('Nova may be using the disk');
-      await rename(disk, `${disk}.quarry-stale`);
-      await syncDirectory(directory);
-    },
+    setAside: (instance, tokens, options = {}) =>
+      lock(instance, () => setAside({ nova, api }, { instance, tokens }, options), options),
 
     lookAtBase: (download) => lookAtBase(deps, download, busy),
 
@@ -85,8 +85,11 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
 
     async status() {
       const { instancesPath, baseDirectory } = nova;
-      const problems = [...findProcessProblems(await findNovaProcesses()), ...(await findProblems(nova))];
-      return { instancesPath, baseDirectory, problems, lazyProblems: await findLazyProblems(nova) };
+      const config = await running.search();
+      const mount = await findLazyMount(baseDirectory);
+      const ofReaders = mount ? await findReaderProblems(running, mount) : [];
+      const lazyProblems = [...(await findLazyProblems(config)), ...ofReaders];
+      return { instancesPath, baseDirectory, problems: await findProblems(config), lazyProblems };
     },
 
     async recover() {
@@ -101,46 +104,48 @@ export function openPlacer(nova: NovaConfig, base: { readonly clock: Clock; read
 }
 
 async function lookAtDisks({ nova, unused }: PlaceDeps, { snapshot, instance }: Download): Promise<DiskOutlook> {
-  const { host } = nova;
   // Nova does not download an image that it has.
-  if (await exists(baseFilesOf(nova, snapshot).base)) return { host, isSpawning: false, disks: [] };
-  const disks: FoundDisk[] = [];
-  for (const disk of await findDisks(nova, instance))
-    if ((await unused.snapshotOf(disk.instance)) !== snapshot) disks.push(disk);
-  if (instance === undefined) return { host, isSpawning: false, disks };
+  if (await exists(baseFilesOf(nova, snapshot).base)) return { isSpawning: false, suspects: [] };
+  const suspects: string[] = [];
+  for (const suspect of await findSuspects(nova, instance))
+    if ((await unused.snapshotOf(suspect)) !== snapshot) suspects.push(suspect);
+  if (instance === undefined) return { isSpawning: false, suspects };
   const files = instanceFilesOf(nova, instance);
-  const isSpawning = (await diskFormatOf(files)) !== undefined && !(await exists(files.disk));
-  return { host, isSpawning, obstacle: await findDiskObstacle(nova, instance), disks };
+  const isSpawning = (await readDiskInfo(files)) !== undefined && !(await exists(files.disk));
+  return { isSpawning, obstacle: await findDiskObstacle(nova, instance), suspects };
 }
 
 async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: ReadonlySet<string>): Promise<BaseOutlook> {
-  const { nova, clock, placed } = deps;
+  const { nova, running, clock, placed } = deps;
   const { image, request, instance, diskFormat } = download;
-  const { baseDirectory } = nova;
+  const known = { baseDirectory: nova.baseDirectory, host: running.config().host };
   const files = baseFilesOf(nova, image);
-  if ((await placed.settle(files)) === request) return { stage: 'placed', baseDirectory };
-  if (await exists(files.base)) return { stage: 'cached', baseDirectory };
+  if ((await placed.settle(files)) === request) return { ...known, stage: 'placed' };
+  if (await exists(files.base)) return { ...known, stage: 'cached' };
   if (!busy.has(image)) await removeDownloadLock(files.part);
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined)
-    return { stage: 'unlocked', baseDirectory, obstacle: (await findProblems(nova))[0]?.message };
-  const isLimited = diskFormat === 'vmdk' && nova.limitsVmdk;
-  const obstacle = (await findDownloadObstacle(deps, files, holder)) ?? (isLimited ? LIMITED_VMDK : undefined);
+    return { ...known, stage: 'unlocked', obstacle: (await findProblems(running.config()))[0]?.message };
+  const { host, limitsVmdk } = await running.learnFrom(holder);
+  const isLimited = diskFormat === 'vmdk' && limitsVmdk;
+  const obstacle = (await findDownloadObstacle(deps, files)) ?? (isLimited ? LIMITED_VMDK : undefined);
   return {
+    ...known,
     stage: 'locked',
-    baseDirectory,
+    host,
     obstacle,
     isDownloading: (await exists(files.part)) || (await exists(files.converted)),
     mayBeKernel: obstacle === undefined && (await mayFetchKernel(nova, clock)),
     isInstanceHere: instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory)),
-    lazyObstacle: await findLazyObstacle(nova),
+    lazyObstacle: await findLazyObstacle(deps),
   };
 }
 
-async function findLazyObstacle(nova: NovaConfig): Promise<string | undefined> {
-  const [problem] = await findLazyProblems(nova);
+async function findLazyObstacle({ nova, running }: PlaceDeps): Promise<string | undefined> {
+  const [problem] = await findLazyProblems(running.config());
   if (problem) return problem.message;
-  return (await isLazyMounted(nova.baseDirectory)) ? undefined : 'quarry-files.service does not run';
+  const mount = await findLazyMount(nova.baseDirectory);
+  return mount ? (await findReaderProblems(running, mount))[0]?.message : 'quarry-files.service does not run';
 }
 
 async function lookAtOriginal(
@@ -148,7 +153,7 @@ async function lookAtOriginal(
   { image, diskFormat }: Pick<BaseDownload, 'image' | 'diskFormat'>,
   options: AbortOptions,
 ): Promise<OriginalState> {
-  const { nova } = deps;
+  const nova = deps.running.config();
   const files = baseFilesOf(nova, image);
   const name = await lazyNameAt(files.base);
   if (name !== undefined) return { kind: 'lazy', name };

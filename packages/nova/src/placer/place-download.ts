@@ -1,19 +1,22 @@
 import { link, rename, rm } from 'node:fs/promises';
+import { join, relative } from 'node:path';
 import { syncDirectory, type Clock } from '@quarry/runtime';
-import { describeNovaProcess } from '../nova-process.ts';
 import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
-import { baseFilesOf, diskFormatOf, exists, instanceFilesOf, type BaseFiles } from './instance-files.ts';
+import { baseFilesOf, exists, instanceFilesOf, readDiskInfo } from './instance-files.ts';
+import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { refuseKernel } from './kernels.ts';
-import { findProblems, findProcessProblems, isInside, type NovaConfig } from './nova-config.ts';
+import { findProblems, isInside } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
 import { refused, type NewDisk, type Placement, type PlaceOptions } from './placer.ts';
+import type { RunningNova } from './running-nova.ts';
 import { takeFile } from './take-file.ts';
 import type { UnusedDisks } from './unused-disks.ts';
 import { writeDisk } from './write-disk.ts';
 
 export interface PlaceDeps {
-  readonly nova: NovaConfig;
+  readonly nova: NovaPaths;
+  readonly running: RunningNova;
   readonly clock: Clock;
   readonly placed: PlacedBases;
   readonly unused: UnusedDisks;
@@ -28,8 +31,8 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined) throw refused('Nova does not wait for it any more');
-  const obstacle =
-    (await findDownloadObstacle(deps, files, holder)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
+  await deps.running.learnFrom(holder);
+  const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
   try {
     await takeFile(nova, clock, placement, { signal });
@@ -52,37 +55,36 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   await Promise.all([nova.baseDirectory, ...directories].map(syncDirectory));
 }
 
-/** Writes the disk with its unfinished name. */
+/** Writes the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's path. */
 async function buildDisk({ nova, unused }: PlaceDeps, placement: Placement, disk: NewDisk, options: PlaceOptions) {
-  const backingFile = disk.original === undefined ? undefined : baseFilesOf(nova, disk.original).base;
-  const path = instanceFilesOf(nova, disk.instance).unfinished;
-  await writeDisk({ path, virtualBytes: placement.rawBytes, backingFile }, disk, options);
-  if (backingFile !== undefined && !(await exists(backingFile))) throw refused('Nova has deleted its original image');
-  await unused.mark(disk.instance, placement.image, { hasBackingFile: backingFile !== undefined });
+  const files = instanceFilesOf(nova, disk.instance);
+  const info = await readDiskInfo(files);
+  if (!info) throw refused('Nova is not creating a disk for this instance');
+  const original = disk.original === undefined ? undefined : baseFilesOf(nova, disk.original).base;
+  const backingFile = original && join(info.instancesPath, relative(nova.instancesPath, original));
+  await writeDisk({ path: files.unfinished, virtualBytes: placement.rawBytes, backingFile }, disk, options);
+  if (original !== undefined && !(await exists(original))) throw refused('Nova has deleted its original image');
+  await unused.mark(disk.instance, { snapshot: placement.image, original: disk.original });
 }
 
 /** Why no base file may be added for this image, as a clause. Undefined: it may. */
-export async function findAdditionObstacle({ nova, placed }: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
-  const [problem] = await findProblems(nova);
+export async function findAdditionObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
+  const { running, placed } = deps;
+  const [problem] = await findProblems(running.config());
   if (problem) return problem.message;
   return placed.wasRejected(files) ? 'Nova has not used the base file of an earlier attempt' : undefined;
 }
 
-/** Why the download of the process `holder` cannot be replaced, as a clause. Undefined: it can. */
-export async function findDownloadObstacle(
-  deps: PlaceDeps,
-  files: BaseFiles,
-  holder: string,
-): Promise<string | undefined> {
+/** Why Nova's download cannot be replaced, as a clause. Undefined: it can. */
+export async function findDownloadObstacle(deps: PlaceDeps, files: BaseFiles): Promise<string | undefined> {
   for (const path of [files.part, files.converted, files.base]) if (await exists(path)) return OTHER_DOWNLOAD;
-  const [problem] = findProcessProblems([await describeNovaProcess(holder)]);
-  return problem?.message ?? (await findAdditionObstacle(deps, files));
+  return await findAdditionObstacle(deps, files);
 }
 
 /** Why this instance cannot get a disk, as a clause. Undefined: it can. */
-export async function findDiskObstacle(nova: NovaConfig, instance: string): Promise<string | undefined> {
+export async function findDiskObstacle(nova: NovaPaths, instance: string): Promise<string | undefined> {
   const files = instanceFilesOf(nova, instance);
-  const format = await diskFormatOf(files);
+  const format = (await readDiskInfo(files))?.format;
   if (format === undefined) return 'Nova is not creating a disk for this instance';
   if (format !== 'qcow2') return `Nova creates the disk as ${format}`;
   if (await exists(files.disk)) return 'the instance has a disk';

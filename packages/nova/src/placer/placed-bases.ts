@@ -13,8 +13,7 @@ import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { createRecentFailures } from '../recent-failures.ts';
 import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
-import type { BaseFiles } from './instance-files.ts';
-import type { NovaConfig } from './nova-config.ts';
+import type { BaseFiles, NovaPaths } from './instance-files.ts';
 import { findLockHolder } from './nova-locks.ts';
 import { waitWhile } from './wait-while.ts';
 
@@ -37,7 +36,7 @@ export interface PlacedBases {
 }
 
 export function createPlacedBases(
-  nova: NovaConfig,
+  nova: NovaPaths,
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
 ): PlacedBases {
   const closing = new AbortController();

@@ -58,7 +58,7 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
   };
   return {
     lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
-    setAside: (snapshot, disk, abortOptions) => call('/set-aside', { snapshot, ...disk }, abortOptions),
+    setAside: (instance, tokens, abortOptions) => call('/set-aside', { ...tokens, instance }, abortOptions),
     lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
     place({ disk, ...placement }, options) {
       if (!disk) return call('/place', placement, options);

@@ -14,8 +14,7 @@ type Call = (placer: Placer, fields: Fields, body: IncomingMessage, options: Pla
 /** Requests by path, such as `/add-base?image=…`. The answer is one line of JSON; `/place` sends `BUILT` before it. */
 const calls: Readonly<Record<string, Call>> = {
   '/look-at-disks': (placer, { snapshot = '', instance }) => placer.lookAtDisks({ snapshot, instance }),
-  '/set-aside': (placer, { snapshot = '', instance = '', state = '' }) =>
-    placer.setAside(snapshot, { instance, state }),
+  '/set-aside': (placer, { instance = '', ...tokens }, _, options) => placer.setAside(instance, tokens, options),
   '/look-at-base': (placer, { image = '', request = '', instance, diskFormat }) =>
     placer.lookAtBase({ image, request, instance, diskFormat }),
   '/place': (placer, fields, body, options) =>

@@ -1,20 +1,23 @@
 import type { AbandonedLink, LinkState } from '@quarry/files';
 import { CodedError } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
+import type { Tokens } from '../nova-api.ts';
 
 /**
  * Writes into Nova's `instances_path` for the daemon, which has another user. `open-placer.ts` does the work in a small
  * process of Nova's user. `placer-client.ts` has the same methods, and calls that process. Names of files are those in
  * `_base/quarry`. Rejects with PlacerError.
+ *
+ * Law: the placer does not trust its caller. Any sequence of calls chooses only the content of base files and new disks.
  */
 export interface Placer {
   /** Reports what Nova's files show about instances before a download. */
   lookAtDisks(download: Download, abortOptions?: AbortOptions): Promise<DiskOutlook>;
   /**
-   * Renames a disk that an earlier unshelve has left, so that Nova creates a new one. Refuses if the disk has changed
-   * since `lookAtDisks`, or if Nova has finished the download of `snapshot` and may be using the disk.
+   * Renames a disk that an earlier unshelve has left, so that Nova creates a new one. The placer asks the Nova API with
+   * these tokens, and refuses unless the instance is offloaded and Nova has not begun to make its disk.
    */
-  setAside(snapshot: string, disk: FoundDisk, abortOptions?: AbortOptions): Promise<void>;
+  setAside(instance: string, tokens: Tokens, abortOptions?: AbortOptions): Promise<void>;
   /** Reports what Nova's files show about the base file of an image. */
   lookAtBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseOutlook>;
   /**
@@ -71,6 +74,8 @@ export interface BaseOutlook {
   readonly stage: 'cached' | 'placed' | 'unlocked' | 'locked';
   /** Nova's `_base`. */
   readonly baseDirectory: string;
+  /** The name by which Nova knows this host. */
+  readonly host: string;
   /** Why Nova needs the ordinary download, as a clause without a full stop. */
   readonly obstacle?: string | undefined;
   /** Whether the file of a download exists. That is an obstacle. */
@@ -131,20 +136,12 @@ export interface Download {
 }
 
 export interface DiskOutlook {
-  /** The name by which Nova knows this host. */
-  readonly host: string;
   /** Whether the instance has `disk.info` and no `disk`. A failed download also leaves that. */
   readonly isSpawning: boolean;
   /** Why no disk can be prepared, as a clause without a full stop. Undefined: it can. */
   readonly obstacle?: string | undefined;
-  /** Disks that a failed unshelve may have left: that of the instance, and those that Nova has never started. */
-  readonly disks: readonly FoundDisk[];
-}
-
-export interface FoundDisk {
-  readonly instance: string;
-  /** Changes whenever the disk is written or replaced. */
-  readonly state: string;
+  /** Instances whose disks a failed unshelve may have left: the named one, and those that Nova has never started. */
+  readonly suspects: readonly string[];
 }
 
 export interface PlaceOptions extends AbortOptions {

@@ -3,28 +3,27 @@ import { join } from 'node:path';
 import { isLazyName } from '@quarry/files/protocol';
 import { messageOf, within } from '@quarry/runtime';
 import type { AbortOptions, Clock } from '@quarry/runtime';
+import { isOpenForWriting } from '@quarry/runtime/linux';
 import { checkRaw, checkReadable } from './check-raw.ts';
 import { baseFilesOf, FILE_MODE, lazyTargetOf, ownDirectoryIn, type BaseFiles } from './instance-files.ts';
-import type { NovaConfig } from './nova-config.ts';
+import type { NovaPaths } from './instance-files.ts';
 import { badRequest, PlacerError, refused, type BaseFile } from './placer.ts';
+import { waitWhile } from './wait-while.ts';
 
 /** Timeout for the first read of a lazy file. */
 const FIRST_READ_MS = 20_000;
+/** The daemon closes a complete file when its last read of the unfinished one has ended. */
+const CLOSING = { minPauseMs: 5, timeoutMs: 20_000 };
 
 /**
  * Gives a file of the daemon, or a link to its lazy file, the unfinished name in `_base`, and checks that Nova takes it
  * for raw. The caller renames or deletes that name, also after an error.
  * @throws PlacerError; the system's errors
  */
-export async function takeFile(
-  nova: NovaConfig,
-  clock: Clock,
-  file: BaseFile,
-  { signal }: AbortOptions,
-): Promise<void> {
+export async function takeFile(nova: NovaPaths, clock: Clock, file: BaseFile, { signal }: AbortOptions): Promise<void> {
   const files = baseFilesOf(nova, file.image);
   if (file.isLazy) await within(clock, FIRST_READ_MS, signal, (reading) => linkLazyFile(nova, file, files, reading));
-  else await takeCompleteFile(nova, file, files, new Date(clock.wallMs()));
+  else await takeCompleteFile(nova, clock, file, { signal });
   await checkRaw(files.unfinished, { signal });
 }
 
@@ -32,11 +31,12 @@ type NamedFile = Pick<BaseFile, 'name' | 'rawBytes'>;
 
 /** Moves a complete file to the unfinished name. It is examined there, where the daemon cannot exchange it. */
 async function takeCompleteFile(
-  { baseDirectory }: NovaConfig,
-  file: NamedFile,
-  { unfinished }: BaseFiles,
-  now: Date,
+  { baseDirectory }: NovaPaths,
+  clock: Clock,
+  file: BaseFile,
+  { signal }: AbortOptions,
 ): Promise<void> {
+  const { unfinished } = baseFilesOf({ baseDirectory }, file.image);
   if (!/^[.]?\w[\w.-]*$/.test(file.name)) throw badName(file.name);
   // A directory cannot replace a file. So the placer never has to delete a tree in which the daemon can plant links.
   await writeFile(unfinished, '', { flag: 'wx' });
@@ -44,16 +44,21 @@ async function takeCompleteFile(
   await checkFile(unfinished, file);
   await using opened = await open(unfinished, 'r');
   const { mode, uid } = await opened.stat();
+  if (uid !== process.geteuid?.()) throw refused(`${file.name} belongs to another user`);
   // Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`.
   if (((mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  // With a descriptor, the daemon could later write a header that makes QEMU open another file.
+  if (!(await waitWhile(clock, async () => isOpenForWriting(opened.fd), { ...CLOSING, signal })))
+    throw refused(`${file.name} is still open for writing`);
+  const now = new Date(clock.wallMs());
   // The store may have had the file for days, and Nova deletes unused base files by their age.
-  if (uid === process.geteuid?.()) await opened.utimes(now, now);
+  await opened.utimes(now, now);
   await opened.sync();
 }
 
 /** Creates a link with the unfinished name, if the lazy file can be read. */
 async function linkLazyFile(
-  { baseDirectory }: NovaConfig,
+  { baseDirectory }: NovaPaths,
   file: NamedFile,
   { unfinished }: BaseFiles,
   abortOptions: AbortOptions,

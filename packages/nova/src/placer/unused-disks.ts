@@ -16,20 +16,21 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
-import type { NovaConfig } from './nova-config.ts';
+import type { NovaPaths } from './instance-files.ts';
 import { waitWhile } from './wait-while.ts';
 
 const markSchema = v.object({
   snapshot: v.string(),
   /** The state of the disk, which a new name does not change. */
   state: v.string(),
-  /** See `headerOf`. Missing if the disk has no backing file. */
+  /** The image of the backing file, and `headerOf` the disk. Both are missing if it has no backing file. */
+  original: v.optional(v.string()),
   header: v.optional(v.string()),
 });
 type Mark = v.InferOutput<typeof markSchema>;
 
 interface WatchDeps extends Abortable {
-  readonly nova: NovaConfig;
+  readonly nova: NovaPaths;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -42,7 +43,7 @@ const EXTENSIONS = { from: 104, to: 4096 };
 
 export interface UnusedDisks {
   /** Marks the disk of an instance while its complete file still has the unfinished name. */
-  mark(instance: string, snapshot: string, disk: { readonly hasBackingFile: boolean }): Promise<void>;
+  mark(instance: string, images: { readonly snapshot: string; readonly original: string | undefined }): Promise<void>;
   /** Does the steps above, and deletes the marks. */
   watch(instance: string): void;
   /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
@@ -50,17 +51,16 @@ export interface UnusedDisks {
   close(): Promise<void>;
 }
 
-export function createUnusedDisks(nova: NovaConfig, base: Pick<WatchDeps, 'clock' | 'logger'>): UnusedDisks {
+export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock' | 'logger'>): UnusedDisks {
   const closing = new AbortController();
   const deps = { ...base, nova, signal: closing.signal };
   const watching = new Set<Promise<void>>();
   return {
-    async mark(instance, snapshot, { hasBackingFile }) {
+    async mark(instance, images) {
       const { unfinished, unusedMark } = instanceFilesOf(nova, instance);
-      const header = hasBackingFile ? await headerOf(unfinished) : undefined;
-      await writeFile(unusedMark, JSON.stringify({ snapshot, state: await stateOf(unfinished), header }), {
-        flush: true,
-      });
+      const header = images.original === undefined ? undefined : await headerOf(unfinished);
+      const state = await stateOf(unfinished);
+      await writeFile(unusedMark, JSON.stringify({ ...images, state, header }), { flush: true });
     },
     watch(instance) {
       const watched = followDownload(deps, instance)
@@ -96,20 +96,27 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
 
 async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
   const { disk, placedMark } = instanceFilesOf(nova, instance);
-  const header = (await readMark(placedMark))?.header;
+  const { header, original = '' } = (await readMark(placedMark)) ?? {};
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
     if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error('qemu-img does not remove its backing file');
     if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
     logger.warn('Nova has not rebased a prepared disk, so the placer removes its backing file', { instance });
-    const flattening = promisify(execFile)('qemu-img', ['rebase', '-f', 'qcow2', '-b', '', disk], { signal });
+    const flattening = flatten(disk, baseFilesOf(nova, original).base, { signal });
     await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
   }
   // The mark of a later disk has its own watcher.
   if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });
 }
 
-async function stageOf(nova: NovaConfig, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {
+/** The header has Nova's path of the backing file, which may lead nowhere in this process. */
+async function flatten(disk: string, backingFile: string, { signal }: Abortable): Promise<void> {
+  const fileOf = (filename: string): object => ({ driver: 'file', filename });
+  const chain = { driver: 'qcow2', file: fileOf(disk), backing: { driver: 'raw', file: fileOf(backingFile) } };
+  await promisify(execFile)('qemu-img', ['rebase', '-b', '', `json:${JSON.stringify(chain)}`], { signal });
+}
+
+async function stageOf(nova: NovaPaths, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {
   const { part, converted, base } = baseFilesOf(nova, snapshot);
   // In the order in which Nova renames them.
   if ((await exists(part)) || (await exists(converted))) return 'downloading';
@@ -117,7 +124,7 @@ async function stageOf(nova: NovaConfig, snapshot: string): Promise<'downloading
 }
 
 /** The mark of a disk that is as the placer wrote it, and whose snapshot Nova has not accepted yet. */
-async function findUntouched(nova: NovaConfig, instance: string): Promise<Mark | undefined> {
+async function findUntouched(nova: NovaPaths, instance: string): Promise<Mark | undefined> {
   const { disk, unusedMark } = instanceFilesOf(nova, instance);
   const mark = await readMark(unusedMark);
   return mark && mark.state === (await stateOf(disk)) ? mark : undefined;

@@ -2,7 +2,8 @@ import type { ImageRef } from '@quarry/content';
 import { findGuestView, findViewWhenSigned, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
-import type { DiskOutlook } from '../placer/placer.ts';
+import { tokensIn } from '../nova-api.ts';
+import type { BaseOutlook, DiskOutlook } from '../placer/placer.ts';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime } from './run-preparation.ts';
@@ -31,8 +32,7 @@ export async function clearStaleDisks(
 ): Promise<DiskOutlook> {
   const download = downloadOf(image);
   const outlook = await placer.lookAtDisks(download, options);
-  const clearing = outlook.disks.map(async (disk) => {
-    const { instance } = disk;
+  const clearing = outlook.suspects.map(async (instance) => {
     const isNamed = instance === download.instance;
     // Only the disk of the instance that the snapshot names is in the way without a proof.
     const details = await nova?.show(instance, caller, options).catch((error: unknown) => {
@@ -42,7 +42,7 @@ export async function clearStaleDisks(
     const isLeftOver = isStale(instance, details, download);
     if (isLeftOver === undefined && isNamed) throw new Error('the instance that it names has a disk on this host');
     if (!isLeftOver) return false;
-    await placer.setAside(image.ref, disk, options);
+    await placer.setAside(instance, tokensIn(caller.headers), options);
     logger.warn('moved away a disk that a failed unshelve has left', { audit: true, instance });
     return true;
   });
@@ -56,7 +56,7 @@ export async function clearStaleDisks(
 export async function planDisk(
   deps: PreparerDeps,
   image: GlanceImage,
-  { caller, findAllowed, host }: Requester & Pick<DiskOutlook, 'host'>,
+  { caller, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
   options: Abortable,
 ): Promise<DiskPlan> {
   const { instance = '', original: named } = downloadOf(image);

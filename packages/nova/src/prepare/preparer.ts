@@ -110,7 +110,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     try {
       if (disks?.isSpawning && !declines.hasDisk(ref)) {
         refuse(obstacle ?? disks.obstacle);
-        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: disks.host }, options);
+        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: outlook.host }, options);
         return asPreparation({ disk, view: disk.view, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {

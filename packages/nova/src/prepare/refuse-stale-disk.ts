@@ -4,7 +4,7 @@ import type { GlanceImage } from '@quarry/gateway';
 import { NovaError } from '../nova-error.ts';
 import { downloadOf, isInstanceId, isStale } from './decide.ts';
 import type { NovaInstance } from '../nova-api.ts';
-import { baseFilesOf, exists, findDisks, instanceFilesOf } from '../placer/instance-files.ts';
+import { baseFilesOf, exists, findSuspects, instanceFilesOf } from '../placer/instance-files.ts';
 import type { InstanceFiles } from '../placer/instance-files.ts';
 
 /**
@@ -25,7 +25,7 @@ export async function refuseStaleDisk(
   if (!isInstanceId(snapshot) || !(findInstance || isShelved)) return;
   const findStale = async (): Promise<string | undefined> => {
     if (await exists(baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot).base)) return undefined;
-    for (const { instance } of await findDisks({ instancesPath }, named)) {
+    for (const instance of await findSuspects({ instancesPath }, named)) {
       const files = instanceFilesOf({ instancesPath }, instance);
       const verdict = await findInstance?.(instance).then(
         (details) => isStale(instance, details, { snapshot, instance: named }),

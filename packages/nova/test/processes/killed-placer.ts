@@ -3,7 +3,6 @@
 import { truncateSync } from 'node:fs';
 import fs from 'node:fs/promises';
 import { syncBuiltinESMExports } from 'node:module';
-import { silentLogger, systemClock } from '@quarry/runtime';
 
 const [path = '', source = '', last = ''] = process.argv.slice(2);
 let steps = -Infinity;
@@ -25,11 +24,11 @@ syncBuiltinESMExports();
 
 const { openPlacer } = await import('../../src/placer/open-placer.ts');
 const { readNovaConfig } = await import('../../src/placer/nova-config.ts');
+const { placementOf, placerDeps, snapshot } = await import('../support/nova-host.ts');
 const nova = await readNovaConfig({ files: [], overrides: [`instances_path=${path}`] });
-const placer = openPlacer(nova, { clock: systemClock, logger: silentLogger });
+const placer = openPlacer(nova, placerDeps);
 
 const { baseFilesOf } = await import('../../src/placer/instance-files.ts');
-const { placementOf, snapshot } = await import('../support/nova-host.ts');
 const placement = await placementOf(nova, await fs.readFile(source));
 steps = 0;
 await placer.place(placement, { onBuilt: () => truncateSync(baseFilesOf(nova, snapshot).part) });

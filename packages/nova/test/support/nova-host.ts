@@ -5,6 +5,8 @@ import { chmod, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import type { PlacerDeps } from '../../src/placer/open-placer.ts';
 import type { NewDisk, Placement } from '../../src/placer/placer.ts';
 import { parseNovaConfig } from '../../src/placer/nova-config.ts';
 import type { NovaConfig } from '../../src/placer/nova-config.ts';
@@ -13,6 +15,13 @@ export const snapshot = '11111111-2222-4333-8444-555555555555';
 export const original = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
+
+/** Its Nova API knows no instance. */
+export const placerDeps: PlacerDeps = {
+  clock: systemClock,
+  logger: silentLogger,
+  api: { show: async () => undefined },
+};
 
 /** Takes a lock as oslo.concurrency does, and holds it until its input ends. */
 const LOCK =
@@ -35,8 +44,8 @@ export interface NovaHost {
   remove(): Promise<void>;
 }
 
-export async function createNovaHost(): Promise<NovaHost> {
-  const instancesPath = await mkdtemp(join(tmpdir(), 'quarry-nova-'));
+export async function createNovaHost(parent = tmpdir()): Promise<NovaHost> {
+  const instancesPath = await mkdtemp(join(parent, 'quarry-nova-'));
   const nova = { ...parseNovaConfig([`[DEFAULT]\ninstances_path = ${instancesPath}`]), unreadable: [] };
   const directory = join(instancesPath, instance);
   const disk = join(directory, 'disk');

@@ -1,5 +1,6 @@
 /** System calls of Linux that Node lacks. The native module is loaded with the first call. */
 export type { TypeObject } from 'koffi';
+export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
 export { setAcl } from './set-acl.ts';
 export { shareBlocks } from './share-blocks.ts';

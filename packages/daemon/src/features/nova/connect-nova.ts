@@ -3,9 +3,10 @@ import { join, resolve } from 'node:path';
 import process from 'node:process';
 import type { ImageRef, Manifest } from '@quarry/content';
 import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
-import { planMsFor, refuseStaleDisk, type PreparerObserver } from '@quarry/nova';
+import { planMsFor, refuseStaleDisk, watchNovaUse, type PreparerObserver } from '@quarry/nova';
 import { createNovaApi } from '@quarry/nova/host';
 import { trustHostAuthorities } from '@quarry/runtime';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
@@ -17,15 +18,29 @@ import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
 
 export async function connectNova(node: NovaNode): Promise<void> {
-  const { url, baseFiles, readTimeoutMs } = node.settings;
+  const { url } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
   const { placer } = node;
   node.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
   node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
-  if (!writesNovaFiles(node.settings))
-    return node.prepareDisks({ plan: (image) => refuseStaleDisk(image, instancesPath) });
+  const disks: PreparedDisks = writesNovaFiles(node.settings)
+    ? await openPreparer(node, instancesPath)
+    : { plan: (image) => refuseStaleDisk(image, instancesPath) };
+  const use = watchNovaUse(node.clock, instancesPath);
+  if (node.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
+  node.prepareDisks({
+    noteDownload: (image) => use.noteDownload(image),
+    plan(image, options) {
+      if (image.instance !== undefined) use.noteSnapshot();
+      return disks.plan(image, options);
+    },
+  });
+}
 
+async function openPreparer(node: NovaNode, instancesPath: string): Promise<PreparedDisks> {
+  const { url, baseFiles, readTimeoutMs } = node.settings;
+  const { placer } = node;
   const baseDirectory = join(instancesPath, '_base');
   // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
@@ -37,7 +52,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   if (url.startsWith('https:')) trustHostAuthorities();
   const nova = url === '' ? undefined : createNovaApi({ url });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
-  const preparer = createPreparer({
+  return createPreparer({
     ...node,
     ...unlessCutOff(node.swarm),
     nova,
@@ -46,7 +61,6 @@ export async function connectNova(node: NovaNode): Promise<void> {
     settings: { instancesPath, isLazy, readTimeoutMs },
     planMs: planMsFor(node.config.gateway),
   });
-  node.prepareDisks(preparer);
 }
 
 /** An operator brings an image to a host so that its first boot needs no network. */

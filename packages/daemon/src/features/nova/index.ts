@@ -4,8 +4,8 @@
  */
 import { resolve } from 'node:path';
 import { collect, examples } from '../../cli/command-help.ts';
-import type { Cli } from '../../cli/feature-cli.ts';
-import { novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import type { Feature } from '../../node/node.ts';
 import type { PlacerOptions } from './run-placer.ts';
 import { metrics, settings } from './settings-and-metrics.ts';
@@ -46,7 +46,7 @@ function addPlacerCommand(cli: Cli): void {
     .command('placer')
     .description('Write disks and base files, as the user of nova-compute')
     .option('--listen <path>', 'Listen here, if systemd provides no socket')
-    .option('--nova-config <file>', 'Configuration of Nova. Repeat it for more files', collect)
+    .option('--nova-config <file>', 'Settings until nova-compute runs. Repeat it for more files', collect)
     .option('--nova-set <key=value>', 'A setting of Nova, such as libvirt.images_type=qcow2', collect)
     .addHelpText(
       'after',
@@ -55,8 +55,9 @@ function addPlacerCommand(cli: Cli): void {
         'sudo -u nova quarry placer --listen /var/lib/nova/quarry-placer.sock',
       ),
     );
-  cli.run(command, async (session, options: PlacerOptions) => {
+  const serve = async (session: Session, options: PlacerOptions): Promise<void> => {
     const { runPlacer } = await import('./run-placer.ts');
     await runPlacer(options, session);
-  });
+  };
+  cli.run(command, serve, { settings: [novaKeyOf('url')] });
 }

@@ -1,8 +1,10 @@
 import process from 'node:process';
-import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig } from '@quarry/nova/placer';
-import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runtime';
+import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig, refused } from '@quarry/nova/placer';
+import type { PlacerDeps } from '@quarry/nova/placer';
+import { findInheritedSocket, parseListenFds, trustHostAuthorities, untilAborted } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
 import { removeStaleSocket, closeServer, listenOn } from '../../control/sockets.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
@@ -15,17 +17,30 @@ export interface PlacerOptions {
   readonly novaSet?: readonly string[];
 }
 
+/** The placer rarely asks Nova. So each call reads the settings, which `quarry join` may have changed. */
+function novaApiOf(config: Session['config']): PlacerDeps['api'] {
+  return {
+    async show(instance, caller, options) {
+      const { url } = novaSectionOf(config());
+      if (url === '') throw refused('the placer has no nova.url, so it cannot ask Nova');
+      if (url.startsWith('https:')) trustHostAuthorities();
+      const { createNovaApi } = await import('@quarry/nova/host');
+      return await createNovaApi({ url }).show(instance, caller, options);
+    },
+  };
+}
+
 /** Serves the daemon of this host until the signal aborts. */
 export async function runPlacer(
   { listen, novaConfig: files, novaSet: overrides }: PlacerOptions,
-  { clock, signal, stopLater }: Session,
+  { clock, config, signal, stopLater }: Session,
 ): Promise<void> {
   const logger = createLog({ level: 'info', format: 'auto' });
   const inherited = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME);
   if (!inherited && listen === undefined)
     throw new Error('there is no socket: start quarry-placer.socket, or name one with --listen');
   const nova = await readNovaConfig({ files, overrides });
-  const placer = openPlacer(nova, { clock, logger });
+  const placer = openPlacer(nova, { clock, logger, api: novaApiOf(config) });
   await placer.recover().catch((error: unknown) => logger.error('cannot clean up', { ...nova, error }));
 
   const server = createPlacerServer(placer, logger);

@@ -1,4 +1,4 @@
-import { mkdir, writeFile } from 'node:fs/promises';
+import { mkdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
@@ -78,6 +78,10 @@ test('a nova-compute in a container is checked with its own files, and another p
     await write(`../../proc/${pid}/cmdline`, '/var/lib/kolla/venv/bin/python3\0/var/lib/kolla/venv/bin/nova-compute\0');
     await write(`../../proc/${pid}/environ`, '');
     await write(`../../proc/${pid}/root/etc/nova/nova.conf`, `[glance]\n${lines}`);
+    await write(`../../proc/${pid}/status`, `Uid:\t0\t0\n`);
+    await write('../../var/lib/nova/instances/compute_nodes', '');
+    await rm(join(ward.directory, `proc/${pid}/root/var`), { force: true });
+    await symlink(join(ward.directory, 'var'), join(ward.directory, `proc/${pid}/root/var`));
   };
   const bypassed = { level: 'warning', message: expect.stringContaining('api_servers') };
   await addNova(7, `${ADVICE}\napi_servers = http://controller:9292`);
@@ -86,6 +90,8 @@ test('a nova-compute in a container is checked with its own files, and another p
   expect(await check()).toMatchObject([bypassed, { level: 'ok' }]);
   await addNova(7, ADVICE);
   expect(await check()).toMatchObject([{ level: 'ok' }]);
+  await addNova(7, `${ADVICE}\n[DEFAULT]\ninstances_path = /volume`);
+  expect(await check()).toMatchObject([{ level: 'ok' }, { message: expect.stringMatching(/guard .* is off/) }]);
 });
 
 test('a host with the plug-in or without a gateway needs no endpoint_override', async () => {

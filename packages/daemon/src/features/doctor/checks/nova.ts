@@ -1,9 +1,11 @@
 import { existsSync } from 'node:fs';
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
-import { findNovaProcesses, parseNovaSettings, readFilesOfProcess } from '@quarry/nova/host';
-import { readNovaFiles, type NovaFiles } from '@quarry/nova/host';
+import { findNovaProcesses, isDirectoryOfNova, parseNovaConfig, parseNovaSettings } from '@quarry/nova/host';
+import { readFilesOfProcess, readNovaFiles, type NovaFiles, type NovaProcess } from '@quarry/nova/host';
+import { novaSectionOf } from '../../../config/nova-section.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
@@ -28,14 +30,30 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   const gateway = parseHostAndPort(config.gateway.listen);
   if (!gateway || config.gateway.glance === '') return [];
   const findings: Finding[] = [];
-  const processes = await findNovaProcesses(root);
+  const instancesPath = join(root, novaSectionOf(config).instancesPath);
+  const owner = await stat(instancesPath).catch(() => undefined); // `checkDirectory` reports it
+  const processes = await findNovaProcesses(root, owner?.uid || undefined);
   for (const process of processes) {
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
     findings.push(...(await checkSettings(host, gateway, nova, { signal })));
+    findings.push(...(await checkDirectory(instancesPath, process, nova.files)));
   }
   // Each of its children has the same findings.
   if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
+}
+
+/** The daemon looks for the old disk of a failed unshelve in `instancesPath`. */
+async function checkDirectory(instancesPath: string, process: NovaProcess, files: NovaFiles): Promise<Finding[]> {
+  if (files.unreadable.length > 0) return [];
+  const ofNova = parseNovaConfig(files.texts).instancesPath;
+  if (await isDirectoryOfNova(instancesPath, process, ofNova)) return [];
+  return [
+    findingsOf('nova').warning(
+      `the guard against the old disk of a failed unshelve is off: ${instancesPath} is not the ${ofNova} of nova-compute`,
+      'Set nova.instancesPath to that directory. In a container, mount the volume of Nova.',
+    ),
+  ];
 }
 
 /** `root` is the root directory of nova-compute. */

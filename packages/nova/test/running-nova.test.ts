@@ -1,0 +1,124 @@
+// A real process with Nova's name would disturb the tests that run beside this one. The test cloud has one.
+import { mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { findLazyMount, findReaderProblems } from '../src/placer/lazy-mount.ts';
+import { findConfigProblems, readNovaConfig } from '../src/placer/nova-config.ts';
+import { followNova, type RunningNova } from '../src/placer/running-nova.ts';
+
+const OWN_UID = process.getuid?.() ?? 0;
+const NOVA_LAZY = '/var/lib/nova/instances/_base/quarry/lazy';
+
+let root: string;
+/** The directory of instances, as the host knows it. */
+let volume: string;
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-running-nova-'));
+  volume = join(root, 'volume');
+  await mkdir(volume);
+});
+afterEach(() => rm(root, { recursive: true }));
+
+async function write(file: string, text: string): Promise<void> {
+  const path = join(root, 'proc', file);
+  await mkdir(dirname(path), { recursive: true });
+  await writeFile(path, text);
+}
+
+/** A nova-compute in a container, which has `instances` at the usual path. */
+async function startNova(pid: number, settings: string, { uid = OWN_UID, startTicks = 1, instances = volume } = {}) {
+  await rm(join(root, `proc/${pid}`), { recursive: true, force: true });
+  await write(`${pid}/cmdline`, 'nova-compute\0');
+  await write(`${pid}/status`, `Uid:\t${uid}\t${uid}\n`);
+  await write(`${pid}/stat`, `${pid} (nova) x) ${'0 '.repeat(19)}${startTicks} 0`);
+  await write(`${pid}/environ`, '');
+  await write(`${pid}/root/etc/nova/nova.conf`, settings);
+  await mkdir(join(root, `proc/${pid}/root/var/lib/nova`), { recursive: true });
+  await symlink(instances, join(root, `proc/${pid}/root/var/lib/nova/instances`));
+}
+
+async function follow(...overrides: string[]): Promise<RunningNova> {
+  const files = [join(root, 'no-nova.conf')];
+  return followNova(await readNovaConfig({ files, overrides: [`instances_path=${volume}`, ...overrides] }), root);
+}
+const problemsOf = (running: RunningNova): string[] =>
+  findConfigProblems(running.config()).map(({ message }) => message);
+
+test('a host without nova.conf has the settings of the nova-compute that runs, also after its restart', async () => {
+  const running = await follow();
+  await running.search();
+  expect(problemsOf(running)).toEqual([expect.stringContaining('cannot read the configuration')]);
+  await startNova(7, 'host = compute-7');
+  expect(await running.learnFrom('7')).toMatchObject({ host: 'compute-7', instancesPath: volume });
+  expect(problemsOf(running)).toEqual([]);
+  await write('7/root/etc/nova/nova.conf', '[libvirt]\nimages_type = rbd');
+  expect(await running.learnFrom('7')).toMatchObject({ imagesType: 'qcow2' });
+  await startNova(7, '[libvirt]\nimages_type = rbd', { startTicks: 2 });
+  await running.learnFrom('7');
+  expect(problemsOf(running)).toEqual(['images_type is rbd']);
+});
+
+test("the operator's settings win over those of Nova", async () => {
+  await startNova(7, 'host = compute-7');
+  expect(await (await follow('host=other')).search()).toMatchObject({ host: 'other', otherDirectory: undefined });
+});
+
+test.for([
+  ['has another volume', '', tmpdir()],
+  ['has another path', 'instances_path = /srv/instances', undefined],
+  ['has another name for _base', '[image_cache]\nsubdirectory_name = cache', undefined],
+] as const)('a nova-compute that %s is a problem, unless another one fits', async ([, settings, instances]) => {
+  const running = await follow();
+  await startNova(7, settings, { instances: instances ?? volume });
+  await running.search();
+  expect(problemsOf(running)).toEqual([expect.stringContaining('keeps base files in')]);
+  await startNova(8, '');
+  await running.search();
+  expect(problemsOf(running)).toEqual([]);
+});
+
+test('the process of another user with the name of nova-compute is ignored', async () => {
+  await startNova(7, '', { uid: OWN_UID + 1000 });
+  expect((await (await follow()).search()).process).toBeUndefined();
+});
+
+const mountLine = (id: number, device: string, path: string, tags = ''): string =>
+  `${id} 1 ${device} / ${path} ro${tags} - fuse.quarry quarry ro\n`;
+const PROPAGATED = mountLine(51, '0:70', NOVA_LAZY, ' master:9');
+
+test.for([
+  ['both have the mount', PROPAGATED, mountLine(52, '0:70', NOVA_LAZY, ' shared:9'), undefined],
+  [
+    'both are in the namespace of the placer',
+    mountLine(50, '0:70', NOVA_LAZY),
+    mountLine(50, '0:70', NOVA_LAZY),
+    undefined,
+  ],
+  ['Nova lacks it', '', PROPAGATED, 'does not reach nova-compute'],
+  ['Nova has a private copy', mountLine(51, '0:70', NOVA_LAZY), PROPAGATED, 'does not reach nova-compute'],
+  [
+    'Nova has an earlier mount',
+    mountLine(51, '0:69', NOVA_LAZY, ' master:9'),
+    PROPAGATED,
+    'does not reach nova-compute',
+  ],
+  ['libvirt lacks it', PROPAGATED, '', 'does not reach libvirt'],
+  ['libvirt cannot be found', PROPAGATED, undefined, 'finds no libvirt'],
+] as const)('whether Nova and QEMU can open a lazy file, if %s', async ([, ofNova, ofLibvirt, problem]) => {
+  await write('self/mountinfo', mountLine(50, '0:70', join(volume, '_base/quarry/lazy')));
+  await startNova(7, '');
+  await write('7/mountinfo', ofNova);
+  // Any user can give a process this name.
+  await write('8/status', 'Name:\tlibvirtd\nUid:\t1000\t1000\n');
+  await write('8/mountinfo', PROPAGATED);
+  if (ofLibvirt !== undefined) {
+    await write('9/status', 'Name:\tvirtqemud\nUid:\t0\t0\n');
+    await write('9/mountinfo', ofLibvirt);
+  }
+  const running = await follow();
+  await running.learnFrom('7');
+  const mount = await findLazyMount(join(volume, '_base'), root);
+  const problems = mount && (await findReaderProblems(running, mount));
+  expect(problems).toMatchObject(problem ? [{ message: expect.stringContaining(problem) }] : []);
+});

@@ -1,0 +1,52 @@
+import { link, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { watchNovaUse, type NovaUse } from '../src/doctor/watch-nova-use.ts';
+import { createNovaHost, original, snapshot, type NovaHost } from './support/nova-host.ts';
+
+let host: NovaHost;
+let nowMs: number;
+beforeEach(async () => {
+  host = await createNovaHost();
+  nowMs = (await stat(host.nova.instancesPath)).birthtimeMs - 1000;
+});
+afterEach(() => host.remove());
+
+const watch = (): NovaUse => watchNovaUse({ wallMs: () => nowMs }, host.nova.instancesPath);
+const messagesOf = async (use: NovaUse): Promise<string[]> => (await use.check()).map(({ message }) => message);
+
+test('a base file that no client has asked for is reported, until Nova asks the gateway again', async () => {
+  const use = watch();
+  await host.spawn();
+  use.noteDownload(snapshot);
+  await writeFile(host.base(snapshot), 'from the gateway');
+  expect(await messagesOf(use)).toEqual([]);
+  await writeFile(host.base(original), 'from Glance');
+  expect(await messagesOf(use)).toEqual([expect.stringMatching(/without asking the gateway.* 1 image /)]);
+  nowMs = Date.now() + 1000;
+  use.noteDownload(snapshot);
+  expect(await messagesOf(use)).toEqual([]);
+});
+
+test('the files of Quarry, and downloads that an earlier daemon may have served, are not reported', async () => {
+  const use = watch();
+  await host.spawn();
+  await symlink('quarry/lazy/a', host.base(snapshot));
+  await writeFile(host.base(original), 'a whole base file');
+  const inStore = join(host.nova.baseDirectory, 'in-store');
+  await link(host.base(original), inStore);
+  expect(await messagesOf(use)).toEqual([]);
+  await rm(inStore);
+  nowMs = (await stat(join(host.disk, '..'))).birthtimeMs;
+  expect(await messagesOf(watch())).toEqual([]);
+});
+
+test('a missing directory turns the guard off, which matters as soon as Nova asks for a snapshot', async () => {
+  const use = watch();
+  await rm(host.nova.baseDirectory, { recursive: true });
+  expect(await messagesOf(use)).toEqual([]);
+  await host.remove();
+  expect(await messagesOf(use)).toEqual([]);
+  use.noteSnapshot();
+  expect(await messagesOf(use)).toEqual([expect.stringMatching(/guard .* is off.*ENOENT/)]);
+});
