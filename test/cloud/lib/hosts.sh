@@ -102,15 +102,18 @@ stop_cloud() {
   return "$status"
 }
 
-# limit_device NAMESPACE DEVICE RATE. RabbitMQ, ssh and the APIs except Glance stay fast, so that Nova is not delayed.
+# A live migration takes the first free ports of libvirt's range.
+MIGRATION_PORTS='49152 49153'
+
+# limit_device NAMESPACE DEVICE RATE. RabbitMQ, ssh, libvirt and the APIs except Glance stay fast for Nova.
 limit_device() {
   local tc=(tc -n "$NAME-$1") port side
   "${tc[@]}" qdisc add dev "$2" root handle 1: htb default 1
   "${tc[@]}" class add dev "$2" parent 1: classid 1:1 htb rate "$3" quantum 1514
   "${tc[@]}" qdisc add dev "$2" parent 1:1 tbf rate "$3" burst 16k latency 200ms
-  for port in 22 5000 5672 8774 8778 9696; do
-    for side in sport dport; do
-      "${tc[@]}" filter add dev "$2" parent 1: protocol ip u32 match ip $side $port 0xffff flowid 1:0
+  for side in sport dport; do
+    for port in 22 5000 5672 8774 8778 9696 16509 $MIGRATION_PORTS; do
+      "${tc[@]}" filter add dev "$2" parent 1: protocol ip u32 match ip $side "$port" 0xffff flowid 1:0
     done
   done
 }

@@ -1,37 +1,50 @@
-# Live migration and evacuation of instances with prepared disks.
+# Live migration and evacuation of instances with prepared disks, whole base files and lazy ones.
 
-scenario prepared-live-migration live_migration
-scenario prepared-evacuation evacuation
+for kind in prepared whole lazy; do
+  scenario $kind-live-migration live_migration $kind
+  scenario $kind-evacuation evacuation $kind
+done
 
 other_host() { if [ "$1" = c1 ]; then echo c2; else echo c1; fi; }
 
-# instance_to_move IMAGE: prints the id of a running instance that has a prepared disk, and belongs to no zone.
+# image_to_move KIND: prints the id of an image that no host has in _base. Its raw form is padded.raw.
+image_to_move() { if [ "$1" = lazy ]; then image_for_slow_hosts c1 c2; else padded_image tiny; fi; }
+
+# instance_to_move KIND IMAGE: prints the id of a running instance that belongs to no zone.
 instance_to_move() {
   local id since
-  id=$(create "$1" any)
-  {
+  id=$(create "$2" any)
+  if [ "$1" = prepared ]; then
     shelve "$id"
     since=$(log_position)
     act "$id" '{unshelve: null}'
     settle "$id" ACTIVE
     check_guest "$id"
     check_prepared "$id" "$(host_of "$id")" "$since"
-  } >&2
+  fi >&2
   echo "$id"
 }
 
+# check_moved KIND IMAGE SERVER HOST: the guest boots on the host, whose base file ends with the bytes of the image.
+check_moved() {
+  [ "$(host_of "$3")" = "$4" ] || fail "the instance is not on $4"
+  check_guest "$3"
+  [ "$1" != lazy ] || check_lazy "$4" "$2"
+  on_each "${COMPUTES[*]}" fast_link
+  check_base "$4" "$2" padded.raw
+}
+
+# live_migration KIND
 live_migration() {
   local image id target
-  image=$(seeded_image tiny.qcow2)
-  id=$(instance_to_move "$image")
+  image=$(image_to_move "$1")
+  id=$(instance_to_move "$1" "$image")
   target=$(other_host "$(host_of "$id")")
   WHO=admin act "$id" "{\"os-migrateLive\": {host: \"$target\", block_migration: \"auto\"}}"
   settle "$id" ACTIVE
-  [ "$(host_of "$id")" = "$target" ] || fail "the instance is not on $target"
   act "$id" '{reboot: {type: "HARD"}}'
   settle "$id" ACTIVE
-  check_guest "$id"
-  check_base "$target" "$image" tiny.raw
+  check_moved "$1" "$image" "$id" "$target"
 }
 
 # force_down HOST true|false
@@ -44,11 +57,11 @@ force_down() {
 # Nova refuses this until the host has deleted its old copy of the instance.
 bring_back() { on "$1" systemctl start nova-compute; POLL_SECONDS=2 wait_until 200 force_down "$1" false; }
 
-# Nova starts an evacuated instance from its image. A disk with the bytes of an earlier snapshot would be wrong.
+# evacuation KIND: Nova starts an evacuated instance from its image. The bytes of a snapshot would be wrong.
 evacuation() {
   local image id source target
-  image=$(seeded_image tiny.qcow2)
-  id=$(instance_to_move "$image")
+  image=$(image_to_move "$1")
+  id=$(instance_to_move "$1" "$image")
   source=$(host_of "$id")
   target=$(other_host "$source")
   # shellcheck disable=SC2064 # the variable is local
@@ -58,8 +71,6 @@ evacuation() {
   force_down "$source" true
   WHO=admin act "$id" "{evacuate: {host: \"$target\"}}"
   settle "$id" ACTIVE
-  [ "$(host_of "$id")" = "$target" ] || fail "the instance is not on $target"
   expect_new_disk "$id"
-  check_guest "$id"
-  check_base "$target" "$image" tiny.raw
+  check_moved "$1" "$image" "$id" "$target"
 }

@@ -41,6 +41,24 @@ api_servers() {
   change_unit c2 nova-compute Environment=OS_GLANCE__API_SERVERS=http://controller:9292
   restart_nova c2
   doctor_says c2 'api_servers is set'
+  create "$(new_image)" c2
+  POLL_SECONDS=5 wait_until 60 prints 'without asking the gateway' c2 quarry status
+  ! prints 'without asking the gateway' c1 quarry status || fail "c1 reports a Nova that has started nothing"
+}
+
+# As in a container, the mounts of the host do not reach nova-compute.
+scenario lazy-mount-does-not-reach-nova
+lazy_mount_does_not_reach_nova() {
+  local image since
+  trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
+  change_unit c2 nova-compute MountFlags=private
+  restart_nova c2
+  doctor_says c2 'does not reach nova-compute'
+  since=$(log_position)
+  image=$(seeded_image tiny.qcow2)
+  create "$image" c2
+  check_base c2 "$image" tiny.raw
+  node_log c2 "$since" | grep 'does not reach nova-compute' || fail "the base file was not whole for this reason"
 }
 
 run_nova_as_nova() {
