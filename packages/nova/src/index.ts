@@ -6,7 +6,7 @@
  */
 export { checkBaseFiles } from './doctor/check-base-files.ts';
 export { checkDisks } from './doctor/check-disks.ts';
-export { watchNovaUse } from './doctor/watch-nova-use.ts';
+export { watchNovaUse, type NovaUse } from './doctor/watch-nova-use.ts';
 export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
 export { createNovaFileNames } from './nova-file-names.ts';
 export { createPlacerClient } from './placer/placer-client.ts';

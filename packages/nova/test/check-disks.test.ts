@@ -28,7 +28,11 @@ test('the doctor finds a host that can prepare disks', async () => {
 
 test('the doctor warns if the placer has a problem or does not run, and says how to start it', async () => {
   const silent = createPlacerClient({ socketPath: `${host.nova.instancesPath}/none` });
-  for (const placer of [silent, statusOf({ problems: [{ message: 'images_type is rbd', advice: 'Use qcow2.' }] })])
+  for (const placer of [
+    silent,
+    statusOf({ problems: [{ message: 'images_type is rbd', advice: 'Use qcow2.' }] }),
+    statusOf({ apiObstacle: 'it has no nova.url' }),
+  ])
     expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, isLazy: false, hasSeeder: true }, {});
   expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });

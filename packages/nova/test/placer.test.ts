@@ -12,6 +12,7 @@ import { describeWith } from '../../../test/setup/describe-with.ts';
 import { closeServer, listenOn } from '../../daemon/src/control/sockets.ts';
 import type { NovaInstance } from '../src/nova-api.ts';
 import { createPlacerClient } from '../src/placer/placer-client.ts';
+import { lockPathOf, withNovaLock } from '../src/placer/nova-locks.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import type { PlacerProcess } from '../src/placer/open-placer.ts';
 import type { NewDisk, Placer } from '../src/placer/placer.ts';
@@ -22,6 +23,7 @@ import {
   instance,
   original,
   placementOf,
+  placerDeps,
   qcow2Of,
   request,
   snapshot,
@@ -43,7 +45,7 @@ async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClo
   await worker?.close();
   worker = openPlacer(
     { ...host.nova, ...overrides },
-    { clock, logger: silentLogger, api: { show: () => showInstance() } },
+    { clock, logger: silentLogger, api: { ...placerDeps.api, show: () => showInstance() } },
   );
   await worker.recover();
   server = createPlacerServer(worker, silentLogger);
@@ -378,12 +380,28 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
     await placer.setAside(instance, {});
     expect(await placer.lookAtDisks(download)).toEqual({ isSpawning: true, suspects: [] });
     await writeFile(host.disk, 'newer');
+    showInstance = async () => ({ ...unshelving, taskState: undefined });
     await Promise.all([placer.setAside(instance, {}), placer.setAside(instance, {})]);
     expect(await readFile(`${host.disk}.quarry-stale`, 'utf8')).toBe('old');
     expect(await readFile(`${host.disk}.quarry-stale-2`, 'utf8')).toBe('newer');
   });
 
-  test('stays unless Nova waits for the snapshot', expectToStay);
+  test('stays unless Nova waits for the snapshot, also while the placer itself has that lock', async () => {
+    await expectToStay();
+    await withNovaLock(host.nova, host.base(snapshot), expectToStay);
+  });
+
+  test('stays if Nova has made it after an earlier download of the snapshot', async () => {
+    await lockSnapshot();
+    const { birthtimeMs } = await stat(lockPathOf(host.nova, host.base(snapshot)));
+    const makeDisk = async (): Promise<number> => {
+      await rm(host.disk);
+      await writeFile(host.disk, 'of this unshelve');
+      return (await stat(host.disk)).birthtimeMs;
+    };
+    await expect.poll(makeDisk).toBeGreaterThan(birthtimeMs);
+    await expectToStay();
+  });
 
   test.for(['active', 'stopped', 'shelved', 'error', undefined])(
     'stays if Nova reports the state %s',

@@ -59,6 +59,17 @@ test('a host without nova.conf has the settings of the nova-compute that runs, a
   expect(problemsOf(running)).toEqual(['images_type is rbd']);
 });
 
+test('settings that cannot be read are a problem until they can, also with an override', async () => {
+  const running = followNova(await readNovaConfig({ files: [], overrides: [`instances_path=${volume}`] }), root);
+  await startNova(7, '[glance]\nverify_glance_signatures = true');
+  await rm(join(root, 'proc/7/environ'));
+  await running.learnFrom('7');
+  expect(problemsOf(running)).toEqual([expect.stringContaining('cannot read the configuration')]);
+  await write('7/environ', '');
+  await running.learnFrom('7');
+  expect(problemsOf(running)).toEqual(['Nova verifies signatures of images']);
+});
+
 test("the operator's settings win over those of Nova", async () => {
   await startNova(7, 'host = compute-7');
   expect(await (await follow('host=other')).search()).toMatchObject({ host: 'other', otherDirectory: undefined });

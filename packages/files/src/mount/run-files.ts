@@ -67,6 +67,8 @@ function withCurrentDaemon(mount: KeptMount, { logger, readSettings }: FilesDeps
 
 /** Becomes the user of the daemon. The saved user id is that of the directory's owner, for `asOwnerOf`. */
 function dropRoot({ uid, gid }: MountSource['user'], owner: number): void {
+  // The daemon may then signal this process. Without a listener, this signal opens Node's debugger.
+  process.on('SIGUSR1', () => {});
   process.setgroups?.([]);
   process.setgid?.(gid);
   callLibc('int setresuid(unsigned int, unsigned int, unsigned int)', uid, uid, owner === 0 ? uid : owner);

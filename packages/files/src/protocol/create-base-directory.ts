@@ -2,7 +2,7 @@
  * `_base/quarry` belongs to Nova's user, like every name in it. An access control list lets the daemon list it, and write
  * the bytes of unfinished files. So the daemon cannot put a link there, and a `chown` takes nothing from it.
  */
-import { constants, lstatSync } from 'node:fs';
+import { constants, fstatSync, lstatSync } from 'node:fs';
 import { mkdir, open, readdir, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -56,11 +56,12 @@ async function shareFile(path: string, nova: Owner, uid: number): Promise<void> 
   // The placer may have removed the file meanwhile.
   await using file = await open(path, constants.O_NOFOLLOW | constants.O_NONBLOCK).catch(() => undefined);
   if (!file) return;
-  const { ino } = await file.stat();
   // Nothing waits from here on. Otherwise the placer could take the file for `_base`, and check its mode too early.
-  const found = lstatSync(path, { throwIfNoEntry: false });
-  if (!found?.isFile() || found.ino !== ino || found.uid !== nova.uid) return;
+  const found = fstatSync(file.fd);
+  if (!found.isFile() || found.uid !== nova.uid) return;
   if (found.nlink > 1 && found.mode & OTHERS_READ) return;
+  // The only name may be the one in `_base`. No name returns from there, so this test must come second.
+  if (lstatSync(path, { throwIfNoEntry: false })?.ino !== found.ino) return;
   setAcl(file.fd, 'access', { mode: PRIVATE_FILE_MODE, uid, permissions: READ_AND_WRITE });
 }
 

@@ -32,6 +32,11 @@ export async function checkDisks(
       `this daemon cannot read ${unreadable}`,
       'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it.',
     );
+  if (status?.apiObstacle !== undefined) {
+    const message = `an unshelve fails if an earlier one has left a disk here: ${status.apiObstacle}`;
+    const advice = 'Let the placer read the configuration of Quarry, or give it --unshelve-nova.';
+    findings.push({ check: 'unshelve', level: 'warning', message, advice });
+  }
   if (findings.length > 0) return findings;
   const message = 'disks of unshelved instances can be prepared on this host';
   return [{ check: 'unshelve', level: 'ok', message, advice: '' }];

@@ -4,10 +4,11 @@ import { join } from 'node:path';
 import { counted, errorCode, setRecent, type Clock } from '@quarry/runtime';
 import { isInstanceId } from '../prepare/decide.ts';
 import { baseFilesOf, ignoreMissing, listBaseFiles, listInstances } from '../placer/instance-files.ts';
+import { findNetworkFileSystem } from '../placer/nova-config.ts';
 import type { Finding } from './finding.ts';
 
 export interface NovaUse {
-  /** A client has asked the gateway for the data of an image, or for an image that Glance does not show. */
+  /** A client has asked for the data of an image, or for one that Glance does not show. Or Quarry placed it. */
   noteDownload(image: string): void;
   /** A client with a request id, as Nova sends it, has asked for the record of an instance's snapshot. */
   noteSnapshot(): void;
@@ -26,6 +27,8 @@ export function watchNovaUse(clock: Pick<Clock, 'wallMs'>, instancesPath: string
 
   /** Base files that Nova has written since the last download, for instances that are younger than this daemon. */
   const countBypassed = async (): Promise<number> => {
+    // Nova on another host has its own gateway.
+    if ((await findNetworkFileSystem(instancesPath)) !== undefined) return 0;
     const directories = (await listInstances({ instancesPath })).map((instance) => join(instancesPath, instance));
     const births = await Promise.all(directories.map(async (path) => (await examine(path))?.birthtimeMs ?? 0));
     const sinceMs = Math.max(lastDownloadAtMs, Math.min(...births.filter((atMs) => atMs > startedAtMs)));

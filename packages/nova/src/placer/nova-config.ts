@@ -29,6 +29,8 @@ export interface NovaConfig extends NovaPaths {
   readonly limitsDownloads: boolean;
   /** Why files could not be read. The settings in them are unknown. */
   readonly unreadable: readonly string[];
+  /** Whether any file was read. Otherwise the settings are only defaults and overrides. */
+  readonly hasFiles?: boolean;
   /** Texts of settings that win over Nova's files. */
   readonly overrides?: readonly string[];
   /** The nova-compute that has these settings. */
@@ -53,6 +55,7 @@ export async function readNovaConfig({
   const sections = overrides.map(asSection);
   return {
     ...parseNovaConfig([...texts, ...sections]),
+    hasFiles: texts.length > 0,
     overrides: sections,
     unreadable: isMissing ? ['/etc/nova/nova.conf (ENOENT)'] : unreadable,
   };
@@ -119,7 +122,7 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   if (unreadable.length > 0)
     add(
       `cannot read the configuration of Nova: ${unreadable.join(', ')}`,
-      `Start nova-compute. Run the placer as its user (User= in ${SERVICE}), with the process ids of the host.`,
+      `Start nova-compute. Run the placer as its user and group (User= in ${SERVICE}), with the process ids of the host.`,
     );
   if (nova.otherDirectory !== undefined)
     add(
@@ -172,11 +175,15 @@ export async function findLazyProblems({ usesRsync, instancesPath }: NovaConfig)
   return problems;
 }
 
+/** The name of the file system of this path, if other hosts may write to it. */
+export async function findNetworkFileSystem(path: string): Promise<string | undefined> {
+  return NETWORK_FILE_SYSTEMS.get((await statfs(path)).type);
+}
+
 async function findDirectoryProblems({ instancesPath, baseDirectory }: NovaConfig): Promise<readonly HostProblem[]> {
   const problem = (message: string, advice: string): readonly HostProblem[] => [{ message, advice }];
   try {
-    const { type } = await statfs(instancesPath);
-    const network = NETWORK_FILE_SYSTEMS.get(type);
+    const network = await findNetworkFileSystem(instancesPath);
     if (network !== undefined)
       return problem(`${instancesPath} is on ${network}`, 'Only hosts with instances on a local disk can do this.');
     const { uid } = await stat(instancesPath);

@@ -1,5 +1,6 @@
 import { mkdir, open, readFile, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
+import process from 'node:process';
 import { tryLock } from '@quarry/runtime/linux';
 import { FILE_MODE, ignoreMissing, type NovaPaths } from './instance-files.ts';
 
@@ -11,7 +12,7 @@ const WRITE_LOCK = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+)
 const MAX_READS = 8;
 
 /**
- * The process that holds Nova's lock of a base file. Nova holds it while it fetches that file for an instance. Taking
+ * The other process that holds Nova's lock of a base file. Nova holds it while it fetches that file. Taking
  * the lock for a test would delay Nova, so this reads the kernel's list. That list has the processes of containers
  * only if the placer runs outside of them, or in the same one.
  */
@@ -20,7 +21,7 @@ export async function findLockHolder(nova: Host, base: string): Promise<string |
   if (!file) return undefined;
   for (let reads = 0; reads < MAX_READS; reads += 1) {
     const holder = holderIn(await readFile('/proc/locks', 'latin1'), file);
-    if (holder !== undefined) return holder;
+    if (holder !== undefined) return holder === `${process.pid}` ? undefined : holder;
   }
   return undefined;
 }
@@ -36,7 +37,7 @@ export async function withNovaLock<T>(nova: Host, base: string, work: () => Prom
   return tryLock(file.fd) ? await work() : undefined;
 }
 
-function lockPathOf({ instancesPath }: Host, base: string): string {
+export function lockPathOf({ instancesPath }: Host, base: string): string {
   return join(instancesPath, 'locks', `nova-${basename(base)}`);
 }
 

@@ -28,7 +28,10 @@ export interface PlacerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /** Its address must not come from the daemon. */
-  readonly api: Pick<NovaApi, 'show'>;
+  readonly api: Pick<NovaApi, 'show'> & {
+    /** Why it has no address, as a clause. */
+    findObstacle(): string | undefined;
+  };
 }
 
 export interface PlacerProcess extends Placer {
@@ -89,7 +92,8 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
       const mount = await findLazyMount(baseDirectory);
       const ofReaders = mount ? await findReaderProblems(running, mount) : [];
       const lazyProblems = [...(await findLazyProblems(config)), ...ofReaders];
-      return { instancesPath, baseDirectory, problems: await findProblems(config), lazyProblems };
+      const problems = await findProblems(config);
+      return { instancesPath, baseDirectory, problems, lazyProblems, apiObstacle: api.findObstacle() };
     },
 
     async recover() {

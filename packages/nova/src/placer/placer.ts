@@ -162,6 +162,8 @@ export interface PlacerStatus {
   readonly problems: readonly HostProblem[];
   /** Further reasons why base files cannot be lazy. */
   readonly lazyProblems: readonly HostProblem[];
+  /** Why the placer cannot ask the Nova API, as a clause. It then refuses `setAside`. */
+  readonly apiObstacle?: string | undefined;
 }
 
 export interface HostProblem {

@@ -26,7 +26,8 @@ export function followNova(configured: NovaConfig, root = '/'): RunningNova {
     if (!process) return configured;
     // Nova reads its files only at its start.
     const known = current.process;
-    if (known?.directory === process.directory && known.startTicks === process.startTicks) return current;
+    const isKnown = known?.directory === process.directory && known.startTicks === process.startTicks;
+    if (isKnown && current.unreadable.length === 0) return current;
     return await readConfigOf(process, configured);
   };
   return {
@@ -58,7 +59,7 @@ async function findNovaProcessesOf({ instancesPath }: NovaPaths, root: string): 
 
 async function readConfigOf(process: NovaProcess, configured: NovaConfig): Promise<NovaConfig> {
   const { texts, unreadable } = await readFilesOfProcess(process);
-  if (unreadable.length > 0) return { ...configured, process };
+  if (unreadable.length > 0) return { ...configured, process, ...(!configured.hasFiles && { unreadable }) };
   const { instancesPath, baseDirectory, overrides = [] } = configured;
   const ofNova = parseNovaConfig(texts);
   const isSame =

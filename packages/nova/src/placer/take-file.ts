@@ -1,4 +1,4 @@
-import { lstat, open, realpath, rename, symlink, writeFile } from 'node:fs/promises';
+import { lstat, open, realpath, rename, symlink, writeFile, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isLazyName } from '@quarry/files/protocol';
 import { messageOf, within } from '@quarry/runtime';
@@ -43,17 +43,23 @@ async function takeCompleteFile(
   await rename(join(ownDirectoryIn(baseDirectory), file.name), unfinished);
   await checkFile(unfinished, file);
   await using opened = await open(unfinished, 'r');
-  const { mode, uid } = await opened.stat();
-  if (uid !== process.geteuid?.()) throw refused(`${file.name} belongs to another user`);
-  // Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`.
-  if (((mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${file.name} has the wrong mode`);
+  if ((await opened.stat()).uid !== process.geteuid?.()) throw refused(`${file.name} belongs to another user`);
+  await checkMode(opened, file);
   // With a descriptor, the daemon could later write a header that makes QEMU open another file.
   if (!(await waitWhile(clock, async () => isOpenForWriting(opened.fd), { ...CLOSING, signal })))
     throw refused(`${file.name} is still open for writing`);
+  // The last writer may have changed the file.
+  await checkMode(opened, file);
+  await checkFile(unfinished, file);
   const now = new Date(clock.wallMs());
   // The store may have had the file for days, and Nova deletes unused base files by their age.
   await opened.utimes(now, now);
   await opened.sync();
+}
+
+/** Nova opens its download for writing. Other users than the owner must fail at that. For the owner, see `mark`. */
+async function checkMode(opened: FileHandle, { name }: NamedFile): Promise<void> {
+  if ((((await opened.stat()).mode & 0o7777) | 0o200) !== FILE_MODE) throw refused(`${name} has the wrong mode`);
 }
 
 /** Creates a link with the unfinished name, if the lazy file can be read. */

@@ -20,7 +20,7 @@ export const request = 'req-nova';
 export const placerDeps: PlacerDeps = {
   clock: systemClock,
   logger: silentLogger,
-  api: { show: async () => undefined },
+  api: { show: async () => undefined, findObstacle: () => undefined },
 };
 
 /** Takes a lock as oslo.concurrency does, and holds it until its input ends. */

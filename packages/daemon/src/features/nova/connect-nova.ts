@@ -6,7 +6,7 @@ import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
-import { planMsFor, refuseStaleDisk, watchNovaUse, type PreparerObserver } from '@quarry/nova';
+import { planMsFor, refuseStaleDisk, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { createNovaApi } from '@quarry/nova/host';
 import { trustHostAuthorities } from '@quarry/runtime';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
@@ -24,10 +24,10 @@ export async function connectNova(node: NovaNode): Promise<void> {
   node.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
   node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
-  const disks: PreparedDisks = writesNovaFiles(node.settings)
-    ? await openPreparer(node, instancesPath)
-    : { plan: (image) => refuseStaleDisk(image, instancesPath) };
   const use = watchNovaUse(node.clock, instancesPath);
+  const disks: PreparedDisks = writesNovaFiles(node.settings)
+    ? await openPreparer(node, instancesPath, use)
+    : { plan: (image) => refuseStaleDisk(image, instancesPath) };
   if (node.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
     noteDownload: (image) => use.noteDownload(image),
@@ -38,7 +38,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   });
 }
 
-async function openPreparer(node: NovaNode, instancesPath: string): Promise<PreparedDisks> {
+async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse): Promise<PreparedDisks> {
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const { placer } = node;
   const baseDirectory = join(instancesPath, '_base');
@@ -57,7 +57,7 @@ async function openPreparer(node: NovaNode, instancesPath: string): Promise<Prep
     ...unlessCutOff(node.swarm),
     nova,
     isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
-    observer: observerOf(node),
+    observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
     planMs: planMsFor(node.config.gateway),
   });
@@ -72,11 +72,12 @@ async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifes
   return pins.imagesOf('operator', 'rule', 'prefetch').has(ref);
 }
 
-function observerOf({ labels, noteRequested, metrics, logger }: NovaNode): PreparerObserver {
+function observerOf({ labels, noteRequested, metrics, logger }: NovaNode, use: NovaUse): PreparerObserver {
   return {
     placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;
       const kind = isLazy ? 'lazy' : 'whole';
+      use.noteDownload(image); // no client asks for the original image of a prepared disk
       labels.note(image, described);
       noteRequested(image); // otherwise the view of a private image could expire at once
       logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });

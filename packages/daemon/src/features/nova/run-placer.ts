@@ -1,7 +1,7 @@
 import process from 'node:process';
 import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig, refused } from '@quarry/nova/placer';
 import type { PlacerDeps } from '@quarry/nova/placer';
-import { findInheritedSocket, parseListenFds, trustHostAuthorities, untilAborted } from '@quarry/runtime';
+import { findInheritedSocket, messageOf, parseListenFds, trustHostAuthorities, untilAborted } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
@@ -19,10 +19,22 @@ export interface PlacerOptions {
 
 /** The placer rarely asks Nova. So each call reads the settings, which `quarry join` may have changed. */
 function novaApiOf(config: Session['config']): PlacerDeps['api'] {
+  const readUrl = (): string => {
+    const { url } = novaSectionOf(config());
+    if (url === '') throw refused('the placer has no nova.url, so it cannot ask Nova');
+    return url;
+  };
   return {
+    findObstacle() {
+      try {
+        readUrl();
+        return undefined;
+      } catch (error) {
+        return messageOf(error);
+      }
+    },
     async show(instance, caller, options) {
-      const { url } = novaSectionOf(config());
-      if (url === '') throw refused('the placer has no nova.url, so it cannot ask Nova');
+      const url = readUrl();
       if (url.startsWith('https:')) trustHostAuthorities();
       const { createNovaApi } = await import('@quarry/nova/host');
       return await createNovaApi({ url }).show(instance, caller, options);
