@@ -4,14 +4,14 @@
  * So a round after a crash or an error is like any other.
  */
 import { constants } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { lstat, open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { asImage, findFormats } from '@quarry/content';
 import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import { dataBytesOf, type ImageRange } from '@quarry/image';
-import { codesOf, createSemaphore, exists, messageOf, syncDirectory } from '@quarry/runtime';
+import { codesOf, createSemaphore, errorCode, exists, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
@@ -65,6 +65,8 @@ export class LazyFile {
   /** Runs from the first attempt to fill the file until it is complete or closed. */
   #download: RunningDownload | undefined;
   #hasBegun = false;
+  /** Whether `add` runs, so that `NAME.json` may be about to appear. */
+  #isAnnouncing = false;
   #hasReplacedLinks = false;
   /** When the first round since the last chunk failed for lack of a source. */
   #noSourceSinceMs: number | undefined;
@@ -111,6 +113,8 @@ export class LazyFile {
     const others = this.state.idleOwners.filter((other) => other !== label);
     const idleOwners = idle ? [...others, label] : others;
     const copy = idle?.isLocal ? idle.copy : this.state.copy;
+    this.#isAnnouncing = true;
+    using _announcing = { [Symbol.dispose]: () => void (this.#isAnnouncing = false) };
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs, holes: findHoles(view.manifest) };
@@ -198,6 +202,7 @@ export class LazyFile {
   async #round(options: Abortable): Promise<void> {
     const { clock, logger, fileNames } = this.#deps;
     const { view, directory, isAbandoned = false } = this.state;
+    if (await this.#dropUnannounced(options)) return;
     const raw = lazyRawPath(directory, this.#name);
     const wasComplete = this.isComplete;
     this.isComplete = await exists(raw);
@@ -234,6 +239,24 @@ export class LazyFile {
     ]);
     this.#hasReplacedLinks = results.every(({ status }) => status === 'fulfilled');
     for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  /**
+   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry files` would
+   * remove the complete file. Resolves to whether the file has only such owners.
+   */
+  async #dropUnannounced(options: Abortable): Promise<boolean> {
+    const { directory, owners } = this.state;
+    const linkService = this.#deps.linkServiceOf(directory);
+    if (this.#isAnnouncing || !linkService?.checkLink) return false;
+    const failure = await lstat(lazyInfoPath(directory, this.#name)).catch((error: unknown) => errorCode(error));
+    if (failure !== 'ENOENT') return false;
+    for (const [label, openedAtMs] of owners) {
+      const link = { name: this.#name, directory, label, mayRemove: false };
+      if ((await linkService.checkLink(link, options)) !== 'missing') return false;
+      this.#deps.onDone(this, label, openedAtMs);
+    }
+    return true;
   }
 
   /** Acts on the errors of a round that the next round would only repeat. */

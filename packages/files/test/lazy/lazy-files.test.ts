@@ -1,4 +1,4 @@
-import { readdir, readFile, rename, stat, writeFile } from 'node:fs/promises';
+import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { removeImage } from '@quarry/image';
 import fc from 'fast-check';
@@ -30,6 +30,20 @@ async function expectNothingKept({ daemon, directory, world }: LazyHost): Promis
   expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
   expect((await readdir(directory)).filter((name) => /\.(json|link|head|state)$/.test(name))).toEqual([]);
 }
+
+test.for([false, true])('after a crash before NAME.json, an owner stays only if it has a link: %s', async (hasLink) => {
+  await using host = await createLazyHost(seeder);
+  const name = await open(host, view);
+  host.world.hasLink = hasLink;
+  await host.restart({ whileStopped: () => rm(join(host.directory, `${name}.json`)) });
+  if (hasLink) {
+    await until(async () => expect(host.world.isFilling).toBe(true));
+    host.world.mayFill = true;
+  }
+  await untilGone(host);
+  expect((await readdir(host.root)).includes('base')).toBe(hasLink);
+  await expectNothingKept(host);
+});
 
 test('each read has the bytes of the view, and each owner gets the file, whatever happens in between', async () => {
   const read = fc.record({ offset: fc.nat(view.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });

@@ -39,6 +39,7 @@ export async function createLazyHost(seeder: TestNode) {
     isDraining: false,
     /** Whether a disk names the link of an idle owner. */
     isLinkUsed: false,
+    hasLink: true,
     linkChecks: 0,
     freeBytes: Infinity,
     /** Whether this run of the daemon has asked for the rest of a file. */
@@ -124,6 +125,7 @@ export async function createLazyHost(seeder: TestNode) {
       },
       async checkLink({ mayRemove }) {
         world.linkChecks += 1;
+        if (!world.hasLink) return 'missing';
         if (world.isLinkUsed) return 'used';
         return mayRemove ? 'removed' : 'unused';
       },
