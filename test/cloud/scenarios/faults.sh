@@ -58,11 +58,16 @@ leave_old_disk() {
 scenario crash-leaves-old-disk-prepared
 crash_leaves_old_disk_prepared() {
   local id image
+  # The placer would add the original image before the disk, so that failure could not happen.
+  configure_node c2 gateway
+  wait_for_node c2
   image=$(new_image)
   id=$(create "$image" c1)
   leave_old_disk "$id" "$image"
-  unshelve "$id" c2
-  check_guest "$id"
+  on c2 test -e "$INSTANCES/$id/disk" || missed "the failed unshelve left no disk"
+  use_mode prepared
+  unshelve_prepared "$id" c2
+  on c2 test -e "$INSTANCES/$id/disk.quarry-stale" || fail "the old disk is gone"
 }
 
 # Without the placer, the next unshelve on c2 must fail and keep the snapshot, until the operator deletes the old disk.
