@@ -84,9 +84,15 @@ export class LazyFile {
   }
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
-  readonly read = async (range: ImageRange, { signal }: Abortable): Promise<Uint8Array> => {
-    const { clock, observer } = this.#deps;
+  readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
+    // No seeder keeps the chunks of an idle file that has a copy.
+    if (this.isIdle && !this.#open().has(range)) await this.#takeFromCopy([range], options).catch(() => {}); // other hosts may have what the copy lacks
+    return await this.#readFromCluster(range, options);
+  };
+
+  async #readFromCluster(range: ImageRange, { signal }: Abortable): Promise<Uint8Array> {
+    const { clock, observer } = this.#deps;
     const file = this.#open();
     const missedAtMs = file.has(range) ? undefined : clock.now();
     try {
@@ -94,7 +100,7 @@ export class LazyFile {
     } finally {
       if (missedAtMs !== undefined) observer.readWaited(clock.now() - missedAtMs);
     }
-  };
+  }
 
   /** Whether no owner needs the complete file. True for a new file, which has no owner. */
   get isIdle(): boolean {
@@ -133,7 +139,7 @@ export class LazyFile {
     const { view, directory } = this.state;
     const path = lazyHeadPath(directory, this.#name);
     if ((await exists(path)) || this.isComplete) return;
-    const head = await this.read({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
+    const head = await this.#readFromCluster({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
     // `quarry files` would answer with an I/O error.
     if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
@@ -343,7 +349,10 @@ export class LazyFile {
     this.#download ??= this.#deps.downloads.begin({ image, via: 'lazy', totalBytes: dataBytesOf(manifest) });
     if (this.#idleFile) this.#download.follow(this.#idleFile);
     const file = this.#download.follow(this.#open());
-    await this.#takeFromCopy({ signal });
+    await this.#takeFromCopy(missingRangesOf(file), { signal }).catch((error: unknown) => {
+      signal.throwIfAborted();
+      this.#deps.logger.warn('a lazy file needs other hosts after all', { image, path: this.state.copy, error });
+    });
     const onBytes = (): void => {
       this.problem = undefined;
       this.#noSourceSinceMs = undefined;
@@ -351,17 +360,10 @@ export class LazyFile {
     await file.fill(undefined, { isBackground: true, onBytes, signal });
   }
 
-  async #takeFromCopy(options: Abortable): Promise<void> {
-    const { copy: path, view } = this.state;
-    if (path === undefined) return;
-    const file = this.#open();
-    try {
-      await using copy = await open(path, constants.O_NOFOLLOW);
-      await fillFromCopy(this.#deps, file, { copy, ranges: missingRangesOf(file) }, options);
-    } catch (error) {
-      options.signal.throwIfAborted();
-      this.#deps.logger.warn('a lazy file needs other hosts after all', { image: view.record.ref, path, error });
-    }
+  async #takeFromCopy(ranges: readonly ImageRange[], options: Abortable): Promise<void> {
+    if (this.state.copy === undefined) return;
+    await using copy = await open(this.state.copy, constants.O_NOFOLLOW);
+    await fillFromCopy(this.#deps, this.#open(), { copy, ranges }, options);
   }
 
   async #copyTo(path: string, options: Abortable): Promise<void> {

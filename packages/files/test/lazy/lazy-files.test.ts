@@ -174,6 +174,19 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
   expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
 });
 
+test('any read of an idle file is served from its local copy, although no other host has the chunks', async () => {
+  await using host = await createLazyHost(seeder);
+  const copy = join(host.root, 'original');
+  await writeFile(copy, view.bytes);
+  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: true, copy } };
+  const { name } = await host.daemon.files.open(view, owner);
+  host.world.isSourceLost = true;
+  for (let offset = 1; offset + 3 * CHUNK < view.bytes.length; offset += 3 * CHUNK + 77) {
+    const wanted = view.bytes.subarray(offset, offset + 2 * CHUNK);
+    expect(Buffer.from(await host.read(name, offset, wanted.length)).equals(wanted)).toBe(true);
+  }
+});
+
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, view);
