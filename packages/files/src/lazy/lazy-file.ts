@@ -87,7 +87,9 @@ export class LazyFile {
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
     // No seeder keeps the chunks of an idle file that has a copy.
-    if (this.isIdle && !this.#open().has(range)) await this.#takeFromCopy([range], options).catch(() => {}); // other hosts may have what the copy lacks
+    if (this.isIdle && !this.#open().has(range)) {
+      await this.#takeFromCopy([range], options).catch(() => {}); // other hosts may have what the copy lacks
+    }
     return await this.#readFromCluster(range, options);
   };
 
@@ -248,8 +250,8 @@ export class LazyFile {
   }
 
   /**
-   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry files` would
-   * remove the complete file. Resolves to whether the file has only such owners.
+   * A crash or an error in `add` can leave an owner without `NAME.json`. That owner gets no link, and `quarry files`
+   * would remove the complete file. Resolves to whether the file has only such owners.
    */
   async #dropUnannounced(options: Abortable): Promise<boolean> {
     const { directory, owners } = this.state;

@@ -8,7 +8,7 @@ import type { Tokens } from '../nova-api.ts';
  * process of Nova's user. `placer-client.ts` has the same methods, and calls that process. Names of files are those in
  * `_base/quarry`. Rejects with PlacerError.
  *
- * Law: the placer does not trust its caller. Any sequence of calls chooses only the content of base files and new disks.
+ * Law: the placer does not trust its caller, which can choose only the content of base files and new disks.
  */
 export interface Placer {
   /** Reports what Nova's files show about instances before a download. */

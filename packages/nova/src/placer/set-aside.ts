@@ -29,7 +29,7 @@ async function isStale(nova: NovaPaths, disk: string, details: NovaInstance | un
   if (details.taskState !== 'spawning') return true;
   const { base } = baseFilesOf(nova, details.image ?? '');
   if ((await findLockHolder(nova, base)) === undefined) return false;
-  // The daemon can have a link removed, and Nova then fetches the snapshot again. The lock's file is from the first time.
+  // The daemon can have a link removed, so that Nova fetches the snapshot again. The lock file stays meanwhile.
   const [ofDisk, ofLock] = await Promise.all([lstat(disk), lstat(lockPathOf(nova, base))]);
   return ofDisk.birthtimeMs <= ofLock.birthtimeMs && !(await exists(base));
 }

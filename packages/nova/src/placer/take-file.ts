@@ -12,8 +12,8 @@ import { waitWhile } from './wait-while.ts';
 
 /** Timeout for the first read of a lazy file. */
 const FIRST_READ_MS = 20_000;
-/** The daemon closes a complete file when its last read of the unfinished one has ended. */
-const CLOSING = { minPauseMs: 5, timeoutMs: 20_000 };
+/** The daemon closes a complete file when its last read of the unfinished one has ended. A storm delays that. */
+const CLOSING = { minPauseMs: 5, timeoutMs: 120_000 };
 
 /**
  * Gives a file of the daemon, or a link to its lazy file, the unfinished name in `_base`, and checks that Nova takes it
