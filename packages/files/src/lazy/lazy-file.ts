@@ -88,7 +88,9 @@ export class LazyFile {
     if (this.isComplete) throw new Error('the lazy file is complete');
     // No seeder keeps the chunks of an idle file that has a copy.
     if (this.isIdle && !this.#open().has(range)) {
-      await this.#takeFromCopy([range], options).catch(() => {}); // other hosts may have what the copy lacks
+      await this.#takeFromCopy([range], options).catch((error: unknown) =>
+        this.#deps.logger.debug('a read of a lazy file needs other hosts', { path: this.state.copy, error }),
+      );
     }
     return await this.#readFromCluster(range, options);
   };

@@ -187,6 +187,18 @@ test('any read of an idle file is served from its local copy, although no other 
   }
 });
 
+test.for(['missing', 'short', 'damaged'])(
+  'a read of an idle file asks other hosts if its copy is %s',
+  async (fault) => {
+    await using host = await createLazyHost(seeder);
+    const copy = join(host.root, 'original');
+    if (fault !== 'missing') await writeFile(copy, Buffer.alloc(fault === 'short' ? 1 : view.bytes.length, 7));
+    const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: true, copy } };
+    const { name } = await host.daemon.files.open(view, owner);
+    expect(Buffer.from(await host.read(name, 1, 2 * CHUNK)).equals(view.bytes.subarray(1, 1 + 2 * CHUNK))).toBe(true);
+  },
+);
+
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
   const name = await open(host, view);
