@@ -14,8 +14,20 @@ import { loadConfig } from '../load-config.ts';
 /** Settings that a command needs to find the daemon of this host. */
 export const clientKeys: readonly ConfigKey[] = ['node.dataDirectory', 'control.socket'];
 
-/** An option of a command can have the name of another setting's flag, such as `--listen` of the placer. */
-const flaggedKeys = new WeakMap<Command, ReadonlySet<ConfigKey>>();
+/** The flag of a setting. An ordinary option can have the same name, such as `--listen` of the placer. */
+export class SettingOption extends Option {
+  readonly key: ConfigKey;
+
+  constructor(key: ConfigKey, description = firstSentence(settingOf(key).doc)) {
+    const { flag, kind } = settingOf(key);
+    const isSwitch = (kind as unknown) === trueOrFalse;
+    super(`--${flag} ${isSwitch ? '[value]' : '<value>'}`, description);
+    this.key = key;
+    if (isSwitch) this.preset('true');
+    if (isList(key))
+      this.argParser((value: string, earlier?: string) => (earlier === undefined ? value : `${earlier},${value}`));
+  }
+}
 
 /**
  * Gives the command `--config` and a flag for each of `keys`. `--help` lists the flags of `displayed` only.
@@ -26,20 +38,12 @@ export function addConfigFlags(
   keys: readonly ConfigKey[] = configKeys,
   displayed: readonly ConfigKey[] = ['node.dataDirectory'],
 ): Command {
-  flaggedKeys.set(command, new Set([...displayed, ...keys]));
   command.option(
     '-c, --config <file>',
     'Configuration file; default: /etc/quarry/quarry.toml, for `quarry seed` seeder.toml',
   );
-  for (const key of [...displayed, ...keys.filter((other) => !displayed.includes(other))]) {
-    const { flag, doc, kind } = settingOf(key);
-    const isSwitch = (kind as unknown) === trueOrFalse;
-    const option = new Option(`--${flag} ${isSwitch ? '[value]' : '<value>'}`, firstSentence(doc));
-    option.hideHelp(!displayed.includes(key)).preset(isSwitch ? 'true' : undefined);
-    if ((kind as unknown) === textList)
-      option.argParser((value: string, earlier?: string) => (earlier === undefined ? value : `${earlier},${value}`));
-    command.addOption(option);
-  }
+  for (const key of new Set([...displayed, ...keys]))
+    command.addOption(new SettingOption(key).hideHelp(!displayed.includes(key)));
   if (keys === configKeys)
     command.option('--set <key=value>', 'Any setting of "quarry config docs". Repeat it for more', collect);
   return command;
@@ -67,23 +71,20 @@ export function configOf(command: Command): Config {
  * The settings that the command line names. Lists are split, as in a configuration file. Nothing else is parsed yet.
  */
 export function flagsOf(command: Command): GivenSettings {
-  const values: Readonly<Record<string, unknown>> = command.opts();
   const flags: Partial<Record<ConfigKey, unknown>> = {};
-  for (const key of flaggedKeys.get(command) ?? []) {
-    const { flag, kind } = settingOf(key);
-    const value = values[camelCase(flag)];
-    if (typeof value === 'string') flags[key] = (kind as unknown) === textList ? textList.parse(value) : value;
+  for (const option of command.options.filter((candidate) => candidate instanceof SettingOption)) {
+    const value: unknown = command.getOptionValue(option.attributeName());
+    if (typeof value === 'string') flags[option.key] = isList(option.key) ? textList.parse(value) : value;
   }
   return flags;
 }
 
-function firstSentence(text: string): string {
-  return text.replace(/[.] .*|[.]$/s, '');
+function isList(key: ConfigKey): boolean {
+  return (settingOf(key).kind as unknown) === textList;
 }
 
-/** As commander names a flag's value: `store-size` → `storeSize`. */
-function camelCase(flag: string): string {
-  return flag.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
+function firstSentence(text: string): string {
+  return text.replace(/[.] .*|[.]$/s, '');
 }
 
 /** The client for the daemon of this host. */

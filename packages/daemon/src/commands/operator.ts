@@ -13,6 +13,7 @@ import type { BannedPeer, ClusterReport, DrainSummary } from '../common/call-typ
 import type { ConfigKey } from '../config/config.ts';
 import { mountLines } from '../common/mount-lines.ts';
 import * as api from '../control/control-api.ts';
+import { SettingOption } from './flags.ts';
 import { lazyFileLines, lazyReaderLines } from './lazy-file-lines.ts';
 
 /** The text of `--help` for each limit. */
@@ -26,7 +27,7 @@ const limitHelp: readonly (readonly [keyof Limits, string])[] = [
 /** Adds `limits`, which changes the given limits and prints all. */
 export function addLimits(cli: Cli): void {
   const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
-  for (const [name, about] of limitHelp) command.option(`--${settingOf(`limits.${name}`).flag} <value>`, about);
+  for (const [name, about] of limitHelp) command.addOption(new SettingOption(`limits.${name}`, about));
   command
     .option('--cluster', 'Set the limits on Glance on all hosts that trust this one, also after restarts')
     .option('--reset', 'With --cluster: each host uses its configured limits again')
