@@ -139,6 +139,8 @@ export class Need {
   /** See `StreamProgress.position`. */
   streamPosition = 0;
   hasOrigin = false;
+  /** See `PackNeed.isBackground`. */
+  isBackground = false;
   stream: Stream | undefined;
   permille = 0;
   /** A late report of a stream that this tracker has ended must not start it again. */

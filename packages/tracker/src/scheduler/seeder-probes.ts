@@ -12,6 +12,8 @@ export const SLOW_FACTOR = 4;
 /** A reader gets no probe before it has been busy for this time, or if it finishes within the second one anyway. */
 export const PROBE_AFTER_MS = 2500;
 const MIN_REMAINING_MS = 5000;
+/** A download in the background looks slow, because it gives way to each read of a guest. No user waits for it. */
+const MIN_BACKGROUND_REMAINING_MS = 300_000;
 /** After a probe that the node has passed, the whole cluster makes none for this time. */
 const CLUSTER_GAP_MS = 3000;
 /** A node sends this many segments between two of its probes, unless that takes longer than the maximum time. */
@@ -47,7 +49,9 @@ export class SeederProbes {
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
     const rate = Math.max(node.sendRate, host.receiveRate);
     if (rate >= (this.#slowest?.rate ?? Infinity) || freeSeeder(need) === undefined) return;
-    if (remainingBytes(host) * 1000 >= rate * MIN_REMAINING_MS) this.#slowest = { need, node, rate };
+    // Scenario: "is kept by a download in the background".
+    const minRemainingMs = need.isBackground ? MIN_BACKGROUND_REMAINING_MS : MIN_REMAINING_MS;
+    if (remainingBytes(host) * 1000 >= rate * minRemainingMs) this.#slowest = { need, node, rate };
   }
 
   /** Starts the probe of the slowest candidate, if there is one. `move` gives a need a stream from the seeder. */

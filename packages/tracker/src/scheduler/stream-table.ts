@@ -90,7 +90,8 @@ export class StreamTable {
     if (wanted !== undefined && host.needs.size < MAX_ACTIVE_NEEDS) this.#activate(host, wanted);
   }
 
-  #activate(host: Host, { pack, segments, shares, storedShares, segmentBytes, hasOrigin, urgent }: PackNeed): void {
+  #activate(host: Host, wanted: PackNeed): void {
+    const { pack, segments, shares, storedShares, segmentBytes, hasOrigin, isBackground = false, urgent } = wanted;
     host.backlog.delete(pack);
     for (const [position, index] of segments.entries()) {
       if (index >= MAX_SEGMENTS_PER_PACK) continue;
@@ -107,7 +108,7 @@ export class StreamTable {
       const share = Math.max(1, shares[position] ?? WHOLE_SHARE) / WHOLE_SHARE;
       if (need.stream === undefined) segment.demand += share - need.share;
       // A new fetch may need other chunks of the segment, and must learn if it is unavailable.
-      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isUnavailable: false });
+      Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isBackground, isUnavailable: false });
       const urgentPosition = urgent.find((each) => each.segment === index)?.position;
       // Each urgent read repeats the needs of its pack. Another urgent need must not begin its search again then.
       if (urgentPosition === undefined || urgentPosition !== need.urgentPosition) need.tried = [];

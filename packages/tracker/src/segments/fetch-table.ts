@@ -61,6 +61,11 @@ export class FetchTable {
     return chunks.every((chunk) => sets.some((set) => hasChunk(set, chunk)));
   }
 
+  /** Whether only background fetches want the pack. */
+  isBackground(pack: PackId): boolean {
+    return this.all.values().every(({ priority, packs }) => priority === 'background' || !packs.has(pack));
+  }
+
   /** The priorities of the fetches that receive, or are about to. */
   activePriorities(): Set<FetchPriority> {
     const nowMs = this.#clock.now();

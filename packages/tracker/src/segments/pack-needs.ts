@@ -20,9 +20,10 @@ export interface PackNeeds {
   readonly segments: readonly SegmentNeed[];
   readonly segmentBytes: number;
   readonly hasOrigin: boolean;
+  readonly isBackground: boolean;
 }
 
-export const NO_NEEDS: PackNeeds = { segments: [], segmentBytes: 0, hasOrigin: false };
+export const NO_NEEDS: PackNeeds = { segments: [], segmentBytes: 0, hasOrigin: false, isBackground: false };
 
 /** Shares of a segment, if the host takes these chunks. Chunks in memory never complete a segment. */
 export function sharesOf(
@@ -52,7 +53,8 @@ export function segmentBytesOf(descriptor: PackDescriptor): number {
 /** The progress of a running stream is no news, because the tracker hears it in another way. */
 export function needsUpdate(known: PackNeeds, needs: PackNeeds): boolean {
   if (known.segments.length !== needs.segments.length) return true;
-  if (known.hasOrigin !== needs.hasOrigin && needs.segments.length > 0) return true;
+  const isSameKind = known.hasOrigin === needs.hasOrigin && known.isBackground === needs.isBackground;
+  if (!isSameKind && needs.segments.length > 0) return true;
   return needs.segments.some(({ segment, share, position, hasStream }, at) => {
     const before = known.segments[at];
     if (before?.segment !== segment) return true;
@@ -61,7 +63,7 @@ export function needsUpdate(known: PackNeeds, needs: PackNeeds): boolean {
   });
 }
 
-export function messageOfNeeds(pack: PackId, { segments, segmentBytes, hasOrigin }: PackNeeds): PackNeed {
+export function messageOfNeeds(pack: PackId, { segments, segmentBytes, hasOrigin, isBackground }: PackNeeds): PackNeed {
   return {
     pack,
     segmentBytes,
@@ -69,6 +71,7 @@ export function messageOfNeeds(pack: PackId, { segments, segmentBytes, hasOrigin
     shares: segments.map(({ share }) => share),
     storedShares: segments.map(({ storedShare }) => storedShare),
     hasOrigin,
+    isBackground,
     urgent: segments.flatMap(({ segment, position }) => (position === undefined ? [] : { segment, position })),
   };
 }

@@ -123,7 +123,7 @@ export class Planner {
       }
     }
     const hasOrigin = requested.length > 0 && this.#fetches.haveOrigin(pack, requested);
-    return { segments, segmentBytes: segmentBytesOf(descriptor), hasOrigin };
+    return { segments, segmentBytes: segmentBytesOf(descriptor), hasOrigin, isBackground: this.#fetches.isBackground(pack) };
   }
 
   #lackOf({ pack, segment }: SegmentId): SegmentLack {

@@ -44,6 +44,8 @@ export interface PackNeed {
   readonly storedShares?: readonly number[] | undefined;
   /** Whether the host can read the needed chunks from an origin. */
   readonly hasOrigin: boolean;
+  /** Whether only background fetches want the pack, so that no user waits for it. */
+  readonly isBackground?: boolean | undefined;
   /** Those of `segments` for which a reader waits. */
   readonly urgent: readonly UrgentNeed[];
 }
@@ -128,6 +130,7 @@ const packNeed = pb.message<PackNeed>('PackNeed', {
   hasOrigin: [5, pb.bool],
   storedShares: [6, pb.optional(shares)],
   urgent: [7, pb.repeated(urgentNeed, MAX_SEGMENTS_PER_PACK)],
+  isBackground: [8, pb.optional(pb.bool)],
 });
 const streamEnd = pb.message<StreamEnd>('StreamEnd', {
   ...streamFields,

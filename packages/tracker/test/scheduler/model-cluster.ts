@@ -29,6 +29,7 @@ export interface HostOptions {
   readonly has?: readonly number[];
   readonly needs?: readonly number[];
   readonly hasOrigin?: boolean;
+  readonly isBackground?: boolean;
   /** Bytes per second. */
   up?: number;
   down?: number;
@@ -100,14 +101,15 @@ export class ModelCluster {
   }
 
   connect(host: ModelHost): void {
-    const { peer, zone = '', machine = peer, isSeeder = false, hasOrigin = false } = host;
+    const { peer, zone = '', machine = peer, isSeeder = false, hasOrigin = false, isBackground } = host;
     const { segmentBytes } = this;
     this.scheduler.join({ peer, zone, machine, isSeeder }, this.nowMs);
     const whole = host.bytes.keys().filter((n) => host.bytes.get(n) === segmentBytes);
     this.#send(host, {
       holdings: byPack(whole).map(([pack, segments]) => ({ pack, whole: segments, partial: [] })),
       needs: byPack(host.missing).map(([pack, segments]) => {
-        return { pack, segments, segmentBytes, hasOrigin, urgent: [], shares: segments.map(() => WHOLE_SHARE) };
+        const shares = segments.map(() => WHOLE_SHARE);
+        return { pack, segments, segmentBytes, hasOrigin, isBackground, urgent: [], shares };
       }),
       progress: this.#progress(host),
     });

@@ -177,6 +177,18 @@ describe('a slow source', () => {
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
   });
 
+  it.each([4e6, 8e6, GBIT / 10])('that sends %i bytes per second is kept by a download in the background', (up) => {
+    const { cluster, copies } = storm(0, [{ has: image, up }]);
+    expect(cluster.run([cluster.add({ needs: image, isBackground: true })])).toBeLessThan((1100 * IMAGE_BYTES) / up);
+    expect(copies()).toBe(0);
+  });
+
+  it.each([0, 30e3, 600e3])('that sends %i bytes per second is replaced in the background, too', (up) => {
+    const { cluster } = storm(0, [{ has: image, up }]);
+    const host = cluster.add({ needs: image, isBackground: true, down: 4 * GBIT });
+    expect(cluster.run([host])).toBeLessThan(BOUND_MS + 10_000);
+  });
+
   it.each([30e3, 600e3, GBIT / 10])('that sends %i bytes per second is replaced by other nodes', (up) => {
     const { cluster, hosts, copies } = storm(1, [{ has: image, up }, { has: image }, { has: image }]);
     expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 3000);
