@@ -39,14 +39,14 @@ test('every role has an example', () => {
   expect(examples.length).toBeGreaterThanOrEqual(6);
 });
 
-test('what Kolla is told to bring is what the daemon reads, as the user that it runs as', () => {
-  const { command, config_files } = JSON.parse(readFileSync(join(deploy, 'kolla/config.json'), 'utf8')) as {
-    readonly command: string;
-    readonly config_files: readonly { readonly dest: string; readonly owner: string; readonly perm: string }[];
-  };
-  const key = config_files.find(({ dest }) => dest.endsWith('cluster.key'));
-  expect(key).toMatchObject({ owner: 'quarry', perm: '0600' });
-  expect(config_files.map(({ dest }) => dest)).toContain(command.split(' ').at(-1));
+test('the services in containers have the limits and timeouts of those in the package', () => {
+  const limitsIn = (path: string): readonly string[] =>
+    readFileSync(join(deploy, path), 'utf8')
+      .split('\n')
+      .filter((line) => /^(Memory|Timeout|Watchdog|Limit|Restart|Slice|OOM|FileDescriptor|Type|StartLimit)/.test(line))
+      .toSorted();
+  for (const name of readdirSync(join(deploy, 'systemd')).filter((each) => each.endsWith('.service')))
+    expect(limitsIn(join('container/host', name)), name).toEqual(limitsIn(join('systemd', name)));
 });
 
 test('no socket of root or Nova lies in a directory of the daemon, which could put a link there', () => {

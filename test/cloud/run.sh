@@ -20,7 +20,9 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --timings   compare shelves and unshelves of 2 GiB and more with those of Nova alone
   --boot-timings[=PART,...]
               measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
-  --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file
+  --kolla HOST
+              the compute host that runs Nova and Quarry in containers: c1, c2 or none. Default: c2, or none for timings
+  --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file. It implies --kolla none
   --keep      leave the cloud running at the end
   --reuse     use the running cloud, upgrade its Quarry, and leave it running
   --stop      stop the running cloud
@@ -30,6 +32,7 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --check     only check that this machine can run the cloud
 
 QUARRY_CLOUD_DIR    directory for all files and logs ($CLOUD)
+QUARRY_CLOUD_SUITE  Debian's release in the cloud: trixie (13, Nova 31) or bookworm (12, Nova 26)
 QUARRY_CLOUD_NAME   name of the cgroup, and prefix of the network namespaces ($NAME)
 TEXT
 }
@@ -96,7 +99,7 @@ finish() {
   exit "$status"
 }
 
-selected=() passed=0 keeps=false reuses=false stops=false instances=plain
+selected=() passed=0 keeps=false reuses=false stops=false instances=plain kolla=
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -111,6 +114,10 @@ while [ $# -gt 0 ]; do
     --timings) selected+=(timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
+    --kolla)
+      [[ ${2:-} =~ ^(c1|c2|none)$ ]] || refuse "--kolla needs c1, c2 or none."
+      kolla=$2
+      shift ;;
     --xfs) instances=xfs ;;
     --keep) keeps=true ;;
     --reuse) reuses=true keeps=true ;;
@@ -121,6 +128,7 @@ while [ $# -gt 0 ]; do
   shift
 done
 [ ${#selected[@]} -gt 0 ] || selected=("${SCENARIOS[@]}")
+[ $instances = plain ] || [ "${kolla:=none}" = none ] || refuse "--xfs needs --kolla none."
 
 check_machine
 mkdir -p "$CLOUD/logs" "$CLOUD/shared" || exit 2
@@ -131,12 +139,15 @@ if $stops; then stop_cloud; exit; fi
 if $reuses; then
   is_cloud_running || refuse "No cloud is running in $CLOUD. Start one with --keep."
   [ $instances = plain ] || [ -e "$CLOUD/c1.xfs" ] || refuse "The running cloud has no XFS. Stop it with --stop."
+  [ -z "$kolla" ] || is_kolla "$kolla" || refuse "The running cloud has another layout. Stop it with --stop."
 else
   ! is_populated . || refuse "The cloud \"$NAME\" is running. Use it with --reuse, or stop it with --stop."
-  tools=(debootstrap jq iproute2 binutils)
+  tools=(debootstrap jq iproute2 binutils podman crun)
   [ $instances = plain ] || tools+=(xfsprogs)
   "$CHECKOUT/deploy/install-test-packages.sh" "${tools[@]}" > /dev/null || exit 2
   rm -f "$CLOUD"/logs/*.log
+  [[ ${selected[*]} != *timings* ]] || kolla=${kolla:-none}
+  echo "${kolla:-c2}" > "$CLOUD/kolla"
 fi
 
 trap finish EXIT

@@ -197,12 +197,6 @@ describeIf(missing, 'the packages', () => {
     expect(await system.run('stat', '-c', '%U %a', '/var/lib/quarry')).toBe('quarry 700\n');
     expect(await rpm('--query', '--requires', 'quarry')).toContain('glibc >= 2.28');
     const files = (await rpm('--query', '--list', 'quarry')).split('\n');
-    const kolla = JSON.parse(await readFile(join(import.meta.dirname, '../../deploy/kolla/config.json'), 'utf8')) as {
-      readonly command: string;
-      readonly config_files: readonly { readonly dest: string }[];
-    };
-    expect(files).toContain(kolla.command.split(' ')[0]);
-    for (const { dest } of kolla.config_files) expect(files).toContain(dirname(dest));
     const units = files.filter((file) => file.startsWith('/usr/lib/systemd/system/'));
     expect(units.map((unit) => basename(unit))).toContain('quarry-node.service');
 

@@ -69,8 +69,7 @@ async function isLibvirt(directory: string): Promise<boolean> {
   return LIBVIRT_PROGRAMS.test(status) && uidIn(status) === ROOT;
 }
 
-/** Reads a file in the directory of a process. */
-export function readOfProcess(directory: string, name: string): Promise<string> {
+function readOfProcess(directory: string, name: string): Promise<string> {
   return readFile(join(directory, name), 'utf8').catch(() => ''); // a process that has ended has no files
 }
 

@@ -33,8 +33,14 @@ init_of() { head -n 1 "$CGROUP/$1/init.scope/cgroup.procs" 2> /dev/null; }
 
 # on HOST COMMAND...: runs a command as root on a host.
 on() {
-  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C env -i PATH=/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
+  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
 }
+
+# The file "kolla" names the compute host with Kolla's layout, or none.
+is_kolla() { [ "$1" = "$(cat "$CLOUD/kolla")" ]; }
+layout_of() { if is_kolla "$1"; then echo kolla; else echo packages; fi; }
+nova_directory() { if is_kolla "$1"; then echo /etc/kolla/nova; else echo /etc/nova; fi; }
+nova_user() { on "$1" stat -c %u /var/lib/nova/instances; }
 
 is_populated() { grep -qs 'populated 1' "$CGROUP/$1/cgroup.events"; }
 is_empty() { ! is_populated "$1"; }

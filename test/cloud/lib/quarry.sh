@@ -1,10 +1,25 @@
 # Installs Quarry as docs/install.md and docs/unshelve.md describe, and switches between its modes.
 GATEWAY=http://127.0.0.1:9292
 
-# install_package HOST [NAME]: NAME.deb is in the shared directory.
+# install_package HOST [NAME]: installs NAME.deb of the shared directory, or the container image with it.
 install_package() {
-  on "$1" apt-get install -y -qq --reinstall --allow-downgrades -o Dpkg::Options::=--force-confold \
-    "/shared/${2:-quarry}.deb"
+  local name=${2:-quarry} image script
+  if is_kolla "$1"; then
+    image=$(cat "$CLOUD/shared/$name.image")
+    script=$(on "$1" podman run --rm --network none --entrypoint cat "$image" /usr/share/quarry/host/quarry-setup)
+    on "$1" sh -s "$image" <<< "$script"
+  else
+    on "$1" dpkg --install --force-confold "/shared/$name.deb"
+  fi
+}
+
+# purge_package HOST: also deletes settings and keys.
+purge_package() {
+  if is_kolla "$1"; then
+    on "$1" sh -c 'quarry-setup --remove && rm -r /etc/quarry /var/lib/quarry'
+  else
+    on "$1" dpkg --purge quarry
+  fi
 }
 
 has_join_command() { on controller quarry join --show > "$CLOUD/join-command"; }
@@ -37,9 +52,16 @@ restart_nova() {
 
 # set_endpoint HOST URL: an empty URL lets Nova use Glance directly.
 set_endpoint() {
-  local setting=(/etc/nova/nova.conf glance endpoint_override)
-  [ "$(on "$1" crudini --get "${setting[@]}" 2> /dev/null || true)" != "$2" ] || return 0
-  if [ -n "$2" ]; then on "$1" crudini --set "${setting[@]}" "$2"; else on "$1" crudini --del "${setting[@]}"; fi
+  local file
+  file=$(nova_directory "$1")/nova.conf
+  [ "$(on "$1" crudini --get "$file" glance endpoint_override 2> /dev/null || true)" != "$2" ] || return 0
+  if [ -z "$2" ]; then
+    on "$1" crudini --del "$file" glance endpoint_override
+  elif is_kolla "$1"; then
+    on "$1" crudini --merge "$file" < "$CHECKOUT/deploy/kolla/nova-compute.conf"
+  else
+    on "$1" crudini --set "$file" glance endpoint_override "$2"
+  fi
   restart_nova "$1"
 }
 

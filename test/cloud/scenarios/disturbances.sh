@@ -17,7 +17,7 @@ disturb() {
     kill-both) on "$1" systemctl kill -s KILL quarry-node quarry-placer ;;
     restart-node) on "$1" systemctl restart quarry-node ;;
     restart-placer) on "$1" systemctl restart quarry-placer ;;
-    upgrade) on "$1" dpkg -i --force-confold /shared/quarry.deb ;;
+    upgrade) install_package "$1" ;;
   esac
 }
 

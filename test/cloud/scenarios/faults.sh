@@ -19,8 +19,8 @@ rebuild_poisons_cache() {
 # haproxy is in front of the gateway, and the daemon dies during a shelve. Glance must not accept half a snapshot.
 scenario haproxy-truncates-snapshot
 haproxy_truncates_snapshot() {
-  local id config=/usr/share/doc/quarry/examples/haproxy/haproxy.cfg
-  on c1 test -e $config || fail "the package has no $config"
+  local id config=/shared/haproxy.cfg
+  on controller cp /usr/share/doc/quarry/examples/haproxy/haproxy.cfg $config
   id=$(create "$(image_id tiny)" c1)
   move_gateway c1 9292 9293
   start_node c1
@@ -38,7 +38,7 @@ leave_old_disk() {
   local id=$1 image=$2 copy
   shelve "$id"
   copy=$(shelved_image "$id")
-  on c2 systemd-run -q --collect --unit scenario-lock --uid nova -p Type=notify \
+  on c2 systemd-run -q --collect --unit scenario-lock --uid "$(nova_user c2)" -p Type=notify \
     python3 /shared/inside/hold-lock.py "$INSTANCES/locks/nova-$(cache_name "$image")"
   begin_unshelve "$id" c2
   within 200 on c2 test -e "$(base_of "$copy")" -a -e "$INSTANCES/$id/disk" || missed "Nova did not create the disk"

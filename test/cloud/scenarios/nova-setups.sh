@@ -15,6 +15,13 @@ change_unit() {
   on "$1" systemctl daemon-reload
 }
 
+# change_nova HOST SETTING VARIABLE: changes the unit of nova-compute, or a variable of its container (see kolla.sh).
+change_nova() {
+  local setting=$2
+  ! is_kolla "$1" || setting=${2:+Environment=\"$3\"}
+  change_unit "$1" nova-compute "$setting"
+}
+
 doctor_says() { prints "$2" "$1" quarry doctor --quick --verbose || fail "doctor on $1 does not report: $2"; }
 
 # c2 uploads directly to Glance, and downloads with the plug-in.
@@ -22,9 +29,9 @@ scenario plug-in
 plug_in() {
   local image id
   install_plug_in c2
-  trap 'rm -f "$CLOUD/c2/etc/nova/quarry.conf"; change_unit c2 nova-compute ""' EXIT
-  printf '[quarry]\ngateway = 127.0.0.1:9292\n' > "$CLOUD/c2/etc/nova/quarry.conf"
-  change_unit c2 nova-compute "Environment=PYTHONPATH=$PLUG_IN"
+  trap 'rm -f "$CLOUD/c2$(nova_directory c2)/quarry.conf"; change_unit c2 nova-compute ""' EXIT
+  printf '[quarry]\ngateway = 127.0.0.1:9292\n' > "$CLOUD/c2$(nova_directory c2)/quarry.conf"
+  change_nova c2 "Environment=PYTHONPATH=$PLUG_IN" "MORE_OPTIONS=--env PYTHONPATH=$PLUG_IN --volume $PLUG_IN:$PLUG_IN"
   set_endpoint c2 ''
   doctor_says c2 'with the plug-in'
   image=$(seeded_image tiny.qcow2)
@@ -37,8 +44,9 @@ plug_in() {
 # Kolla sets api_servers, which overrides endpoint_override.
 scenario api-servers
 api_servers() {
+  local setting=OS_GLANCE__API_SERVERS=http://controller:9292
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
-  change_unit c2 nova-compute Environment=OS_GLANCE__API_SERVERS=http://controller:9292
+  change_nova c2 "Environment=$setting" "MORE_OPTIONS=--env $setting"
   restart_nova c2
   doctor_says c2 'api_servers is set'
   create "$(new_image)" c2
@@ -51,7 +59,7 @@ scenario lazy-mount-does-not-reach-nova
 lazy_mount_does_not_reach_nova() {
   local image since
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
-  change_unit c2 nova-compute MountFlags=private
+  change_nova c2 MountFlags=private LAZY_VOLUME=
   restart_nova c2
   doctor_says c2 'does not reach nova-compute'
   since=$(log_position)
@@ -65,7 +73,7 @@ run_nova_as_nova() {
   delete_everything
   on c2 systemctl stop nova-compute
   change_unit c2 nova-compute ''
-  on c2 find /var/lib/nova /var/log/nova -xdev -user root -exec chown -h nova:nova {} +
+  on c2 find /var/lib/nova/ /var/log/nova -xdev -user root -exec chown -h --reference $INSTANCES {} +
   restart_nova c2
 }
 
@@ -73,7 +81,7 @@ scenario nova-as-root
 nova_as_root() {
   local image id since
   trap run_nova_as_nova EXIT
-  change_unit c2 nova-compute User=root
+  change_nova c2 User=root 'MORE_OPTIONS=--user root'
   restart_nova c2
   doctor_says c2 'runs as root'
   since=$(log_position)

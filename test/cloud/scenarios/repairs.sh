@@ -31,7 +31,7 @@ lazy_chown_of_nova() {
   check_lazy c1 "$image"
   [ -z "$(on c1 find $INSTANCES -user quarry)" ] || fail "the daemon owns a name in $INSTANCES"
   for mib in 1050 1052; do
-    on c1 chown -R nova:nova $INSTANCES/_base
+    on c1 chown -R "$(nova_user c1)" $INSTANCES/_base
     on c1 systemctl restart quarry-node quarry-files
     guest_reads "$id" $mib || fail "the guest gets I/O errors"
     fast_link c1
@@ -178,11 +178,11 @@ lazy_removed_under_stopped_instance() {
   act "$id" '{"os-stop": null}'
   settle "$id" SHUTOFF
   check_lazy c2 "$image"
-  prints "$id" c2 dpkg --purge quarry || fail "the removal was not refused with the name of the instance"
+  purge_package c2 2>&1 | grep "$id" || fail "the removal was not refused with the name of the instance"
   fast_link c2
   check_base c2 "$image" padded.raw
   trap 'install_package c2; has_join_command; join_cluster c2' EXIT
-  on c2 dpkg --purge quarry
+  purge_package c2
   [ -z "$(on c2 find $INSTANCES/_base -type l -o -name '*quarry*')" ] || fail "Quarry has left files in _base"
   hard_reboot "$id"
 }

@@ -41,6 +41,7 @@ scenario upgrade-all-hosts
 upgrade_all_hosts() {
   local image first second pid movers=() since
   cp "$(node "$CHECKOUT/tools/previous-build.ts")" "$CLOUD/shared/previous.deb"
+  is_kolla none || build_image previous
   on_each "${HOSTS[*]}" install_package previous
   on_each "${COMPUTES[*]}" wait_for_node
   image=$(image_id tiny)
@@ -91,6 +92,7 @@ unit_states() { on "$1" systemctl show -p Id -p ActiveState -p UnitFileState "${
 # reinstall HOST: fails unless the removal stops all services, and the installation restores each as it was.
 reinstall() {
   local before
+  ! is_kolla "$1" || return 0 # Only a package remembers its services.
   before=$(unit_states "$1")
   on "$1" dpkg --remove quarry
   ! unit_states "$1" | grep -x ActiveState=active || fail "a service on $1 runs without its package"
@@ -106,7 +108,7 @@ lazy_reinstall() {
   on_each "${HOSTS[*]}" reinstall
   on_each "${COMPUTES[*]}" wait_for_node
 
-  on c2 dpkg --purge quarry
+  purge_package c2
   install_package c2
   ! unit_states c2 | grep -xE 'ActiveState=active|UnitFileState=enabled' || fail "a purge did not forget the services"
   has_join_command

@@ -1,8 +1,9 @@
 /** Opens and closes the sockets of HTTP servers. */
-import { rm } from 'node:fs/promises';
+import { rm, stat } from 'node:fs/promises';
 import type { IncomingMessage, Server } from 'node:http';
 import type * as NodeHttp from 'node:http';
 import { connect } from 'node:net';
+import { dirname } from 'node:path';
 import process from 'node:process';
 import type { ClientConnections } from '@quarry/runtime';
 import { parseHostAndPort } from '../config/value-kind.ts';
@@ -16,6 +17,7 @@ export const http: typeof NodeHttp = process.getBuiltinModule('node:http');
 
 /** sockaddr_un.sun_path has 108 bytes, including the final zero. */
 const MAX_SOCKET_PATH_BYTES = 107;
+const SET_GROUP_ID = 0o2000;
 
 /** @throws ControlError CONTROL_BAD_SOCKET */
 export function listenAddress(text: string, setting: string): { readonly host: string; readonly port: number } {
@@ -51,6 +53,16 @@ function isAnswered(path: string): Promise<boolean> {
 
 /** Creates a unix socket with access for its owner only, because clients can connect before its mode is set. */
 export function listenOn(server: Server, ...where: [string] | [number, string]): Promise<void> {
+  return listenWithMask(server, where, 0o077);
+}
+
+/** Like `listenOn`. But in a directory with the set-group-ID bit, the group of that directory can connect too. */
+export async function listenForGroup(server: Server, path: string): Promise<void> {
+  const directory = await stat(dirname(path)).catch(() => undefined); // `listen` reports it
+  await listenWithMask(server, [path], (directory?.mode ?? 0) & SET_GROUP_ID ? 0o007 : 0o077);
+}
+
+function listenWithMask(server: Server, where: [string] | [number, string], mask: number): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', (cause: Error) =>
       reject(
@@ -60,7 +72,7 @@ export function listenOn(server: Server, ...where: [string] | [number, string]):
         }),
       ),
     );
-    const umask = process.umask(0o077); // a socket's file is made within listen()
+    const umask = process.umask(mask); // a socket's file is made within listen()
     try {
       server.listen(...(where as [number, string]), resolve);
     } finally {

@@ -1,4 +1,4 @@
-import { mkdtemp, rm, stat } from 'node:fs/promises';
+import { chmod, mkdtemp, rm, stat } from 'node:fs/promises';
 import http from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,7 +9,7 @@ import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createRouteTable } from '../../src/control/answer-control.ts';
 import type { ControlRoute } from '../../src/control/control-call.ts';
 import { serveControl } from '../../src/control/control-server.ts';
-import { closeServer, listenOn } from '../../src/control/sockets.ts';
+import { closeServer, listenForGroup, listenOn } from '../../src/control/sockets.ts';
 
 let directory: string;
 let lifecycle: Lifecycle;
@@ -77,4 +77,17 @@ test('nobody else can open the socket, not even in the moment before its mode is
     await closeServer(server);
   }
   expect((await stat(join(directory, 's'))).mode & 0o777).toBe(0o600);
+});
+
+test.each([
+  { ofDirectory: 0o777, ofSocket: 0o700 },
+  { ofDirectory: 0o2777, ofSocket: 0o770 },
+])("only a setgid directory opens the placer's socket to its group (%#)", async ({ ofDirectory, ofSocket }) => {
+  const server = http.createServer();
+  const path = join(directory, 'placer');
+  await chmod(directory, ofDirectory);
+  await listenForGroup(server, path);
+  const { mode } = await stat(path);
+  await closeServer(server);
+  expect(mode & 0o777).toBe(ofSocket);
 });

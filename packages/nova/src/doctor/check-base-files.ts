@@ -4,6 +4,7 @@ import { join, resolve } from 'node:path';
 import { lazyMountPath } from '@quarry/files/protocol';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
+import { readMounts } from '@quarry/runtime/linux';
 import { exists, ownDirectoryIn } from '../placer/instance-files.ts';
 import type { HostProblem, Placer } from '../placer/placer.ts';
 import { findLazyMount } from '../placer/lazy-mount.ts';
@@ -68,10 +69,9 @@ export async function checkBaseFiles(
 async function checkUsable(directory: string): Promise<void> {
   await access(directory, constants.R_OK | constants.X_OK);
   const real = `${await realpath(directory)}/`;
-  const mounts = (await readFile('/proc/self/mounts', 'utf8')).split('\n').map((line) => line.split(' '));
-  const above = mounts.filter(([, path]) => path !== undefined && real.startsWith(join(path, '/')));
-  const [, , , options = ''] = above.toSorted(([, a = ''], [, b = '']) => a.length - b.length).at(-1) ?? [];
-  if (options.split(',').includes('ro')) throw Object.assign(new Error('it is read-only'), { code: 'EROFS' });
+  const above = (await readMounts()).filter(({ path }) => real.startsWith(join(path, '/')));
+  const nearest = above.toSorted((a, b) => a.path.length - b.path.length).at(-1);
+  if (nearest?.isReadOnly) throw Object.assign(new Error('it is read-only'), { code: 'EROFS' });
 }
 
 async function findMountProblems({ baseDirectory, root = '/' }: Host): Promise<readonly HostProblem[]> {

@@ -1,21 +1,11 @@
-/** Nova and QEMU must find the mount of `quarry files`, also in their containers. Source: proc_pid_mountinfo(5). */
+/** Nova and QEMU must find the mount of `quarry files`, also in their containers. */
 import { realpath } from 'node:fs/promises';
 import { join } from 'node:path';
 import { lazyMountPath } from '@quarry/files/protocol';
-import { readOfProcess } from '../nova-process.ts';
+import { readMounts, type Mount } from '@quarry/runtime/linux';
 import { ownDirectoryIn } from './instance-files.ts';
 import type { HostProblem } from './placer.ts';
 import type { RunningNova } from './running-nova.ts';
-
-interface Mount {
-  /** Differs between mount namespaces. */
-  readonly id: string;
-  readonly device: string;
-  readonly path: string;
-  readonly type: string;
-  /** Whether it takes part in the propagation of mounts. */
-  readonly isPropagated: boolean;
-}
 
 const PROPAGATE = 'Mount the directory of instances into its container with the propagation "rslave" or "rshared".';
 
@@ -50,14 +40,4 @@ async function isReached(directory: string, mount: Mount): Promise<boolean> {
     ({ id, device, path, isPropagated }) =>
       device === mount.device && path.endsWith(end) && (isPropagated || id === mount.id),
   );
-}
-
-async function readMounts(directory: string): Promise<readonly Mount[]> {
-  return (await readOfProcess(directory, 'mountinfo')).split('\n').map((line) => {
-    const [ofMount = '', ofFileSystem = ''] = line.split(' - ');
-    const [id = '', , device = '', , path = '', , ...tags] = ofMount.split(' ');
-    const [type = ''] = ofFileSystem.split(' ');
-    const isPropagated = tags.some((tag) => /^(shared|master):/.test(tag));
-    return { id, device, path: path.replaceAll('\\040', ' '), type, isPropagated };
-  });
 }

@@ -45,7 +45,7 @@ function addPlacerCommand(cli: Cli): void {
   const command = cli.program
     .command('placer')
     .description('Write disks and base files, as the user of nova-compute')
-    .option('--listen <path>', 'Listen here, if systemd provides no socket')
+    .option('--listen <path>', 'Listen here, without systemd. A setgid directory admits its group')
     .option('--nova-config <file>', 'Settings until nova-compute runs. Repeat it for more files', collect)
     .option('--nova-set <key=value>', 'A setting of Nova, such as libvirt.images_type=qcow2', collect)
     .addHelpText(

@@ -5,7 +5,7 @@ import { findInheritedSocket, messageOf, parseListenFds, trustHostAuthorities, u
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
-import { removeStaleSocket, closeServer, listenOn } from '../../control/sockets.ts';
+import { removeStaleSocket, closeServer, listenForGroup } from '../../control/sockets.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'placer';
@@ -59,7 +59,7 @@ export async function runPlacer(
   if (inherited) await new Promise<void>((resolve) => server.listen({ fd: inherited.fd }, resolve));
   else if (listen !== undefined) {
     await removeStaleSocket(listen);
-    await listenOn(server, listen);
+    await listenForGroup(server, listen);
   }
   logger.info('ready', { instancesPath: nova.instancesPath });
   await untilAborted(signal);

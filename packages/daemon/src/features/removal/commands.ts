@@ -1,10 +1,11 @@
-import { readdir, readFile, rm, stat } from 'node:fs/promises';
+import { readdir, rm, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import process from 'node:process';
 import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { pinOfReason } from '@quarry/pins';
 import { errorCode, exists, within } from '@quarry/runtime';
+import { readMounts } from '@quarry/runtime/linux';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
@@ -118,6 +119,5 @@ function instancesPathOf(directory: string): string[] {
 const isOfFiles = (path: string): boolean => path.endsWith(lazyMountPath('/quarry'));
 
 async function listMountPoints(): Promise<string[]> {
-  const table = await readFile('/proc/self/mounts', 'utf8').catch(() => ''); // a chroot has no /proc, and no mounts
-  return Array.from(table.matchAll(/^\S+ (\S+) fuse[.]quarry /gm), ([, path = '']) => path.replaceAll('\\040', ' '));
+  return (await readMounts()).filter(({ type }) => type === 'fuse.quarry').map(({ path }) => path);
 }

@@ -1,0 +1,94 @@
+# Quarry beside the nova-compute of openstack-helm or Atmosphere. docs/containers.md explains how to use this file.
+# It has no quarry-files: a new pod could not take over the mount, and guests would get I/O errors.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: quarry
+  namespace: openstack
+spec:
+  selector:
+    matchLabels: { application: quarry }
+  template:
+    metadata:
+      labels: { application: quarry }
+    spec:
+      nodeSelector: { openstack-compute-node: enabled }
+      # Nova reaches the gateway on loopback, and the placer examines the process of nova-compute.
+      hostNetwork: true
+      hostPID: true
+      dnsPolicy: ClusterFirstWithHostNet
+      automountServiceAccountToken: false
+      # Downloads and uploads at the gateway may end first.
+      terminationGracePeriodSeconds: 540
+      # The group of the node. The directory of the placer's socket gets it, with the set-group-ID bit.
+      securityContext: { fsGroup: 44747 }
+      initContainers:
+        - name: join
+          image: &image localhost/quarry
+          command:
+            - sh
+            - -ec
+            - |
+              install -d -o quarry -g quarry -m 0700 /var/lib/quarry
+              quarry join --no-start --token-file /run/token/token --fast-unshelve \
+                --glance http://glance-api.openstack.svc.cluster.local:9292 \
+                --unshelve-nova http://nova-api.openstack.svc.cluster.local:8774/v2.1
+              quarry base-directory
+          volumeMounts:
+            - { name: settings, mountPath: /etc/quarry }
+            - &data { name: data, mountPath: /var/lib/quarry }
+            - &instances { name: instances, mountPath: /var/lib/nova/instances }
+            - { name: token, mountPath: /run/token, readOnly: true }
+      containers:
+        - name: node
+          image: *image
+          args: [node, --unshelve-placer, /run/placer/placer.sock]
+          securityContext:
+            runAsUser: 44747
+            runAsGroup: 44747
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          resources:
+            requests: { memory: 300Mi }
+            limits: { memory: 2Gi }
+          volumeMounts:
+            - &settings { name: settings, mountPath: /etc/quarry, readOnly: true }
+            - *data
+            - *instances
+            - { name: socket, mountPath: /run/placer, readOnly: true }
+        - name: placer
+          image: *image
+          args: [placer, --listen, /run/placer/placer.sock]
+          securityContext:
+            # The user and the group of nova-compute.
+            runAsUser: 42424
+            runAsGroup: 42424
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            appArmorProfile: { type: Unconfined }
+          resources:
+            requests: { memory: 100Mi }
+            limits: { memory: 1Gi }
+          volumeMounts:
+            - *settings
+            - *instances
+            - { name: socket, mountPath: /run/placer }
+      volumes:
+        - { name: settings, hostPath: { path: /etc/quarry, type: DirectoryOrCreate } }
+        - { name: data, hostPath: { path: /var/lib/quarry, type: DirectoryOrCreate } }
+        - { name: instances, hostPath: { path: /var/lib/nova/instances, type: Directory } }
+        - { name: socket, emptyDir: {} }
+        - { name: token, secret: { secretName: quarry-join } }
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: quarry-nova
+  namespace: openstack
+data:
+  # The chart sets api_servers, and Atmosphere also enable_rbd_download. With either, Nova would not use Quarry.
+  quarry-gateway.conf: |
+    [glance]
+    endpoint_override = http://127.0.0.1:9292
+    api_servers =
+    enable_rbd_download = false

@@ -1,0 +1,85 @@
+# What only happens on the host with Kolla's layout.
+
+# Prints that host.
+kolla_host() {
+  ! is_kolla none || missed "no host has Kolla's layout"
+  cat "$CLOUD/kolla"
+}
+
+# set_container_options HOST LINE: the line goes to /etc/default/quarry, and the node and the placer restart.
+set_container_options() {
+  echo "$2" > "$CLOUD/$1/etc/default/quarry"
+  on "$1" systemctl try-restart quarry-node quarry-placer
+  wait_for_node "$1"
+}
+
+# Nova's container changes all owners when it starts. The guest still reads through quarry-files at that time.
+scenario lazy-containers-restart
+lazy_containers_restart() {
+  local host id image qemu
+  host=$(kolla_host)
+  image=$(image_for_slow_hosts "$host")
+  id=$(create "$image" "$host")
+  check_lazy "$host" "$image"
+  qemu=$(on "$host" pgrep -f "^/usr/bin/qemu-system.*$id")
+  on "$host" systemctl restart quarry-node quarry-placer quarry-files libvirtd ssh
+  restart_nova "$host"
+  on "$host" test -d "/proc/$qemu" || fail "the guest has not survived the restart"
+  guest_reads "$id" 1050 || fail "the guest gets I/O errors"
+  fast_link "$host"
+  check_base "$host" "$image" padded.raw
+  move_prepared "$id" "$host"
+}
+
+scenario container-lacks-volume
+container_lacks_volume() {
+  local host
+  host=$(kolla_host)
+  # shellcheck disable=SC2064 # the variable is local
+  trap "set_container_options $host ''" EXIT
+  set_container_options "$host" NOVA_DIRECTORY=/nowhere
+  doctor_says "$host" 'the guard against the old disk of a failed unshelve is off'
+}
+
+# The placer knows the instances by the path of the host. The disk must have Nova's path.
+scenario placer-has-another-path
+placer_has_another_path() {
+  local host id image path
+  host=$(kolla_host)
+  path=$(on "$host" realpath $INSTANCES)
+  # shellcheck disable=SC2064 # the variable is local
+  trap "change_unit $host quarry-placer ''; on $host systemctl try-restart quarry-placer" EXIT
+  on "$host" sh -c 'rm -rf /opt/package; dpkg-deb --extract /shared/quarry.deb /opt/package'
+  change_unit "$host" quarry-placer "User=$(nova_user "$host")
+Group=$(nova_user "$host")
+BindPaths=$path:/srv/instances
+ExecStart=
+ExecStart=/opt/package/usr/lib/quarry/bin/node /opt/package/usr/lib/quarry/quarry.mjs placer \
+  --nova-set instances_path=/srv/instances"
+  on "$host" systemctl restart quarry-placer
+  image=$(image_id tiny)
+  id=$(create "$image" "$host")
+  move "$id" "$host"
+  [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "the backing file is $(backing_of "$id")"
+}
+
+# A second seeder runs from the image, beside the node. It needs qemu-img for a guest view.
+scenario seeder-in-container
+seeder_in_container() {
+  local host settings
+  host=$(kolla_host)
+  settings=$CLOUD/$host/etc/quarry/seeder.d
+  # shellcheck disable=SC2064 # the variables are local
+  trap "on $host systemctl stop quarry-seeder; rm -r $settings; : > $CLOUD/$host/etc/default/quarry" EXIT
+  on "$host" install -D -m 0644 /shared/tiny.qcow2 /srv/images/tiny.qcow2
+  echo 'OPTIONS="--volume /srv/images:/srv/images:ro"' > "$CLOUD/$host/etc/default/quarry"
+  install -D -m 0644 /dev/stdin "$settings/scenario.toml" <<TOML
+node.dataDirectory = "/var/lib/quarry-seeder"
+network.listen = ["/ip4/127.0.0.1/tcp/4797"]
+origin.kind = "directory"
+origin.path = "/srv/images"
+watch.everyMs = "1m"
+TOML
+  on "$host" systemctl start quarry-seeder
+  wait_until 120 prints 'guest view published' "$host" journalctl -u quarry-seeder -n 20
+}
