@@ -26,6 +26,13 @@ connection_uri = qemu+tcp://127.0.0.1/system
 INI
 # The guests outlive the container of libvirt, and so must their console logs.
 printf 'user = "nova"\ngroup = "nova"\nstdio_handler = "file"\n' >> /etc/libvirt/qemu.conf
+# With controllers, libvirt would move each guest out of the container's cgroup by itself.
+install -D /dev/stdin /etc/libvirt/hooks/qemu <<'SCRIPT'
+#!/bin/sh
+[ "$2" = started ] || exit 0
+mkdir -p /sys/fs/cgroup/guests
+cat "/run/libvirt/qemu/$1.pid" > /sys/fs/cgroup/guests/cgroup.procs
+SCRIPT
 printf 'listen_tls = 0\nlisten_tcp = 1\nauth_unix_rw = "none"\n' >> /etc/libvirt/libvirtd.conf
 
 mkdir -p $ROOT/{dev,proc,run,sys,var/lib} /etc/kolla /run/sshd
