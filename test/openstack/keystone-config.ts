@@ -22,7 +22,8 @@ export async function writeKeystoneConfig(dir: string, port: number): Promise<Ke
   const sections: Record<string, Record<string, string | number>> = {
     DEFAULT: { use_stderr: 'true', public_endpoint: `${url}/` },
     database: { connection: `sqlite:///${at('keystone.sqlite')}` },
-    token: { provider: 'fernet' },
+    // A long run of the oracle takes more than the usual hour.
+    token: { provider: 'fernet', expiration: '86400' },
     fernet_tokens: { key_repository: at('fernet') },
     fernet_receipts: { key_repository: at('fernet') },
     credential: { key_repository: at('credential') },
