@@ -41,25 +41,32 @@ container_lacks_volume() {
   doctor_says "$host" 'the guard against the old disk of a failed unshelve is off'
 }
 
-# The placer knows the instances by the path of the host. The disk must have Nova's path.
-scenario placer-has-another-path
-placer_has_another_path() {
-  local host id image path
+restore_placer() {
+  rm -f "$CLOUD/$1/etc/quarry/quarry.d/path.toml"
+  change_unit "$1" quarry-placer ''
+  set_container_options "$1" ''
+}
+
+# The placer runs on the host, and it and the node know the instances by the host's path. The disk must have Nova's.
+scenario whole-placer-has-another-path
+whole_placer_has_another_path() {
+  local host id image path user program=/opt/package/usr/lib/quarry
   host=$(kolla_host)
   path=$(on "$host" realpath $INSTANCES)
+  user=$(nova_user "$host")
   # shellcheck disable=SC2064 # the variable is local
-  trap "change_unit $host quarry-placer ''; on $host systemctl try-restart quarry-placer" EXIT
+  trap "restore_placer $host" EXIT
   on "$host" sh -c 'rm -rf /opt/package; dpkg-deb --extract /shared/quarry.deb /opt/package'
-  change_unit "$host" quarry-placer "User=$(nova_user "$host")
-Group=$(nova_user "$host")
-BindPaths=$path:/srv/instances
-ExecStart=
-ExecStart=/opt/package/usr/lib/quarry/bin/node /opt/package/usr/lib/quarry/quarry.mjs placer \
-  --nova-set instances_path=/srv/instances"
-  on "$host" systemctl restart quarry-placer
+  # podman lets only root enter its storage.
+  on "$host" chmod o+x /var/lib/containers{,/storage{,/volumes{,/nova_compute}}}
+  change_unit "$host" quarry-placer "ExecStart=
+ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node $program/quarry.mjs placer \
+  --nova-set instances_path=$path"
+  echo "nova.instancesPath = \"$path\"" > "$CLOUD/$host/etc/quarry/quarry.d/path.toml"
+  set_container_options "$host" "OPTIONS='--volume $path:$path'"
   image=$(image_id tiny)
   id=$(create "$image" "$host")
-  move "$id" "$host"
+  move_prepared "$id" "$host"
   [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "the backing file is $(backing_of "$id")"
 }
 
