@@ -17,7 +17,7 @@ export interface Mount {
  * if the process has ended, or if there is no `/proc`. Source: proc_pid_mountinfo(5).
  */
 export async function readMounts(directory = '/proc/self'): Promise<readonly Mount[]> {
-  const text = await readFile(join(directory, 'mountinfo'), 'utf8').catch(() => '');
+  const text = await readFile(join(directory, 'mountinfo'), 'utf8').catch(() => ''); // an ended process has no files
   return text.split('\n').filter(Boolean).map(parseMount);
 }
 

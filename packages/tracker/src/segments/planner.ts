@@ -123,7 +123,12 @@ export class Planner {
       }
     }
     const hasOrigin = requested.length > 0 && this.#fetches.haveOrigin(pack, requested);
-    return { segments, segmentBytes: segmentBytesOf(descriptor), hasOrigin, isBackground: this.#fetches.isBackground(pack) };
+    return {
+      segments,
+      segmentBytes: segmentBytesOf(descriptor),
+      hasOrigin,
+      isBackground: this.#fetches.isBackground(pack),
+    };
   }
 
   #lackOf({ pack, segment }: SegmentId): SegmentLack {
