@@ -33,7 +33,8 @@ init_of() { head -n 1 "$CGROUP/$1/init.scope/cgroup.procs" 2> /dev/null; }
 
 # on HOST COMMAND...: runs a command as root on a host.
 on() {
-  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
+  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C \
+    env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
 }
 
 # The file "kolla" names the compute host with Kolla's layout, or none.
