@@ -1,6 +1,6 @@
 #!/bin/bash
 # Moves nova-compute, libvirt and Nova's sshd into containers, as Kolla-Ansible runs them. Nova's files are in a named
-# volume, its user is unknown to the host, and each start of nova-compute changes all owners. The units keep their names.
+# volume, its user is unknown to the host, and each start of nova-compute changes all owners. Units keep their names.
 set -eu
 . /shared/inside/common.sh
 ROOT=/opt/kolla
