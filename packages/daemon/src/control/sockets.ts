@@ -1,5 +1,6 @@
 /** Opens and closes the sockets of HTTP servers. */
-import { rm, stat } from 'node:fs/promises';
+import { statSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import type { IncomingMessage, Server } from 'node:http';
 import type * as NodeHttp from 'node:http';
 import { connect } from 'node:net';
@@ -57,9 +58,10 @@ export function listenOn(server: Server, ...where: [string] | [number, string]):
 }
 
 /** Like `listenOn`. But in a directory with the set-group-ID bit, the group of that directory can connect too. */
-export async function listenForGroup(server: Server, path: string): Promise<void> {
-  const directory = await stat(dirname(path)).catch(() => undefined); // `listen` reports it
-  await listenWithMask(server, [path], (directory?.mode ?? 0) & SET_GROUP_ID ? 0o007 : 0o077);
+export function listenForGroup(server: Server, path: string): Promise<void> {
+  const directory = statSync(dirname(path), { throwIfNoEntry: false }); // `listen` reports a missing one
+  const admitsGroup = directory !== undefined && (directory.mode & SET_GROUP_ID) !== 0;
+  return listenWithMask(server, [path], admitsGroup ? 0o007 : 0o077);
 }
 
 function listenWithMask(server: Server, where: [string] | [number, string], mask: number): Promise<void> {
