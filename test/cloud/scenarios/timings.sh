@@ -38,6 +38,9 @@ change_disk() {
   done
 }
 
+# The loop file of --xfs keeps the blocks of deleted disks, until they are trimmed.
+trim_xfs() { [ ! -e "$CLOUD/$1.xfs" ] || on "$1" fstrim "$INSTANCES"; }
+
 # time_task SERVER COMMAND...: prints the milliseconds until Nova has finished the task that the command begins.
 time_task() {
   local start
@@ -67,6 +70,7 @@ measure_way() {
     stop_guest "$id"
     start_ms=$(time_task "$id" act "$id" '{"os-start": null}')
     delete_server "$id"
+    on_each "${COMPUTES[*]}" trim_xfs
   } >&2
   echo "$shelve_ms $unshelve_ms $start_ms"
 }
