@@ -125,6 +125,20 @@ describeIf(missingForFuse, 'quarry files', () => {
     expect(requests).toBe(3);
   });
 
+  test('the daemon cannot open a debugger in the service with a signal', async () => {
+    await Promise.all([announce(), complete()]);
+    const countSockets = async (): Promise<number> => {
+      const fds = `/proc/${service.pid()}/fd`;
+      const links = await Promise.all((await fs.readdir(fds)).map((fd) => fs.readlink(join(fds, fd))));
+      return links.filter((link) => link.startsWith('socket:')).length;
+    };
+    const before = await countSockets();
+    process.kill(service.pid(), 'SIGUSR1');
+    await using handle = await fs.open(file, DIRECT);
+    for (let block = 0; block < 200; block += 1) await expectRead(handle, block * 4096, 4096);
+    expect(await countSockets()).toBe(before);
+  });
+
   test('without its bytes a read fails after the timeout, which a restart does not begin again', async () => {
     await announce(2500);
     answer = () => {};

@@ -7,7 +7,7 @@ import { createBaseDirectory } from '@quarry/files/protocol';
 import { encodeDisk } from '@quarry/qcow2';
 import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { describeWith } from '../../../test/setup/describe-with.ts';
+import { describeIf, describeWith } from '../../../test/setup/describe-with.ts';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { findLazyInstances, removeOwnFiles } from '../src/lazy-instances.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
@@ -72,6 +72,32 @@ test('the daemon can change no name outside of its directory, and not the mount 
         await expect(placer.changeName(change)).rejects.toMatchObject({ code: 'PLACER_BAD_REQUEST' });
     }
   expect(await fs.readdir(host.nova.instancesPath, { recursive: true })).toEqual(before);
+});
+
+describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its rights back', () => {
+  const NOVA = 65_533;
+  const DAEMON = 65_534;
+
+  test('a file that becomes a base file is readable for QEMU', async () => {
+    for (const directory of [host.nova.instancesPath, host.nova.baseDirectory, own])
+      await fs.chown(directory, NOVA, NOVA);
+    const modes = new Set<string>();
+    let isDone = false;
+    const linkFiles = async (): Promise<void> => {
+      for (let round = 0; round < 100; round += 1) {
+        await write('b.part', Buffer.alloc(1), 0o640);
+        await fs.chown(join(own, 'b.part'), NOVA, NOVA);
+        await placer.changeName({ action: 'link', name: 'b.part', newName: 'b.raw' });
+        modes.add(((await fs.stat(join(own, 'b.raw'))).mode & 0o777).toString(8));
+        await Promise.all(['b.part', 'b.raw'].map((name) => fs.rm(join(own, name))));
+      }
+    };
+    const share = async (): Promise<void> => {
+      while (!isDone) await placer.shareDirectory(DAEMON);
+    };
+    await Promise.all([linkFiles().finally(() => (isDone = true)), share(), share(), share()]);
+    expect([...modes]).toEqual(['644']);
+  });
 });
 
 describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () => {
