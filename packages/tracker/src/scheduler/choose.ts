@@ -206,7 +206,7 @@ export function lastHolder(need: Need): Host | undefined {
     if (isFree(holder)) return holder;
     busy = holder;
   }
-  return hasRoot && need.failures > 0 ? undefined : busy;
+  return hasRoot && need.failures + need.tried.length > 0 ? undefined : busy;
 }
 
 /** Whether the host has nothing to wait for. A source that it tries again within a second still counts. */

@@ -23,6 +23,8 @@ const SILENT_MS = 5000;
 const OVERLOAD = { minMachines: 4, lastsMs: 15_000, timeoutMs: 30_000 };
 /** A node has sent a segment well if it has reached this part of the usual speed of a stream. */
 const GOOD_FACTOR = 0.75;
+/** Downloads in the background keep a hopeless source for this time. Their own host is often the cause. */
+const BACKGROUND_PATIENCE_MS = 15_000;
 const COMPLETE_PERMILLE = 1000;
 
 export class Monitor {
@@ -99,7 +101,8 @@ export class Monitor {
   /** Moves a stream away from a node that sends it slowly. */
   #checkSource(stream: Stream, nowMs: number): void {
     const { need, source, lag } = stream;
-    const isHopeless = this.#isHopeless(stream, nowMs);
+    // Scenario: "is kept by a download in the background that stands still".
+    const isHopeless = this.#isHopeless(stream, nowMs) && !mayWait(stream);
     // Scenario: "is replaced by other nodes".
     const isLagging = lag.ms >= this.#moveMs && this.#clusterSlowAtMs < nowMs;
     const other = isHopeless || isLagging ? otherSource(need) : undefined;
@@ -179,6 +182,13 @@ export class Monitor {
   #move(need: Need, source: Host | undefined, nowMs: number): Stream | undefined {
     return source && this.#table.start(need, source.peer, takesWhole({ need, source }), nowMs);
   }
+}
+
+/** Whether no user waits for the segment of this slow stream, which has not been slow for long. */
+function mayWait({ need: { segment }, lag, stall }: Stream): boolean {
+  if (Math.max(lag.ms, stall.ms) >= BACKGROUND_PATIENCE_MS) return false;
+  const readers = [...segment.streams.values()].map(({ need }) => need);
+  return [...readers, ...segment.all.waiting].every(({ isBackground }) => isBackground);
 }
 
 /** An adopted stream may read from a relay whose own stream ended before this tracker took over. */

@@ -126,10 +126,9 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
   };
 }
 
-function assignmentOf({ need, from, source, parent, isWhole }: Stream): Assignment {
+function assignmentOf({ need, from, isWhole, isFromPart }: Stream): Assignment {
   const assignment = { ...idOf(need), source: from, isWhole };
   // Guests leave small parts of many segments on many hosts. A wait at each of them would delay the download.
-  const isFromPart = source && !parent?.isWhole && holds(source, assignment.pack, assignment.segment, PARTIAL);
   return isFromPart ? { ...assignment, isFromPart } : assignment;
 }
 

@@ -47,7 +47,8 @@ export class SeederProbes {
     if (parent && parent.source?.machine !== node.machine) return;
     // The reader's speed already includes that of a seeder, so a second stream cannot be much faster.
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
-    const rate = Math.max(node.sendRate, host.receiveRate);
+    // After a pause, the current speed of a download in the background is near zero.
+    const rate = Math.max(node.sendRate, need.isBackground ? host.peakRate : host.receiveRate);
     if (rate >= (this.#slowest?.rate ?? Infinity) || freeSeeder(need) === undefined) return;
     // Scenario: "is kept by a download in the background".
     const minRemainingMs = need.isBackground ? MIN_BACKGROUND_REMAINING_MS : MIN_REMAINING_MS;

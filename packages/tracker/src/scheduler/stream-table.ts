@@ -2,7 +2,7 @@ import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { WHOLE_SHARE } from '../segments/segment-messages.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
-import { Host, Need, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree, isUrgentPart } from './model.ts';
+import { Host, Need, PARTIAL, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree, isUrgentPart } from './model.ts';
 import type { Pack, Pool } from './model.ts';
 
 /** Maximum number of packs that one host can hold, and that it can need. A full pack has 256 MiB. */
@@ -228,9 +228,12 @@ export class StreamTable {
   link(stream: Stream): void {
     const { from, isWhole, need } = stream;
     stream.source = from === undefined ? this.origin : this.hosts.get(from);
-    stream.source?.sending.add(stream);
-    if (stream.source !== undefined && stream.isUrgent) stream.source.urgentSending += 1;
-    if (from === undefined || (stream.source?.isRoot === true && isWhole)) need.segment.fromRoot = stream;
+    const { source, parent } = stream;
+    if (source === undefined) return;
+    source.sending.add(stream);
+    stream.isFromPart = !parent?.isWhole && holds(source, need.segment.pack.id, need.segment.index, PARTIAL);
+    if (stream.isUrgent) source.urgentSending += 1;
+    if (from === undefined || (source.isRoot && isWhole)) need.segment.fromRoot = stream;
   }
 
   /** The source of the stream is of no use any more. */

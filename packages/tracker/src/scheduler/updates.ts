@@ -65,13 +65,14 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
   }
   if (need === undefined || stream === undefined || stream.isBroken) return;
   const { source, parent } = stream;
-  const failures = need.failures++;
   table.break(stream);
-  if (source === undefined) return;
-  if (outcome === 'absent' && wasTrial(stream, source)) {
+  // Scenario: "blames no host, and keeps its readers, after wrong guesses".
+  if (source !== undefined && outcome === 'absent' && wasTrial(stream, source)) {
     need.tried = [...need.tried, source.peer].slice(-MAX_TRIED);
     return;
   }
+  const failures = need.failures++;
+  if (source === undefined) return;
   // A relay lacks chunks if its own source has failed.
   if (outcome === 'absent' && parent !== undefined && failures < 2) return;
   const isBrief = outcome === 'failed' || source.isRoot;
@@ -82,9 +83,7 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
 /** Whether the source of a stream had only a part of the segment, so that it is not to blame for absent chunks. */
 function wasTrial(stream: Stream, source: Host): boolean {
   const { pack, index } = stream.need.segment;
-  if (isUrgentPart(stream)) return !holds(source, pack.id, index);
-  const isRelayed = stream.parent !== undefined && !isUrgentPart(stream.parent);
-  return holds(source, pack.id, index, PARTIAL) && !stream.isWhole && !isRelayed;
+  return isUrgentPart(stream) ? !holds(source, pack.id, index) : stream.isFromPart;
 }
 
 function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamProgress, nowMs: number): void {

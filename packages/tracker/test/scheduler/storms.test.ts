@@ -183,6 +183,29 @@ describe('a slow source', () => {
     expect(copies()).toBe(0);
   });
 
+  it.each([1500, 2500, 6000, 8000])('is kept by a download in the background that stands still for %i ms', (ms) => {
+    const { cluster, copies } = storm(0, [{ has: image, up: 8e6 }]);
+    const host = cluster.add({ needs: image, isBackground: true });
+    cluster.run([host], 3000);
+    host.down = 1000;
+    cluster.run([host], ms);
+    host.down = GBIT;
+    expect(cluster.run([host])).toBeLessThan((1100 * IMAGE_BYTES) / 8e6);
+    expect(copies()).toBe(0);
+  });
+
+  it.each([
+    { isAwaited: false, maxMs: 35_000 },
+    { isAwaited: true, maxMs: 10_000 },
+  ])('that stops is replaced in the background within $maxMs ms; a user waits: $isAwaited', ({ isAwaited, maxMs }) => {
+    const { cluster } = storm(0, []);
+    const source = cluster.add({ has: image, up: 8e6 });
+    const hosts = [true, !isAwaited].map((isBackground) => cluster.add({ needs: image, isBackground, down: 4 * GBIT }));
+    cluster.run(hosts, 3000);
+    source.up = 0;
+    expect(cluster.run(isAwaited ? hosts.slice(1) : hosts)).toBeLessThan(BOUND_MS + maxMs);
+  });
+
   it.each([0, 30e3, 600e3])('that sends %i bytes per second is replaced in the background, too', (up) => {
     const { cluster } = storm(0, [{ has: image, up }]);
     const host = cluster.add({ needs: image, isBackground: true, down: 4 * GBIT });

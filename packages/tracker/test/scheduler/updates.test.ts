@@ -63,6 +63,27 @@ describe('a segment that no host has whole', () => {
     expect(decide()).toEqual(['a reads 0 from seeder']);
   });
 
+  it.each([1, 2, 3])('blames no host, and keeps its readers, after wrong guesses at %d holders of a part', (count) => {
+    const { table, send, decide, hold, end } = setUp();
+    const holders = ['p', 'q', 'r'].slice(0, count);
+    hold('seeder', [0]);
+    for (const name of holders) hold(name, [], [0]);
+    send('a', { needs: [needOf([0])] });
+    for (const name of holders) {
+      expect(decide()).toEqual([`a reads 0 from ${name}`]);
+      // The holder begins to read the rest, but too late for this stream.
+      send(name, { needs: [needOf([0])] });
+      const [need] = table.hosts.get(peer(name))?.needs.values() ?? [];
+      if (need) table.start(need, peer('seeder'), true, 0);
+      end('a', name, 'absent');
+      end(name, 'seeder', 'dropped');
+    }
+    expect(decide()).toEqual(['a reads 0 from seeder']);
+    expect(table.hosts.get(peer('a'))?.avoided.size).toBe(0);
+    send('b', { needs: [needOf([0])] });
+    expect(decide()).toEqual(['b reads 0 from a']);
+  });
+
   it('waits a second for a busy holder of a part, and then reads from it anyway', () => {
     const { send, decide, hold } = setUp();
     hold('seeder', [0]);
