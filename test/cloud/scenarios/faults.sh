@@ -38,7 +38,7 @@ leave_old_disk() {
   local id=$1 image=$2 copy
   shelve "$id"
   copy=$(shelved_image "$id")
-  on c2 systemd-run -q --collect --unit scenario-lock --uid "$(nova_user c2)" -p Type=notify \
+  on c2 systemd-run -q --collect --unit scenario-lock -p Type=notify setpriv --reuid "$(nova_user c2)" \
     python3 /shared/inside/hold-lock.py "$INSTANCES/locks/nova-$(cache_name "$image")"
   begin_unshelve "$id" c2
   within 200 on c2 test -e "$(base_of "$copy")" -a -e "$INSTANCES/$id/disk" || missed "Nova did not create the disk"
