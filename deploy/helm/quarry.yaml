@@ -6,6 +6,8 @@ metadata:
   name: quarry
   namespace: openstack
 spec:
+  # An upgrade stops at the first host whose node fails.
+  minReadySeconds: 30
   selector:
     matchLabels: { application: quarry }
   template:
@@ -43,6 +45,7 @@ spec:
         - name: node
           image: *image
           args: [node, --unshelve-placer, /run/placer/placer.sock]
+          readinessProbe: { tcpSocket: { host: 127.0.0.1, port: 9292 } }
           securityContext:
             runAsUser: 44747
             runAsGroup: 44747

@@ -148,7 +148,7 @@ export class Need {
   isUnavailable = false;
   /** Holders of a part that turned out not to have the needed chunks. */
   tried: readonly PeerId[] = [];
-  /** How many streams for this need were too slow or have failed. Those of `tried` do not count. */
+  /** How many streams for this need were too slow or have failed. A wrong guess at a holder of a part does not count. */
   failures = 0;
 
   constructor(host: Host, segment: Segment, rank: number) {
@@ -175,7 +175,7 @@ export class Stream {
   readonly depth: number;
   /** Undefined if the stream is broken, or while the source of an adopted stream has not joined. */
   source: Host | undefined;
-  /** See `Assignment.isFromPart`. It stays true if the source begins to receive the rest later. */
+  /** Whether the source had only a part of the segment when the stream began, and was not receiving the rest. */
   isFromPart = false;
   /** The stream has lost its source. It keeps its readers until the next decision gives it another one. */
   isBroken = false;

@@ -5,7 +5,7 @@ import { findInheritedSocket, messageOf, parseListenFds, trustHostAuthorities, u
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
-import { removeStaleSocket, closeServer, listenForGroup } from '../../control/sockets.ts';
+import { removeStaleSocket, listenForGroup } from '../../control/sockets.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
 const SOCKET_NAME = 'placer';
@@ -63,10 +63,8 @@ export async function runPlacer(
   }
   logger.info('ready', { instancesPath: nova.instancesPath });
   await untilAborted(signal);
-  if (inherited) {
-    // An interrupted request can fail Nova's action. New requests wait in the socket of systemd for the next placer.
-    stopLater(PREPARE_MS);
-    await new Promise((resolve) => server.close(resolve));
-  } else await closeServer(server);
+  // An interrupted request can fail Nova's action. In a socket of systemd, new requests wait for the next placer.
+  stopLater(PREPARE_MS);
+  await new Promise((resolve) => server.close(resolve));
   await placer.close();
 }
