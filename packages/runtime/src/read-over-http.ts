@@ -4,6 +4,7 @@ import process from 'node:process';
 import { Readable } from 'node:stream';
 import type * as NodeTls from 'node:tls';
 import { allocateBlock } from './buffer-pool.ts';
+import { parseAnswer } from './parse-answer.ts';
 
 export interface DataRequest {
   readonly host: string;
@@ -28,7 +29,7 @@ export interface DataAnswer {
   readonly statusMessage: string;
   /** Name, value, name, value, …, in the order and the case in which they were sent. */
   readonly rawHeaders: readonly string[];
-  /** Exactly `Content-Length` bytes, or an error. Each buffer has memory of its own. */
+  /** All bytes that the length or the chunks announce, or an error. Each buffer has memory of its own. */
   readonly body: Readable;
   /** Reuses a buffer of the body for later data. If this returns true, the buffer is empty and must not be read. */
   readonly recycle: (bytes: Uint8Array) => boolean;
@@ -50,8 +51,9 @@ const HEADER_LINE = /^([\w!#$%&'*+.^`|~-]+):[ \t]*(.*?)[ \t]*$/;
  * Sends a GET request for a large body over a new connection. It needs a third of the CPU time of `node:http` (1.1
  * instead of 3.2 seconds per GB), because Node writes the data into buffers of ours and no parser looks at it.
  *
- * Resolves to undefined if the body has no `Content-Length` or anything else is unusual. Send the request with an HTTP
- * client then. Rejects with the error of the socket, or with the reason of the signal.
+ * Node's parser reads data without a `Content-Length`, because a second request would make the server send it again.
+ * Resolves to undefined if anything else is unusual. Send the request with an HTTP client then. Rejects with the error
+ * of the socket, or with the reason of the signal.
  */
 export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataAnswer | undefined> {
   const { path, headers, signal, onConnect } = request;
@@ -61,6 +63,7 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
     let block = allocateBlock(BLOCK_BYTES);
     /** Bytes in `block` that the reader does not have yet. */
     let filled = 0;
+    /** Infinity: the length is unknown, and `body` has the bytes of the connection, for Node's parser. */
     let missingBytes = 0;
     const free: Uint8Array<ArrayBuffer>[] = [];
     const passedOn = new WeakSet<ArrayBufferLike>();
@@ -107,6 +110,7 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
         body.push(null);
         return false;
       }
+      if (missingBytes === Infinity) return flush(); // these bytes may be the last ones
       // On a slow link the reader waits for each part. On a fast one it gets whole blocks.
       return filled < block.length && body.readableLength > 0 ? true : flush();
     };
@@ -114,9 +118,16 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
       head = Buffer.concat([head as Buffer, bytes]);
       const end = head.indexOf('\r\n\r\n');
       if (end < 0 && head.length < MAX_HEAD_BYTES) return true;
-      const answer = end < 0 ? undefined : parseHead(head.toString('latin1', 0, end));
-      const rest = head.subarray(end + 4);
+      const text = head.toString('latin1', 0, Math.max(0, end));
+      const received = head;
       head = undefined;
+      if (isDataWithoutLength(text)) {
+        missingBytes = Infinity;
+        resolve(answerOf(body));
+        return body.push(received);
+      }
+      const answer = parseHead(text);
+      const rest = received.subarray(end + 4);
       if (!answer || rest.length > answer.bodyBytes) {
         resolve(undefined);
         body.destroy();
@@ -143,7 +154,8 @@ export function readOverHttp(request: DataRequest | LocalRequest): Promise<DataA
     signal.addEventListener('abort', onAbort, { once: true });
     socket.on('error', fail);
     socket.on('close', () => {
-      if (head || missingBytes > 0) fail(connectionClosed());
+      if (missingBytes === Infinity) body.push(null);
+      else if (head || missingBytes > 0) fail(connectionClosed());
     });
     const lines = [`GET ${path} HTTP/1.1`];
     for (let i = 0; i + 1 < headers.length; i += 2) lines.push(`${headers[i]}: ${headers[i + 1]}`);
@@ -160,6 +172,16 @@ function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConn
   // Node hands `onread` on to the socket beneath; its types leave that out.
   const options: NodeTls.ConnectionOptions & { readonly onread: OnReadOpts } = { ...tls, host, port, lookup, onread };
   return connectTls(options, onConnect).setNoDelay(true);
+}
+
+function isDataWithoutLength(head: string): boolean {
+  return /^HTTP\/1\.[01] 20[06]\b/.test(head) && !/\ncontent-length:/i.test(head);
+}
+
+async function answerOf(wire: Readable): Promise<DataAnswer> {
+  const body = await parseAnswer(wire, MAX_HEAD_BYTES);
+  const { statusCode: status = 0, statusMessage = '', rawHeaders } = body;
+  return { status, statusMessage, rawHeaders, body, recycle: () => false };
 }
 
 /** Undefined unless the body has exactly one `Content-Length` and no transfer encoding. */

@@ -1,6 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
+import { setTimeout } from 'node:timers/promises';
 import { createServer as createTlsServer } from 'node:tls';
 import type { ConnectionOptions } from 'node:tls';
 import { afterEach, expect, test } from 'vitest';
@@ -97,9 +98,8 @@ test('ends the body with the reason of the signal', async () => {
 });
 
 test.each([
-  ['chunks', 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n'],
+  ['an error in chunks', 'HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n'],
   ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello'],
-  ['no length', 'HTTP/1.1 200 OK\r\n\r\nhello'],
   ['more data than its length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
   ['a folded header', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX-A: 1\r\n 2\r\n\r\nhello'],
   ['an answer before the last one', 'HTTP/1.1 103 Early Hints\r\nContent-Length: 5\r\n\r\nhello'],
@@ -117,9 +117,49 @@ test('reads a large body over TLS, and drops what comes after it', async () => {
   expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
 });
 
-test('leaves a long answer in chunks over TLS to an HTTP client', async () => {
-  const head = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n493e0\r\n';
-  expect(await query((socket) => socket.write(head + 'a'.repeat(300_000)), { tls })).toBeUndefined();
+const CHUNKED = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n';
+
+test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }]))(
+  'reads $bytes bytes without a length from its only request, in chunks or until the connection ends',
+  async ({ bytes, ...options }) => {
+    const data = randomBytes(bytes);
+    const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+    const chunks = [Buffer.from(`${CHUNKED}${bytes.toString(16)}\r\n`), data, Buffer.from('\r\n0\r\n\r\n')];
+    const closed = Promise.withResolvers<void>();
+    const answers: Answer[] = [
+      (socket) => socket.on('close', () => closed.resolve()).write(Buffer.concat(chunks)),
+      (socket) => socket.end(Buffer.concat([Buffer.from('HTTP/1.0 206 OK\r\n\r\n'), data])),
+    ];
+    for (const answer of answers) {
+      const { body } = (await query(answer, options)) as DataAnswer;
+      expect(await digestOf(body, nextTurn)).toBe(createHash('sha256').update(data).digest('hex'));
+    }
+    await closed.promise;
+  },
+);
+
+test('fails if chunks break off, are not valid, or are no longer wanted', async () => {
+  const read = async (...asked: Parameters<typeof query>): Promise<string> =>
+    await digestOf(((await query(...asked)) as DataAnswer).body);
+  await expect(read((socket) => socket.end(`${CHUNKED}5\r\nhello\r\n`))).rejects.toMatchObject({ code: 'ECONNRESET' });
+  await expect(read((socket) => socket.write(`${CHUNKED}many\r\n`))).rejects.toThrow('Parse Error');
+  const stop = new AbortController();
+  const answer = await query((socket) => socket.write(`${CHUNKED}5\r\nhello`), stop);
+  const reading = digestOf((answer as DataAnswer).body);
+  stop.abort(new Error('enough'));
+  await expect(reading).rejects.toThrow('enough');
+});
+
+test('takes little of an answer in chunks while its reader waits', async () => {
+  const sent = Promise.withResolvers<Socket>();
+  const answer = await query((socket) => {
+    socket.write(`${CHUNKED}4000000\r\n`);
+    socket.write(Buffer.alloc(2 ** 26));
+    sent.resolve(socket);
+  });
+  await setTimeout(500);
+  expect((await sent.promise).writableLength).toBeGreaterThan(0);
+  answer?.body.destroy();
 });
 
 test('reuses the memory of recycled blocks, and never that of a block which the reader keeps', async () => {
