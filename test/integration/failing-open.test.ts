@@ -262,8 +262,8 @@ describeWith(['glance-api', 'haproxy', 'python3-nova', 'systemd'], 'when Quarry 
       await expect.poll(() => slow.stats().openConnections, { timeout: 60_000 }).toBe(2);
       const before = slow.stats().connections;
       await quarry.kill();
-      // Nova does not try again on 502
-      expect(await outcome).toBe(502);
+      // As without haproxy. If Nova tries again, the gateway rejects the rest of its file.
+      expect(await outcome).toBe('ECONNRESET');
       glance.resume();
       expect((await requested).status).toBe(200);
       await expect.poll(() => server(`/v2/images/${image}`)).toBe('glance');

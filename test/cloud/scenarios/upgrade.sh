@@ -43,6 +43,8 @@ upgrade_all_hosts() {
   cp "$(node "$CHECKOUT/tools/previous-build.ts")" "$CLOUD/shared/previous.deb"
   is_kolla none || build_image previous
   on_each "${HOSTS[*]}" install_package previous
+  # With a second copy, both hosts would have each snapshot, and no download would be slow.
+  configure_seeder $'[pins]\nshelvedCopies = 1'
   on_each "${COMPUTES[*]}" wait_for_node
   image=$(image_id tiny)
   first=$(begin_create "$image" c1) second=$(begin_create "$image" c2)
