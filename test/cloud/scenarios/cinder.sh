@@ -23,6 +23,8 @@ cinder() {
   on c1 sh -c "qemu-img compare /shared/tiny.qcow2 /var/lib/cinder/mnt/*/volume-$volume"
   node_log c1 "$since" | grep -q "$image" || missed "Cinder did not use the gateway"
 
+  # The Cinder of Debian 13 fails to create an image without any property.
+  api POST "$CINDER/volumes/$volume/action" '{"os-set_image_metadata": {metadata: {os_distro: "tiny"}}}' > /dev/null
   image=$(api POST "$CINDER/volumes/$volume/action" \
     '{"os-volume_upload_image": {image_name: "from-volume", disk_format: "qcow2"}}' | jq -er '.[].image_id')
   wait_until 300 is_active_image "$image"
