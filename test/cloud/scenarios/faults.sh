@@ -38,8 +38,9 @@ leave_old_disk() {
   local id=$1 image=$2 copy
   shelve "$id"
   copy=$(shelved_image "$id")
-  on c2 systemd-run -q --collect --unit scenario-lock -p Type=notify setpriv --reuid "$(nova_user c2)" \
-    python3 /shared/inside/hold-lock.py "$INSTANCES/locks/nova-$(cache_name "$image")"
+  # In Kolla's layout, the host does not know Nova's user, and that user cannot reach the directory from outside.
+  on c2 systemd-run -q --collect --unit scenario-lock -p Type=notify --working-directory "$INSTANCES" \
+    setpriv --reuid "$(nova_user c2)" python3 /shared/inside/hold-lock.py "locks/nova-$(cache_name "$image")"
   begin_unshelve "$id" c2
   within 200 on c2 test -e "$(base_of "$copy")" -a -e "$INSTANCES/$id/disk" || missed "Nova did not create the disk"
   disturb c2 kill-node
