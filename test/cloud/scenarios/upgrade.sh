@@ -59,7 +59,8 @@ upgrade_all_hosts() {
   keep_moving "$second" c1 c2 &
   movers+=($!)
 
-  upgrade_during_unshelve c1 quarry-node c1
+  # The package restarts the placer first, and that waits for the disk that it prepares.
+  upgrade_during_unshelve c1 quarry-placer c1
   wait_until 60 names_as_behind c1 c2
   upgrade_during_unshelve controller quarry-seeder c2
   upgrade_during_unshelve c2 quarry-node c2
