@@ -18,21 +18,26 @@ keep_moving() {
   done
 }
 
-is_downloading() { compgen -G "$CLOUD/$1$INSTANCES/_base/*.part" > /dev/null; }
+# Nova's own file is no sign: for a prepared disk it can appear only at the end.
+is_downloading() {
+  on "$1" curl -s --unix-socket /var/lib/quarry/control.sock http://quarry/v1/status |
+    jq -e '.activity.downloads | length > 0' > /dev/null
+}
 has_no_download() { ! is_downloading "$1"; }
 has_unshelved() { [ "$(wc -l < "$CLOUD/unshelves")" -ge "$1" ]; }
 
 # upgrade_during_unshelve HOST UNIT RECEIVER: the service on HOST stops while Nova downloads a snapshot on RECEIVER.
 upgrade_during_unshelve() {
-  local before upgrade
+  local before upgrade end
   before=$(unit_state "$1" "$2")
   wait_until $ACTION_SECONDS has_no_download "$3"
   limit_device switch "$3" 1mbit # Only what the host receives is slow, so a shelve is not.
-  POLL_SECONDS=0.1 within $ACTION_SECONDS is_downloading "$3" || missed "no unshelve runs on $3"
+  within $ACTION_SECONDS is_downloading "$3" || missed "no unshelve runs on $3"
+  end=$(($(link_bytes "$3" rx) + NEW_BYTES))
   disturb "$1" upgrade &
   upgrade=$!
   POLL_SECONDS=0.2 wait_until 120 has_unit_changed "$1" "$2" "$before"
-  is_downloading "$3" || missed "the download on $3 has ended before the upgrade of $1"
+  ! has_passed "$3" rx $end || missed "the download on $3 may have ended before the upgrade of $1"
   fast_link "$3"
   wait $upgrade
 }
@@ -59,8 +64,7 @@ upgrade_all_hosts() {
   keep_moving "$second" c1 c2 &
   movers+=($!)
 
-  # The package restarts the placer first, and that waits for the disk that it prepares.
-  upgrade_during_unshelve c1 quarry-placer c1
+  upgrade_during_unshelve c1 quarry-node c1
   wait_until 60 names_as_behind c1 c2
   upgrade_during_unshelve controller quarry-seeder c2
   upgrade_during_unshelve c2 quarry-node c2
