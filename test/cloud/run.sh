@@ -32,7 +32,7 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --check     only check that this machine can run the cloud
 
 QUARRY_CLOUD_DIR    directory for all files and logs ($CLOUD)
-QUARRY_CLOUD_SUITE  Debian's release in the cloud: trixie (13, Nova 31) or bookworm (12, Nova 26)
+QUARRY_CLOUD_SUITE  Debian's release in the cloud: trixie (13, Nova 31) or bookworm (12, Nova 26; default: --kolla none)
 QUARRY_CLOUD_NAME   name of the cgroup, and prefix of the network namespaces ($NAME)
 TEXT
 }
@@ -129,6 +129,8 @@ while [ $# -gt 0 ]; do
 done
 [ ${#selected[@]} -gt 0 ] || selected=("${SCENARIOS[@]}")
 [ $instances = plain ] || [ "${kolla:=none}" = none ] || refuse "--xfs needs --kolla none."
+# The crun of Debian 12 needs a higher limit on locked memory than many machines allow.
+[ "$SUITE" != bookworm ] || $reuses || kolla=${kolla:-none}
 
 check_machine
 mkdir -p "$CLOUD/logs" "$CLOUD/shared" || exit 2
