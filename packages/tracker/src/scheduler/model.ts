@@ -53,6 +53,8 @@ export class Host {
   receivedBytes = 0;
   receiveRate = 0;
   peakRate = 0;
+  /** Its highest `receiveRate` while it ran all of its streams, in bytes per second. 0: unknown. */
+  linkRate = 0;
   /** The same for what the host sends, as its readers report it. */
   sentBytes = 0;
   sendRate = 0;

@@ -1,4 +1,5 @@
 /** Replaces the source of an urgent need much sooner than that of others, and blames no host for it. */
+import { STREAMS } from './model.ts';
 import type { Host, Stream } from './model.ts';
 import { readySource } from './urgent-sources.ts';
 
@@ -8,6 +9,7 @@ import { readySource } from './urgent-sources.ts';
  */
 export const URGENT_STALL = { ms: 450, bytes: 12_288, part: 0.2 } as const;
 const MAX_DOUBLINGS = 6;
+const TLS_RECORD_BYTES = 16_384;
 /** These streams get more time: one whose source waits for an urgent stream itself, and one without another source. */
 const RELAY_FACTOR = 4;
 const RESTART_FACTOR = 10;
@@ -19,7 +21,7 @@ const MAX_STALLED_PEERS = 64;
 export function replaceStalled({ need, source, from, parent, urgentStall }: Stream, nowMs: number): Host | undefined {
   // A read from the origin may wait for the limit.
   if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
-  const limitMs = URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
+  const limitMs = queueMsOf(need.host) + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
   if (urgentStall.ms < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
   const other = readySource(need);
   if (other === undefined && urgentStall.ms < limitMs * RESTART_FACTOR) return undefined;
@@ -27,4 +29,12 @@ export function replaceStalled({ need, source, from, parent, urgentStall }: Stre
   if (stalledPeers.size < MAX_STALLED_PEERS) stalledPeers.set(source.peer, nowMs + STALLED_MS);
   need.failures += 1;
   return other ?? source;
+}
+
+/**
+ * The time that an urgent chunk may wait on the link of its reader, behind the last record of each paused stream.
+ * Scenario: "whenever it is read on a slow link".
+ */
+function queueMsOf({ linkRate }: Host): number {
+  return linkRate === 0 ? 0 : Math.min(URGENT_STALL.ms, (1000 * STREAMS * TLS_RECORD_BYTES) / linkRate);
 }

@@ -49,6 +49,16 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
     await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
   });
 
+  test.each([0, 100, 200, 300, 400])('whenever it is read on a slow link: %d ms into a chunk', async (phaseMs) => {
+    const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: MBIT }, { has: CHUNKS }]);
+    void fillInBackground(host);
+    await clock.advance(warmUpMs(1) + phaseMs);
+    for (const chunk of [0, 519, 3000, 0, 2000]) {
+      expect(await time(host.fetch(host.firstMissing(chunk), 1, urgent))).toBeLessThan(boundMs(1));
+      await clock.advance(QUIET_MS + 30);
+    }
+  });
+
   test.each([1, 100])('while background work of other hosts fills an upload limit of %d Mbit/s', async (mbits) => {
     const { host, nodes, clock, time } = await startLinkCluster([{}, {}, {}], { uploadLimit: mbits * MBIT });
     for (const [at, node] of nodes.entries())
