@@ -102,7 +102,6 @@ test.each([
   ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\nhello'],
   ['more data than its length', 'HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nhello'],
   ['a folded header', 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nX-A: 1\r\n 2\r\n\r\nhello'],
-  ['an answer before the last one', 'HTTP/1.1 103 Early Hints\r\nContent-Length: 5\r\n\r\nhello'],
   ['no HTTP', 'hello, who is there?\r\n\r\n'],
 ])('leaves an answer with %s to an HTTP client', async (_, answer) => {
   expect(await query((socket) => socket.write(answer))).toBeUndefined();
@@ -137,6 +136,19 @@ test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }])
     await closed.promise;
   },
 );
+
+test.each(['100 Continue', '102 Processing', '103 Early Hints'])('reads the data after %s', async (status) => {
+  const data = randomBytes(300_001);
+  const heads = `HTTP/1.1 ${status}\r\n\r\nHTTP/1.1 206 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
+  const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(heads), data])));
+  expect(answer?.status).toBe(206);
+  expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
+});
+
+test('fails for data with both a length and chunks, and asks for no second request', async () => {
+  const head = 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n';
+  await expect(query((socket) => socket.write(`${head}5\r\nhello\r\n0\r\n\r\n`))).rejects.toThrow('Parse Error');
+});
 
 test('fails if chunks break off, are not valid, or are no longer wanted', async () => {
   const read = async (...asked: Parameters<typeof query>): Promise<string> =>
