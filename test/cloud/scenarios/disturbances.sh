@@ -69,22 +69,32 @@ disturb_shelve() {
   check_guest "$id"
 }
 
-# begin_slow_unshelve SERVER SNAPSHOT: returns when c2 has received the first part of the new data.
+# With a second copy, both hosts would have each snapshot, and no download would be slow.
+keep_one_copy() { configure_seeder $'[pins]\nshelvedCopies = 1'; }
+
+# Nova's own file is no sign: for a prepared disk it can appear only at the end.
+is_downloading() {
+  on "$1" curl -s --unix-socket /var/lib/quarry/control.sock http://quarry/v1/status |
+    jq -e '.activity.downloads | length > 0' > /dev/null
+}
+
+# begin_slow_unshelve SERVER: returns when c2 has received the first part of the new data. It needs `keep_one_copy`.
 begin_slow_unshelve() {
   slow_link c2 1mbit
   begin_unshelve "$1" c2
-  within 200 on c2 test -e "$(base_of "$2").part" || missed "Nova did not start to download the snapshot"
+  within 200 is_downloading c2 || missed "Nova did not start to download the snapshot"
   within 60 has_passed c2 rx $(($(link_bytes c2 rx) + 500000)) || missed "c2 does not receive the snapshot"
 }
 
 disturb_unshelve() {
   local id image end
+  keep_one_copy
   image=$(image_id tiny)
   cache_image c2 "$image"
   id=$(create "$image" c1)
   shelve "$id"
   end=$(($(link_bytes c2 rx) + NEW_BYTES))
-  begin_slow_unshelve "$id" "$(shelved_image "$id")"
+  begin_slow_unshelve "$id"
   interrupt c2 "$1" rx $end
   wait_for_idle "$id"
   echo "After $1: $(state_of "$id")"

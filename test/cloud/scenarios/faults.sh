@@ -93,16 +93,17 @@ crash_leaves_old_disk_gateway() {
 scenario second-instance-fails
 second_instance_fails() {
   local id image copy second
+  keep_one_copy
   image=$(image_id tiny)
   cache_image c2 "$image"
   id=$(create "$image" c1)
   shelve "$id"
   copy=$(shelved_image "$id")
-  begin_slow_unshelve "$id" "$copy"
+  begin_slow_unshelve "$id"
   second=$(begin_create "$copy" c2)
   expect_disk_of "$id" "$second"
   within 200 on c2 test -d "$INSTANCES/$second" || missed "Nova did not start to create the second instance"
-  on c2 test -e "$(base_of "$copy").part" || missed "the download ended before the second instance needed it"
+  is_downloading c2 || missed "the download ended before the second instance needed it"
   fast_link c2
   for id in "$id" "$second"; do settle "$id" ACTIVE; check_guest "$id"; done
 }

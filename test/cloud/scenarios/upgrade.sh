@@ -18,11 +18,6 @@ keep_moving() {
   done
 }
 
-# Nova's own file is no sign: for a prepared disk it can appear only at the end.
-is_downloading() {
-  on "$1" curl -s --unix-socket /var/lib/quarry/control.sock http://quarry/v1/status |
-    jq -e '.activity.downloads | length > 0' > /dev/null
-}
 has_no_download() { ! is_downloading "$1"; }
 has_unshelved() { [ "$(wc -l < "$CLOUD/unshelves")" -ge "$1" ]; }
 
@@ -48,8 +43,7 @@ upgrade_all_hosts() {
   cp "$(node "$CHECKOUT/tools/previous-build.ts")" "$CLOUD/shared/previous.deb"
   is_kolla none || build_image previous
   on_each "${HOSTS[*]}" install_package previous
-  # With a second copy, both hosts would have each snapshot, and no download would be slow.
-  configure_seeder $'[pins]\nshelvedCopies = 1'
+  keep_one_copy
   on_each "${COMPUTES[*]}" wait_for_node
   image=$(image_id tiny)
   first=$(begin_create "$image" c1) second=$(begin_create "$image" c2)
@@ -82,12 +76,13 @@ wait_until_upgraded() { wait_for_node "$1"; wait_until 60 sees_one_version "$1";
 scenario upgrade-long-unshelve
 upgrade_long_unshelve() {
   local id image since end
+  keep_one_copy
   image=$(image_id tiny)
   cache_image c2 "$image"
   id=$(create "$image" c1)
   shelve "$id"
   since=$(log_position) end=$(($(link_bytes c2 rx) + NEW_BYTES))
-  begin_slow_unshelve "$id" "$(shelved_image "$id")"
+  begin_slow_unshelve "$id"
   interrupt c2 upgrade rx $end
   settle "$id" ACTIVE
   check_guest "$id"
