@@ -1,9 +1,10 @@
-// `quarry placer` as systemd starts it: with the first connection to its socket.
+// `quarry placer` as systemd starts it, with the first connection to its socket, and as a container starts it.
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
 import type { Placer } from '../../packages/nova/src/placer/placer.ts';
@@ -12,7 +13,7 @@ import type { NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { until } from './support/until.ts';
 
-describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
+function suite(commandOf: (placer: readonly string[], socketPath: string) => readonly string[]): void {
   let host: NovaHost;
   let placer: Placer;
   let child: ChildProcess;
@@ -22,11 +23,8 @@ describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
     const socketPath = join(host.nova.instancesPath, 'placer.sock');
     const quarry = [process.execPath, process.env.QUARRY_TEST_DAEMON ?? ''];
     const words = ['placer', '--nova-set', `instances_path=${host.nova.instancesPath}`];
-    child = spawn(
-      '/usr/bin/systemd-socket-activate',
-      [`--listen=${socketPath}`, '--fdname=placer', ...quarry, ...words],
-      { stdio: 'ignore' },
-    );
+    const [program = '', ...rest] = commandOf([...quarry, ...words], socketPath);
+    child = spawn(program, rest, { stdio: 'ignore' });
     placer = createPlacerClient({ socketPath });
     await until(async () => (await host.files()).includes('placer.sock'));
   });
@@ -38,7 +36,7 @@ describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
     await host.remove();
   });
 
-  test('starts with the first request, places a disk, and leaves it to Nova when it stops', async () => {
+  test('places a disk, and leaves it to Nova when it stops', async () => {
     await host.spawn();
     expect(await placer.lookAtDisks({ snapshot, instance })).toMatchObject({ isSpawning: true, suspects: [] });
     const raw = Buffer.alloc(2 ** 20, 'the disk');
@@ -50,4 +48,28 @@ describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer', () => {
     expect(await host.files()).toContain(`${instance}/disk`);
     await expect(placer.status()).rejects.toMatchObject({ code: 'PLACER_UNREACHABLE' });
   });
-});
+
+  test('ends a running request before it stops', async () => {
+    await host.spawn();
+    await host.lock(snapshot);
+    const raw = Buffer.alloc(2 ** 20, 'the disk');
+    const built = Promise.withResolvers<void>();
+    const placing = placer.place(await placementOf(host.nova, raw), { onBuilt: built.resolve });
+    await built.promise;
+    const closed = once(child, 'close');
+    child.kill('SIGTERM');
+    // The pause only gives a placer that does not wait the time to stop.
+    await sleep(500);
+    await host.download();
+    await placing;
+    expect(await closed).toEqual([0, null]);
+    expect((await readFile(`${host.base(snapshot)}.part`)).equals(raw)).toBe(true);
+  });
+}
+
+describeWith(['systemd', 'qemu-utils', 'python3'], 'quarry placer in a socket of systemd', () =>
+  suite((placer, path) => ['/usr/bin/systemd-socket-activate', `--listen=${path}`, '--fdname=placer', ...placer]),
+);
+describeWith(['qemu-utils', 'python3'], 'quarry placer --listen', () =>
+  suite((placer, path) => [...placer, '--listen', path]),
+);

@@ -206,6 +206,20 @@ describe('a slow source', () => {
     expect(cluster.run(isAwaited ? hosts.slice(1) : hosts)).toBeLessThan(BOUND_MS + maxMs);
   });
 
+  it('that stops is replaced soon if a user waits behind a download in the background', () => {
+    const cluster = new ModelCluster();
+    const needs = range(4);
+    cluster.add({ isSeeder: true, has: needs });
+    const source = cluster.add({ has: needs, up: 8e6 });
+    const relay = cluster.add({ needs, isBackground: true });
+    cluster.run([relay], 1000);
+    const awaited = cluster.add({ needs });
+    cluster.run([awaited], 500);
+    expect(Array.from(awaited.streams.values(), (stream) => stream.source)).toContain(relay.peer);
+    source.up = 0;
+    expect(cluster.run([awaited])).toBeLessThan(10_000);
+  });
+
   it.each([0, 30e3, 600e3])('that sends %i bytes per second is replaced in the background, too', (up) => {
     const { cluster } = storm(0, [{ has: image, up }]);
     const host = cluster.add({ needs: image, isBackground: true, down: 4 * GBIT });
