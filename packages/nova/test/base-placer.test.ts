@@ -49,12 +49,15 @@ beforeEach(async () => {
 afterEach(() => placer.close().then(() => host.remove()));
 
 test('the doctor names what keeps a host from whole or lazy base files', async () => {
-  const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}): Promise<string> => {
+  const check = async (isLazy: boolean, hasSeeder: boolean, changes = {}, preparesDisks = false): Promise<string> => {
     const { baseDirectory, instancesPath: root } = host.nova;
-    const findings = await checkBaseFiles(open(changes), { isLazy, hasSeeder, baseDirectory, root }, {});
+    const settings = { isLazy, preparesDisks, hasSeeder, baseDirectory, root };
+    const findings = await checkBaseFiles(open(changes), settings, {});
     return findings.map(({ message }) => message).join('\n');
   };
   expect(await check(false, true, { usesRsync: true })).toBe('this host is fit for whole base files');
+  expect(await check(false, true, {}, true)).toBe('this host is fit for whole base files');
+  expect(await check(false, true, { usesRsync: true }, true)).toMatch(/fit for whole .* takes longer: .*rsync/);
   expect(await check(false, false, { locksFiles: false })).toMatch(/disable_process_locking.*\n.*trusts no seeder/);
   expect(await check(true, true, { usesRsync: true })).toMatch(/rsync.*\n.*no FUSE\n.*nothing is mounted/);
 });

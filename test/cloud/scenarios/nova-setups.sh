@@ -67,6 +67,8 @@ lazy_mount_does_not_reach_nova() {
   create "$image" c2
   check_base c2 "$image" tiny.raw
   node_log c2 "$since" | grep 'does not reach nova-compute' || fail "the base file was not whole for this reason"
+  use_mode prepared
+  doctor_says c2 'takes longer: the mount'
 }
 
 run_nova_as_nova() {

@@ -12,6 +12,8 @@ import type { Finding } from './finding.ts';
 
 interface Host {
   readonly isLazy: boolean;
+  /** Whether unshelves get prepared disks. The base file of their snapshot is lazy if the host is fit for that. */
+  readonly preparesDisks: boolean;
   readonly baseDirectory: string;
   /** Whether this host trusts a seeder. */
   readonly hasSeeder: boolean;
@@ -25,7 +27,7 @@ export async function checkBaseFiles(
   host: Host,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
-  const { isLazy, baseDirectory, hasSeeder } = host;
+  const { isLazy, preparesDisks, baseDirectory, hasSeeder } = host;
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
   const status = await placer.status(options).catch((error: unknown) => {
@@ -61,7 +63,9 @@ export async function checkBaseFiles(
     ...warnings('Nova downloads and converts each image', problems),
     ...warnings('this host is not fit for lazy base files', lazyProblems),
   ];
-  const message = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files`;
+  const obstacle = preparesDisks ? status?.lazyProblems[0] : undefined;
+  const limit = obstacle ? `, but an unshelve gets no lazy one and takes longer: ${obstacle.message}` : '';
+  const message = `this host is fit for ${isLazy ? 'lazy' : 'whole'} base files${limit}`;
   return findings.length > 0 ? findings : [{ check: 'base files', level: 'ok', message, advice: '' }];
 }
 

@@ -48,7 +48,8 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
   node.onStart(() => void placer.removeDeadLinks().catch(() => {}));
   const isLazy = baseFiles === 'lazy';
   const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
-  node.addCheck('base files', (options) => checkBaseFiles(placer, { isLazy, baseDirectory, hasSeeder }, options));
+  const host = { isLazy, preparesDisks: url !== '', baseDirectory, hasSeeder };
+  node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
   if (url.startsWith('https:')) trustHostAuthorities();
   const nova = url === '' ? undefined : createNovaApi({ url });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
