@@ -53,11 +53,13 @@ export class Host {
   receivedBytes = 0;
   receiveRate = 0;
   peakRate = 0;
-  /** Its highest `receiveRate` while it ran all of its streams, in bytes per second. 0: unknown. */
-  linkRate = 0;
   /** The same for what the host sends, as its readers report it. */
   sentBytes = 0;
   sendRate = 0;
+  /** Bytes per second of its streams together, when one of them last advanced. Idle time does not count. 0: unknown. */
+  linkRate = 0;
+  /** Until when the last bytes of the streams that it has dropped may occupy its link. */
+  drainedAtMs: number = -Infinity;
   /** For how long the host has had needs, and for how long it has had at most one stream for them. */
   busyMs = 0;
   starvedMs = 0;

@@ -44,6 +44,7 @@ export function recordProgress(stream: Stream, { permille, usualRate, nowMs }: R
   stream.silentMs = 0;
   total.ms += elapsedMs;
   total.bytes += bytes;
+  if (bytes > 0) need.host.linkRate = need.host.receiving.values().reduce((sum, each) => sum + rateOf(each.total), 0);
   for (const span of [lag, stall, urgentStall]) {
     // A late report says little about the source: the tracker or the reader has not run.
     // Scenario: "blames no source after it has paused itself".

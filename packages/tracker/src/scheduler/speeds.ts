@@ -21,7 +21,6 @@ export class Speeds {
     for (const host of hosts) {
       host.receiveRate += weight * ((host.receivedBytes * 1000) / elapsedMs - host.receiveRate);
       host.peakRate = Math.max(host.peakRate, host.receiveRate);
-      if (host.receiving.size >= STREAMS) host.linkRate = Math.max(host.linkRate, host.receiveRate);
       host.receivedBytes = 0;
       host.sendRate += weight * ((host.sentBytes * 1000) / elapsedMs - host.sendRate);
       host.sentBytes = 0;

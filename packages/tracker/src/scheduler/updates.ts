@@ -8,6 +8,7 @@ import type { Monitor } from './monitor.ts';
 import type { StreamTable } from './stream-table.ts';
 import { AVOID_MS } from './reputation.ts';
 import type { Reputation } from './reputation.ts';
+import { noteDropped } from './urgent-stalls.ts';
 
 /** Only a host that has just joined can have streams from an earlier tracker. */
 const ADOPT_MS = 10_000;
@@ -52,6 +53,7 @@ function applyEnd({ table, reputation, monitor }: Parts, host: Host, end: Stream
   const stream = need?.stream?.from === end.source ? need?.stream : undefined;
   if (outcome === 'whole' || outcome === 'partial' || outcome === 'dropped') {
     if (stream !== undefined && outcome !== 'dropped') monitor.advance(stream, 1000, nowMs);
+    if (stream !== undefined && outcome === 'dropped') noteDropped(host, nowMs);
     const whole = bitOf(WHOLE, segment) | (stream === undefined ? 0n : bitOf(SEEN, segment));
     const rest = (host.holdings.get(pack) ?? 0n) & ~bitOf(PARTIAL, segment);
     if (outcome === 'whole') table.setHolding(host, pack, rest | whole);

@@ -21,10 +21,12 @@ const MAX_STALLED_PEERS = 64;
 export function replaceStalled({ need, source, from, parent, urgentStall }: Stream, nowMs: number): Host | undefined {
   // A read from the origin may wait for the limit.
   if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
-  const limitMs = queueMsOf(need.host) + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
-  if (urgentStall.ms < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
+  const stepMs = need.host.linkRate > 0 ? recordMsOf(need.host) : 0;
+  const limitMs = stepMs + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
+  const stalledMs = Math.min(urgentStall.ms, nowMs - need.host.drainedAtMs);
+  if (stalledMs < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
   const other = readySource(need);
-  if (other === undefined && urgentStall.ms < limitMs * RESTART_FACTOR) return undefined;
+  if (other === undefined && stalledMs < limitMs * RESTART_FACTOR) return undefined;
   const { stalledPeers } = need.host;
   if (stalledPeers.size < MAX_STALLED_PEERS) stalledPeers.set(source.peer, nowMs + STALLED_MS);
   need.failures += 1;
@@ -32,9 +34,15 @@ export function replaceStalled({ need, source, from, parent, urgentStall }: Stre
 }
 
 /**
- * The time that an urgent chunk may wait on the link of its reader, behind the last record of each paused stream.
- * Scenario: "whenever it is read on a slow link".
+ * Notes that the host has dropped a stream. Its last record is still on the link, and an urgent chunk waits behind it.
+ * Scenario: "on a slow link".
  */
-function queueMsOf({ linkRate }: Host): number {
-  return linkRate === 0 ? 0 : Math.min(URGENT_STALL.ms, (1000 * STREAMS * TLS_RECORD_BYTES) / linkRate);
+export function noteDropped(host: Host, nowMs: number): void {
+  const drainedAtMs = Math.max(host.drainedAtMs, nowMs) + recordMsOf(host);
+  host.drainedAtMs = Math.min(drainedAtMs, nowMs + STREAMS * URGENT_STALL.ms);
+}
+
+/** The time of one record on the link of the host. It has a limit, which also applies if the speed is unknown. */
+function recordMsOf({ linkRate }: Host): number {
+  return Math.min(URGENT_STALL.ms, (1000 * TLS_RECORD_BYTES) / linkRate);
 }

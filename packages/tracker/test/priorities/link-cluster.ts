@@ -35,7 +35,7 @@ export function wantsOf(first: number, count: number): PackWant[] {
 /** One direction of a link. It sends in the order of arrival. */
 class Link {
   #freeAtMs = 0;
-  readonly bytesPerSecond: number;
+  bytesPerSecond: number;
 
   constructor(bytesPerSecond: number) {
     this.bytesPerSecond = bytesPerSecond;

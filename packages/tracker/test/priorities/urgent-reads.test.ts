@@ -49,14 +49,37 @@ describe('an urgent chunk takes at most twice its time on the link plus 200 ms',
     await fc.assert(fc.asyncProperty(reads, fc.boolean(), check), { numRuns: 4 });
   });
 
-  test.each([0, 100, 200, 300, 400])('whenever it is read on a slow link: %d ms into a chunk', async (phaseMs) => {
-    const { host, clock, time } = await startLinkCluster([{ bytesPerSecond: MBIT }, { has: CHUNKS }]);
-    void fillInBackground(host);
-    await clock.advance(warmUpMs(1) + phaseMs);
-    for (const chunk of [0, 519, 3000, 0, 2000]) {
-      expect(await time(host.fetch(host.firstMissing(chunk), 1, urgent))).toBeLessThan(boundMs(1));
-      await clock.advance(QUIET_MS + 30);
-    }
+  describe.each([0, 125, 250, 375])('on a slow link, %d ms into a chunk', (phaseMs) => {
+    const timeReads = async ({ host, clock, time }: LinkCluster): Promise<number[]> => {
+      const timesMs: number[] = [];
+      for (const chunk of [0, 519, 3000, 0, 2000]) {
+        timesMs.push(await time(host.fetch(host.firstMissing(chunk), 1, urgent)));
+        await clock.advance(QUIET_MS + 30);
+      }
+      return timesMs;
+    };
+
+    test.each([
+      [0.5, 25_200],
+      [1, 12_600],
+      [1, 550],
+    ])('of %d Mbit/s, which has been full for %d ms', async (mbits, fullMs) => {
+      const cluster = await startLinkCluster([{ bytesPerSecond: mbits * MBIT }, { has: CHUNKS }]);
+      void fillInBackground(cluster.host);
+      await cluster.clock.advance(fullMs + phaseMs);
+      expect(Math.max(...(await timeReads(cluster)))).toBeLessThan(boundMs(mbits));
+    });
+
+    test('that was fast before, once the bytes of that time have passed', async () => {
+      const cluster = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
+      const { host, clock } = cluster;
+      void fillInBackground(host);
+      await clock.advance(1500);
+      host.down.bytesPerSecond = MBIT;
+      await clock.advance(warmUpMs(1) + phaseMs);
+      const [, ...laterMs] = await timeReads(cluster);
+      expect(Math.max(...laterMs)).toBeLessThan(boundMs(1));
+    });
   });
 
   test.each([1, 100])('while background work of other hosts fills an upload limit of %d Mbit/s', async (mbits) => {
@@ -114,6 +137,15 @@ describe('the source of an urgent chunk', () => {
     expect(await time(host.fetch(7, 1, urgent))).toBeLessThan(1000);
     expect(await time(host.fetch(700, 1, urgent))).toBeLessThan(10);
     expect(setAside()).toEqual([]);
+  });
+
+  test.each([30, 1000])('is replaced as soon if background work has run for %d ms before', async (fillMs) => {
+    const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
+    void fillInBackground(host);
+    await time(host.fetch(4000, 1, urgent));
+    await clock.advance(QUIET_MS + fillMs);
+    (nodes[1] as LinkHost).isStalled = true;
+    expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
   });
 
   test('needs no free slot, neither here nor at the source', async () => {
