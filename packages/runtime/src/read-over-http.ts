@@ -176,7 +176,7 @@ function connect(request: DataRequest | LocalRequest, onread: OnReadOpts, onConn
 
 /** Whether data may follow whose length this head does not tell. An interim answer, such as 103, precedes any data. */
 function isDataWithoutLength(head: string): boolean {
-  if (/^HTTP\/1\.[01] 10[023]\b/.test(head)) return true;
+  if (/^HTTP\/1\.[01] 1(?!01)\d\d\b/.test(head)) return true;
   return (
     /^HTTP\/1\.[01] 20[06]\b/.test(head) && (!/\ncontent-length:/i.test(head) || /\ntransfer-encoding:/i.test(head))
   );

@@ -137,13 +137,16 @@ test.each([1, 70_001, 9_000_011].flatMap((bytes) => [{ bytes }, { bytes, tls }])
   },
 );
 
-test.each(['100 Continue', '102 Processing', '103 Early Hints'])('reads the data after %s', async (status) => {
-  const data = randomBytes(300_001);
-  const heads = `HTTP/1.1 ${status}\r\n\r\nHTTP/1.1 206 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
-  const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(heads), data])));
-  expect(answer?.status).toBe(206);
-  expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
-});
+test.each(['100 Continue', '102 Processing', '103 Early Hints', '104 Upload Resumption Supported'])(
+  'reads the data after %s',
+  async (status) => {
+    const data = randomBytes(300_001);
+    const heads = `HTTP/1.1 ${status}\r\n\r\nHTTP/1.1 206 OK\r\nContent-Length: ${data.length}\r\n\r\n`;
+    const answer = await query((socket) => socket.write(Buffer.concat([Buffer.from(heads), data])));
+    expect(answer?.status).toBe(206);
+    expect(await digestOf((answer as DataAnswer).body)).toBe(createHash('sha256').update(data).digest('hex'));
+  },
+);
 
 test('fails for data with both a length and chunks, and asks for no second request', async () => {
   const head = 'HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n';
