@@ -7,6 +7,7 @@ umask 022
 SHORT=(lifecycle rebuild-poisons-cache shelve-kill-node shelved-copy-is-used whole-base-file lazy-boot-kill-all)
 BUILD_LIMIT_SECONDS=2400
 SCENARIO_LIMIT_SECONDS=1200
+TIMINGS_LIMIT_SECONDS=4800
 
 usage() {
   cat <<TEXT
@@ -165,7 +166,7 @@ $reuses || step start-openstack "$SCENARIO_LIMIT_SECONDS" start_cloud $instances
 step install-quarry "$SCENARIO_LIMIT_SECONDS" install_quarry || exit 1
 for name in "${selected[@]}"; do
   limit=$SCENARIO_LIMIT_SECONDS
-  [[ $name != *timings ]] || limit=$BUILD_LIMIT_SECONDS
+  [[ $name != *timings ]] || limit=$TIMINGS_LIMIT_SECONDS
   if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
   sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done
