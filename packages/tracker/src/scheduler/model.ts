@@ -58,7 +58,8 @@ export class Host {
   sendRate = 0;
   /** Bytes per second of its streams together, when one of them last advanced. Idle time does not count. 0: unknown. */
   linkRate = 0;
-  /** Until when the last bytes of the streams that it has dropped may occupy its link. */
+  /** For how long, and until when, the last bytes of the streams that it has dropped may occupy its link. */
+  drainingMs = 0;
   drainedAtMs: number = -Infinity;
   /** For how long the host has had needs, and for how long it has had at most one stream for them. */
   busyMs = 0;

@@ -58,7 +58,9 @@ export function recordProgress(stream: Stream, { permille, usualRate, nowMs }: R
   const followsRelay = parent !== undefined && parent.need.permille - permille <= BEHIND_PERMILLE;
   if (followsRelay || rateOf(lag) >= LAG_FACTOR * usualRate) reset(lag);
   if (followsRelay || stall.bytes >= STALL.part * streamBytes) reset(stall);
-  if (urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * streamBytes)) reset(urgentStall);
+  // Until a reader waits, a host reports only whole chunks.
+  const hasAdvanced = urgentStall.bytes >= Math.min(URGENT_STALL.bytes, URGENT_STALL.part * streamBytes);
+  if (hasAdvanced || need.urgentPosition === undefined) reset(urgentStall);
 }
 
 /**

@@ -23,7 +23,9 @@ export function replaceStalled({ need, source, from, parent, urgentStall }: Stre
   if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
   const stepMs = need.host.linkRate > 0 ? recordMsOf(need.host) : 0;
   const limitMs = stepMs + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
-  const stalledMs = Math.min(urgentStall.ms, nowMs - need.host.drainedAtMs);
+  const sinceDrainedMs = Math.min(urgentStall.ms, nowMs - need.host.drainedAtMs);
+  // Scenario: "keep giving up".
+  const stalledMs = Math.max(sinceDrainedMs, urgentStall.ms - need.host.drainingMs);
   if (stalledMs < limitMs * (parent?.isUrgent ? RELAY_FACTOR : 1)) return undefined;
   const other = readySource(need);
   if (other === undefined && stalledMs < limitMs * RESTART_FACTOR) return undefined;
@@ -38,8 +40,9 @@ export function replaceStalled({ need, source, from, parent, urgentStall }: Stre
  * Scenario: "on a slow link".
  */
 export function noteDropped(host: Host, nowMs: number): void {
-  const drainedAtMs = Math.max(host.drainedAtMs, nowMs) + recordMsOf(host);
-  host.drainedAtMs = Math.min(drainedAtMs, nowMs + STREAMS * URGENT_STALL.ms);
+  const waitingMs = Math.max(0, host.drainedAtMs - nowMs);
+  host.drainingMs = Math.min(waitingMs + recordMsOf(host), STREAMS * URGENT_STALL.ms);
+  host.drainedAtMs = nowMs + host.drainingMs;
 }
 
 /** The time of one record on the link of the host. It has a limit, which also applies if the speed is unknown. */

@@ -148,6 +148,21 @@ describe('the source of an urgent chunk', () => {
     expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
   });
 
+  test('is replaced as soon if other readers of the host keep giving up', async () => {
+    const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
+    await time(host.fetch(4000, 1, urgent));
+    (nodes[1] as LinkHost).isStalled = true;
+    const giveUp = async (): Promise<void> => {
+      for (let read = 0; read < 30; read += 1) {
+        const abort = new AbortController();
+        clock.after(100, () => abort.abort());
+        await Promise.allSettled([host.fetch(0, SEGMENT, { signal: abort.signal }), clock.sleep(110)]);
+      }
+    };
+    void giveUp();
+    expect(await time(host.fetch(3000, 1, urgent))).toBeLessThan(1000);
+  });
+
   test('needs no free slot, neither here nor at the source', async () => {
     const { host, nodes, clock, time } = await startLinkCluster([{ bytesPerSecond: 100 * MBIT }, { has: CHUNKS }]);
     void host.fetch(0, 8 * SEGMENT);
