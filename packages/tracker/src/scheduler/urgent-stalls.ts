@@ -21,6 +21,7 @@ const MAX_STALLED_PEERS = 64;
 export function replaceStalled({ need, source, from, parent, urgentStall }: Stream, nowMs: number): Host | undefined {
   // A read from the origin may wait for the limit.
   if (need.urgentPosition === undefined || source === undefined || from === undefined) return undefined;
+  // Progress comes in steps of one record.
   const stepMs = need.host.linkRate > 0 ? recordMsOf(need.host) : 0;
   const limitMs = stepMs + URGENT_STALL.ms * 2 ** Math.min(need.failures, MAX_DOUBLINGS);
   const sinceDrainedMs = Math.min(urgentStall.ms, nowMs - need.host.drainedAtMs);
