@@ -85,6 +85,6 @@ export function isRunning(id: number): boolean {
   try {
     return process.kill(id, 0);
   } catch (error) {
-    return errorCode(error) === 'EPERM';
+    return errorCode(error) !== 'ESRCH'; // AppArmor refuses with another code than the kernel
   }
 }
