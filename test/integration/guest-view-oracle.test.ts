@@ -85,7 +85,7 @@ function patched(bytes: Buffer, at: number, text: string): Buffer {
   return copy;
 }
 
-describeWith(['python3-nova', 'qemu-utils'], 'guest views', () => {
+describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
   let root: string;
   let seeder: SeederWithViews;
   let withoutQemu: SeederWithViews;

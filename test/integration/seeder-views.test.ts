@@ -13,7 +13,7 @@ import type { Cluster, Member } from './support/cluster.ts';
 
 const DISK_BYTES = 2 ** 20;
 
-describeWith(['qemu-utils'], 'a seeder that watches a compressed image', () => {
+describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed image', () => {
   let cluster: Cluster;
   const at = (...names: string[]): string => join(cluster.root, ...names);
   const start = (...flags: string[]): Promise<Member> =>

@@ -32,7 +32,7 @@ async function startCloud() {
   return { cluster, snapshot, url: glance.url };
 }
 
-describeWith(['qemu-utils'], 'the count of ready snapshots', () => {
+describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
   test('has a compressed snapshot as ready only while no host prepares disks', async () => {
     const { cluster, snapshot, url } = await startCloud();
     const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m'] });

@@ -134,7 +134,7 @@ const troubles: Record<string, Trouble> = {
   },
 };
 
-describeWith(['qemu-utils'], 'two seeders', () => {
+describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
   test.for(Object.entries(troubles))('lazy files go on, and outlast a deletion, when %s', async ([, trouble]) => {
     const cloud = await startCloud();
     const { fail } = await trouble(cloud);

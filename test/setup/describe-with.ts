@@ -1,6 +1,7 @@
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { describe, test } from 'vitest';
+import { callLibc } from '../../packages/runtime/src/linux/libc.ts';
 
 /** Debian packages that tests use. Each is installed if its command is in PATH, or if its file exists. */
 const PACKAGES = {
@@ -14,6 +15,7 @@ const PACKAGES = {
   lintian: 'lintian',
   'nginx-light': 'nginx',
   openssl: 'openssl',
+  'perl-base': '/usr/bin/perl',
   prometheus: 'promtool',
   python3: '/usr/bin/python3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
@@ -45,10 +47,23 @@ export function isInstalled(name: DebianPackage): boolean {
   });
 }
 
-/** A suite that needs Debian packages. If some are missing, one skipped test names them. */
-export function describeWith(needed: readonly DebianPackage[], title: string, suite: () => void): void {
+const LANDLOCK_CREATE_RULESET = 444;
+const LANDLOCK_CREATE_RULESET_VERSION = 1;
+
+/** A seeder runs qemu-img only with Landlock. This asks the kernel, so that a broken sandbox skips no test. */
+export function hasLandlock(): boolean {
+  try {
+    callLibc('long syscall(long, long, long, long)', LANDLOCK_CREATE_RULESET, 0, 0, LANDLOCK_CREATE_RULESET_VERSION);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** A suite that needs Debian packages or Landlock. If some are missing, one skipped test names them. */
+export function describeWith(needed: readonly (DebianPackage | 'Landlock')[], title: string, suite: () => void): void {
   describeIf(
-    needed.filter((name) => !isInstalled(name)),
+    needed.filter((name) => (name === 'Landlock' ? !hasLandlock() : !isInstalled(name))),
     title,
     suite,
   );

@@ -7,7 +7,7 @@ export type SeederErrorCode =
   | 'SEEDER_BAD_POLICY'
   /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */
   | 'SEEDER_IMAGE_REFUSED'
-  /** A seeder cannot run qemu-img, which makes the guest views of compressed images and of other formats than qcow2. */
+  /** A seeder lacks qemu-img or its sandbox, so compressed images and other formats than qcow2 get no guest view. */
   | 'SEEDER_NO_QEMU_IMG'
   /** The store of a seeder has no space for an image or its guest view. */
   | 'SEEDER_NO_ROOM'

@@ -75,7 +75,7 @@ export async function convertView(
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
         throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
       await reserve({ temporaryBytes: dataBytes, storedBytes: dataBytes });
-      await convertImage({ path, format }, rawPath, { dataBytes, signal, isNice });
+      await convertImage({ path, format }, rawPath, { dataBytes, clock: deps.clock, signal, isNice });
       await rm(path);
       await using file = await open(rawPath);
       const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));

@@ -1,5 +1,5 @@
 // No user delays or displaces the views of others. The tests count order and bytes, not seconds.
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { domain, imageRef } from '@quarry/content';
@@ -7,12 +7,14 @@ import type { OriginImage } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { yieldingTo } from '../../src/views/decide-shares.ts';
 import type { Holding } from '../../src/views/decide-shares.ts';
 import { displaceImages } from '../../src/watch/displace-images.ts';
 import { createWatchTable, emptyState, selectAll } from '../../src/index.ts';
 import type { WatchedImage } from '../../src/index.ts';
 import { listedImage } from '../support.ts';
+import { fakeQemuImg, findHanging, HANGING } from './fake-qemu-img.ts';
 import { createSeederWithViews } from './seeder-with-views.ts';
 import type { SeederWithViews } from './seeder-with-views.ts';
 import { writeQcow2 } from './write-qcow2.ts';
@@ -44,13 +46,11 @@ const withViews = async (...names: string[]): Promise<string[]> => {
   return names.filter((_, index) => views[index]);
 };
 
-describe.runIf(process.platform === 'linux')('while qemu-img never ends', () => {
-  const countRuns = async (): Promise<number> => (await readFile(join(root, 'runs'), 'utf8')).length;
+describeWith(['Landlock'], 'while qemu-img never ends', () => {
+  const countRuns = async (): Promise<number> => (await findHanging()).length;
   /** Seeds three images of each owner, and waits until `runs` conversions hang. */
   const keepBusy = async (owners: readonly (string | undefined)[], runs: number): Promise<void> => {
-    const script = `[ "$1" = --version ] && exit; printf x >> ${root}/runs; exec sleep 600`;
-    await writeFile(join(root, 'qemu-img'), `#!/bin/sh\n${script}\n`, { mode: 0o700 });
-    vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
+    await fakeQemuImg(root, HANGING);
     for (const owner of owners)
       for (const number of [1, 2, 3])
         await seeder.seed(`${owner ?? 'operator'}-${number}`, needsQemuImg(), {

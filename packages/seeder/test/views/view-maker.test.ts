@@ -1,5 +1,5 @@
 // Raw images need no qemu-img. test/integration/guest-view-oracle.test.ts compares the other formats with Nova.
-import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { addChunk, createChunkSet, domain, guestViewKey, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
@@ -8,7 +8,9 @@ import type { ImageRecord, Manifest, PackId } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { readImage } from '../../../image/test/support/read-image.ts';
+import { fakeQemuImg, findHanging, HANGING } from './fake-qemu-img.ts';
 import { createSeederWithViews } from './seeder-with-views.ts';
 import type { SeederWithViews } from './seeder-with-views.ts';
 
@@ -161,23 +163,26 @@ test('without qemu-img there is one warning, and raw images still get their view
   expect(seeder.lines).toHaveLength(2);
 });
 
-test.runIf(process.platform === 'linux')(
-  'a qemu-img that hangs is ended. It has limits, private files and no secrets',
-  async () => {
-    const [program, notes] = [join(root, 'qemu-img'), join(root, 'notes')];
-    const note = `echo $(ulimit -t) $(ulimit -v) "<$OS_PASSWORD>" > ${notes}`;
-    const script = `[ "$1" = --version ] && exit; ${note}; exec sleep 600`;
-    await writeFile(program, `#!/bin/sh\n${script}\n`, { mode: 0o700 });
-    vi.stubEnv('PATH', `${root}:${process.env.PATH}`);
+describeWith(['Landlock'], 'a qemu-img that hangs', () => {
+  test('is ended. It has limits, private files, no capabilities and no secrets', async () => {
+    const program = await fakeQemuImg(root, HANGING);
     vi.stubEnv('OS_PASSWORD', 'secret');
     await seeder.seed('a', qcow2(), { format: 'qcow2' });
-    await expect.poll(() => readFile(notes, 'utf8')).toBe('30 1048576 <>\n');
+    await expect.poll(findHanging).toHaveLength(1);
+    const [hanging = ''] = await findHanging();
+    const limits = await readFile(join(hanging, 'limits'), 'utf8');
+    expect(limits).toMatch(/cpu time +30 +30 /);
+    expect(limits).toMatch(/address space +1073741824 +1073741824 /);
+    for (const name of ['file size', 'processes']) expect(limits).toMatch(new RegExp(`Max ${name} +\\d+ +\\d+ `));
+    expect(await readFile(join(hanging, 'status'), 'utf8')).toMatch(/CapPrm:\t0+\n/);
+    expect(await readFile(join(hanging, 'environ'), 'utf8')).not.toContain('secret');
     expect((await stat(join(root, 'converting'))).mode & 0o777).toBe(0o700);
     await seeder.clock.advance(DAY_MS);
     expect(await seeder.outcome('a')).toContain('took too long');
-    await Promise.all([rm(program), rm(notes)]);
-  },
-);
+    expect(await findHanging()).toEqual([]);
+    await rm(program);
+  });
+});
 
 test('a snapshot can wait until the view of its original exists, or has failed', async () => {
   await seeder.seed('a', noise(1), { format: 'raw' });
