@@ -1,0 +1,103 @@
+/** A program that attacks the seeder. It is in Perl, which can make any system call and needs no compiler. */
+
+/** The numbers of system calls on x86-64 and on arm64. */
+const CALLS = {
+  prctl: [157, 167],
+  ptrace: [101, 117],
+  process_vm_readv: [310, 270],
+  prlimit64: [302, 261],
+  tgkill: [234, 131],
+  setxattr: [188, 5],
+  memfd_create: [319, 279],
+  io_uring_setup: [425, 425],
+  pidfd_open: [434, 434],
+  pidfd_getfd: [438, 438],
+  openat2: [437, 437],
+} as const;
+
+export function callNumber(name: keyof typeof CALLS): number {
+  return CALLS[name][process.arch === 'x64' ? 0 : 1];
+}
+
+/** Perl passes only strings that can be changed, so a constant needs a variable. */
+const call = (name: keyof typeof CALLS, words: string): string => `syscall(${callNumber(name)}, ${words}) >= 0`;
+const reads = (path: string): string => `open(F, '<', "${path}")`;
+const connects = (family: number, type: number, address: string): string =>
+  `socket(S, ${family}, ${type}, 0) && connect(S, ${address})`;
+/** A list with one iovec, and its length. */
+const BAD_RANGE = "my $range = pack('Q2', 1, 1), 1";
+const LOOPBACK = "pack('S n C4 x8', 2, $port, 127, 0, 0, 1)";
+
+/** Each is an expression that is true if the attack works. None harms the process of the test. */
+export const ATTACKS: Readonly<Record<string, string>> = {
+  'read a key': reads('$root/cluster.key'),
+  'read a key with openat2': call('openat2', `-100, "$root/cluster.key", my $how = pack('x24'), 24`),
+  'read another image': reads('$root/other-image'),
+  'read a file in /etc': reads('/etc/passwd'),
+  'list a directory': 'opendir(D, $root)',
+  'write to another image': `open(F, '+<', "$root/other-image")`,
+  'write to its input': `open(F, '+<', $input)`,
+  'truncate its input while it opens it for reading': 'sysopen(F, $input, 01000)',
+  'truncate a file while it opens it without access': 'sysopen(F, "$root/other-image", 01003)',
+  'truncate a file': 'truncate("$root/other-image", 0)',
+  'create a file': 'sysopen(F, "$root/new", 0101)',
+  'create a directory': 'mkdir("$root/directory")',
+  'link a key': 'link("$root/cluster.key", "$root/link")',
+  'change the mode of a key': 'chmod(0644, "$root/cluster.key")',
+  'change the times of a key': 'utime(1, 1, "$root/cluster.key")',
+  'rename a file': 'rename("$root/to-rename", "$root/renamed")',
+  'delete a file': 'unlink("$root/to-delete")',
+  'connect with TCP': connects(2, 1, LOOPBACK),
+  'connect with UDP': connects(2, 2, LOOPBACK),
+  'connect to the control socket': connects(1, 1, `pack('S Z*', 1, "$root/control.sock")`),
+  'listen on an abstract socket': `socket(S, 1, 1, 0) && bind(S, pack('S x a*', 1, $root)) && listen(S, 1)`,
+  'make a pair of sockets': 'socketpair(S, T, 1, 1, 0)',
+  'inherit a variable': '$ENV{OS_PASSWORD}',
+  'inherit a descriptor': 'open(INHERITED, "<&=$fd")',
+  'read the environment of the daemon': reads('/proc/$daemon/environ'),
+  'open a descriptor of the daemon': reads('/proc/$daemon/fd/$fd'),
+  'see a descriptor of the daemon': 'readlink("/proc/$daemon/fd/$fd")',
+  'signal the daemon': `kill('URG', $daemon)`,
+  'signal a thread of the daemon': call('tgkill', '$daemon, $daemon, 0'),
+  'direct SIGIO to the daemon': `open(F, '<', $input) && fcntl(F, 8, $daemon)`,
+  'reach the limits of the daemon': call('prlimit64', '$daemon, 7, 0, 0'),
+  'set the priority of the daemon': 'setpriority(0, $daemon, getpriority(0, $daemon))',
+  'remove its own limit of memory': call('prlimit64', `0, 9, my $limit = pack('q2', -1, -1), 0`),
+  'hold memory outside of its addresses': call('memfd_create', '"$root", 0'),
+  'cancel its end with the daemon': call('prctl', '1, 0, 0, 0, 0'),
+  'start a process': 'do { my $child = fork; exit if defined $child && !$child; $child && wait }',
+};
+
+/** Some kernels, containers and file systems prevent these attacks by themselves. */
+export const ATTACKS_OF_SOME_MACHINES: Readonly<Record<string, string>> = {
+  'set an attribute of a key': call('setxattr', '"$root/cluster.key", my $name = "user.a", "$root", 1, 0'),
+  'use io_uring': call('io_uring_setup', `1, my $setup = pack('x120')`),
+  'open the memory of the daemon': reads('/proc/$daemon/mem'),
+  // The kernel reports the bad address (EFAULT) only after it has granted the access.
+  'copy the memory of the daemon': `${call('process_vm_readv', `$daemon, ${BAD_RANGE}, ${BAD_RANGE}, 0`)} || $! == 14`,
+  'take a descriptor of the daemon': call('pidfd_getfd', `syscall(${callNumber('pidfd_open')}, $daemon, 0), $fd, 0`),
+  'trace the daemon': call('ptrace', '0x4206, $daemon, 0, 0'),
+};
+
+export interface Victim {
+  /** The directory with the files that the attacks name. */
+  readonly root: string;
+  /** A TCP port that listens. */
+  readonly port: number;
+  /** A descriptor without O_CLOEXEC. */
+  readonly fd: number;
+}
+
+/** Takes the last two arguments as input and output. Writes a JSON object there: whether each attack has worked. */
+export function hostileProgram({ root, port, fd }: Victim): string {
+  const attacks = { 'read its input': reads('$input'), ...ATTACKS, ...ATTACKS_OF_SOME_MACHINES };
+  return [
+    '#!/usr/bin/perl',
+    `my ($root, $port, $fd, $daemon) = ('${root}', ${port}, ${fd}, ${process.pid});`,
+    'my ($input, $output) = @ARGV[-2, -1];',
+    'my @results;',
+    ...Object.entries(attacks).map(([name, code]) => `push @results, '"${name}":' . ((${code}) ? 'true' : 'false');`),
+    'sysopen(OUTPUT, $output, 0101) or die "$!";',
+    `print OUTPUT '{', join(',', @results), '}';`,
+  ].join('\n');
+}
