@@ -99,7 +99,7 @@ async function prepare(options: BenchOptions, root: string, lifecycle: Lifecycle
   const origin = ['--origin=glance', `--origin-url=${glance.url}`];
   const seeder = await quarry.start(['seed', `--data=${join(root, 'seeder')}`, '--drain=0s', ...origin]);
   lifecycle.onClose('the seeder', () => seeder.stop());
-  const node = await startNode('node', `--bootstrap=${seeder.address}`, `--trust=${seeder.nodeId}`);
+  const node = await startNode('node', `--bootstrap=${seeder.address}`);
   lifecycle.onClose('the node', () => node.stop());
   const imageId = await upload(node.url, image, signal);
   await pollUntilSolved({ clock: systemClock, signal }, SIGNATURE_POLL, async () => {

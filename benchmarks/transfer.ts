@@ -77,7 +77,7 @@ async function quarry({ root, image, signal }: Setup): Promise<Contestant> {
       const seeder = await startSeeder();
       let node: RunningProcess | undefined;
       try {
-        const peers = [`--bootstrap=${seeder.address}`, `--trust=${seeder.nodeId}`];
+        const peers = [`--bootstrap=${seeder.address}`];
         node = await start(['node', `--data=${data}`, ...peers]);
         const fetch = [...command, 'fetch', basename(image), target, `--data=${data}`];
         const sample = await measured({ image, signal }, target, fetch, { sender: seeder, receiver: node });

@@ -1,7 +1,8 @@
 // A host that speaks the tracker's protocol over libp2p, and pretends that its streams run at the speed of its link.
 import { packId } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
-import { createIdentity, createLibp2pNetwork, parseClusterKey } from '@quarry/network';
+import { certify, createIdentity, createLibp2pNetwork, parseClusterKey } from '@quarry/network';
+import type { Credentials } from '@quarry/network';
 import { silentLogger, systemClock as clock, systemRandom } from '@quarry/runtime';
 import type { Member, Role } from '@quarry/tracker';
 import { REPORT_MS, segmentChannel, WHOLE_SHARE } from '@quarry/tracker/decisions';
@@ -31,14 +32,18 @@ export function packsOf(sizeBytes: number): PackId[] {
 }
 
 export function memberOf(peer: PeerId, role: Role): Member {
-  const place = { addresses: ['/ip4/10.0.0.1/tcp/4747'], dataAddresses: [':4748'], seenAt: '', clockAheadMs: 0 };
+  const place = { addresses: ['/ip4/10.0.0.1/tcp/4747'], dataAddresses: [':4748'], clockAheadMs: 0 };
   return { peer, role, host: peer.slice(-8), zone: '', version: '0', ...place };
+}
+
+export async function credentialsOf(role: Member['role'], clusterKey: string): Promise<Credentials> {
+  return await certify(await createIdentity(systemRandom), { role, name: role, zone: '' }, parseClusterKey(clusterKey));
 }
 
 export async function startScriptedHost(options: { clusterKey: string; address: string; counts: Counts }) {
   const { counts } = options;
-  const base = { clock, random: systemRandom, logger: silentLogger, clusterKey: parseClusterKey(options.clusterKey) };
-  const network = await createLibp2pNetwork({ ...base, identity: await createIdentity(systemRandom) }, {});
+  const base = { clock, random: systemRandom, logger: silentLogger };
+  const network = await createLibp2pNetwork({ ...base, ...(await credentialsOf('node', options.clusterKey)) }, {});
   const stream = await network.openMessages(await network.dialAddress(options.address), TRACKER_PROTOCOL, streamLimits);
   const running = new Map<string, { assignment: Assignment; beganMs: number; cancel: () => void }>();
   const keyOf = ({ pack, segment }: SegmentId): string => `${segment} ${pack}`;
@@ -93,7 +98,7 @@ export async function startScriptedHost(options: { clusterKey: string; address: 
       finished.resolve();
     },
   });
-  const hello = { member: memberOf(network.peerId, 'node'), wallMs: clock.wallMs(), isLeaving: false };
+  const hello = { member: memberOf(network.peerId, 'node'), wallMs: clock.wallMs() };
   sendParts({ channel: memberChannel.number, body: memberChannel.update.encode(hello) });
   tick();
   return {

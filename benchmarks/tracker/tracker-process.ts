@@ -1,19 +1,19 @@
 // A seeder's tracker without a store. The first message starts it, and each later one asks for its CPU time.
 import { once } from 'node:events';
-import { createIdentity, createLibp2pNetwork, parseClusterKey } from '@quarry/network';
+import { createLibp2pNetwork } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { openTracker, serveSegments } from '@quarry/tracker';
 import { segmentChannel } from '@quarry/tracker/decisions';
-import { memberOf, packsOf, SEGMENTS } from './scripted-host.ts';
+import { credentialsOf, memberOf, packsOf, SEGMENTS } from './scripted-host.ts';
 
 const [{ clusterKey, sizeBytes }] = (await once(process, 'message')) as [{ clusterKey: string; sizeBytes: number }];
 const base = { clock: systemClock, random: systemRandom, logger: silentLogger };
 const network = await createLibp2pNetwork(
-  { ...base, identity: await createIdentity(systemRandom), clusterKey: parseClusterKey(clusterKey) },
+  { ...base, ...(await credentialsOf('seeder', clusterKey)) },
   { listen: ['/ip4/127.0.0.1/tcp/0'] },
 );
 const self = memberOf(network.peerId, 'seeder');
-const alone = { trusted: [], expectsPeers: false, savedMembers: [], saveMembers() {} };
+const alone = { isExpelled: () => false, expectsPeers: false, savedMembers: [], saveMembers() {} };
 const opened = openTracker({ ...base, ...alone, network, self: () => self });
 serveSegments(opened.tracker, { network });
 const holdings = packsOf(sizeBytes).map((pack) => ({ pack, whole: SEGMENTS, partial: [] }));

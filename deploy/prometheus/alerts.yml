@@ -45,7 +45,7 @@ groups:
           runbook: |
             1. Run `systemctl status quarry-seeder` on the host of the seeder, and read its log.
             2. Run `quarry doctor` there and on one node.
-            3. If the host is lost, install a seeder on another host, and put its id into trust.publishers on all hosts.
+            3. If the host is lost, install a seeder on another host, with the backup of cluster.key.
 
       - alert: QuarryUploadsFail
         expr: sum by (job) (increase(quarry_gateway_uploads_total{status=~"5.."}[15m])) > 0
@@ -78,7 +78,7 @@ groups:
           summary: "{{ $labels.instance }} is connected to no other node"
           description: All images of this host come from Glance.
           runbook: |
-            1. Run `quarry doctor` on the host. It checks the ports, the cluster key and the addresses of other hosts.
+            1. Run `quarry doctor` on the host. It checks the ports, the key and the addresses of other hosts.
             2. Open TCP 4747 and 4748 between all hosts, in both directions.
 
       - alert: QuarrySeveralTrackers
@@ -90,7 +90,7 @@ groups:
           description: "The cluster is split into {{ $value }} parts. Each part reads its own copy of an image from Glance."
           runbook: |
             1. `quarry status` names the tracker of a host. Which hosts cannot reach the seeders? Run `quarry doctor` there.
-            2. All hosts need the same seeders in trust.publishers, and their addresses in network.bootstrap.
+            2. All hosts need the address of a seeder in network.bootstrap. `quarry join` writes it.
 
       - alert: QuarryFallbackToGlance
         expr: |

@@ -12,15 +12,15 @@ const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
 describeWith(['ansible-core'], 'the Ansible role', () => {
   test('says in check mode what it would do, and does nothing', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-ansible-'));
-    const [inventory, key] = [join(directory, 'inventory'), join(directory, 'cluster.key')];
+    const [inventory, deb] = [join(directory, 'inventory'), join(directory, 'quarry.deb')];
     const wasThere = existsSync('/etc/quarry');
     try {
       const here = 'here ansible_connection=local ansible_python_interpreter=/usr/bin/python3';
       await writeFile(inventory, `[quarry_nodes]\n${here}\n`);
-      await writeFile(key, 'a key');
+      await writeFile(deb, 'a package');
       const variables = {
-        quarry_deb: key,
-        quarry_cluster_key_file: key,
+        quarry_deb: deb,
+        quarry_join_token: 'a token',
         quarry_start: false,
         ansible_become: false,
       };

@@ -62,7 +62,7 @@ describeWithOpenStack('a base file', () => {
     on.spawnDisk({ instance: randomUUID(), image: images[name].id });
   const startNode = async (mode: string, ...more: readonly string[]): Promise<void> => {
     await node?.kill('SIGTERM');
-    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
+    const flags = ['--bootstrap', seeder.address];
     flags.push('--unshelve-base-files', mode, '--unshelve-instances', instances, '--unshelve-placer', at('placer'));
     node = await startGatewayNode(cluster, 'node', cloud.glance.url, [...flags, ...more]);
   };

@@ -33,7 +33,7 @@ test('a node from the bundle gets an image from a seeder from the bundle, hashed
   const content = Buffer.concat([randomBytes(3 * MIB + 12_345), Buffer.alloc(3 * MIB, 'quarry ')]);
   await writeFile(image, content);
   const seeder = await cluster.startSeeder([image]);
-  const node = await cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+  const node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
   const destination = join(cluster.root, 'fetched.raw');
   const expectedHash = `sha512:${createHash('sha512').update(content).digest('hex')}`;
 

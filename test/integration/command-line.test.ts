@@ -18,7 +18,7 @@ describe('the command line', () => {
     cluster = await createCluster();
     images = await makeImages({ dir: at('store'), seed: 3, baseBytes: 4 * 2 ** 20, snapshots: 2 });
     seeder = await cluster.startSeeder([at('store')]);
-    node = await cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
   });
   afterAll(() => cluster.stop());
 
@@ -126,30 +126,15 @@ describe('the command line', () => {
     expect(outcome.err.split('\n').length).toBeLessThan(4);
   });
 
-  test.concurrent('a publisher who is not trusted is refused with what to do, also when the hash is given', async () => {
+  test.concurrent('--expect-hash refuses another image, and accepts the right one', async () => {
     const [base] = images;
-    const stranger = await cluster.startNode('stranger', ['--bootstrap', seeder.address]);
-    const words = [
-      'fetch',
-      base?.name ?? '',
-      at('untrusted.qcow2'),
-      '--socket',
-      join(stranger.directory, 'control.sock'),
-    ];
-    const refused = await runQuarry(words);
-    expect(refused.code).toBe(5);
-    expect(refused.err).toContain('trust.publishers');
     const { createHash } = await import('node:crypto');
     const hash = createHash('sha512')
       .update(await readFile(base?.path ?? ''))
       .digest('hex');
-    expect((await runQuarry([...words, '--expect-hash', `sha512:${hash}`])).code).toBe(5);
-    await expect(stat(at('untrusted.qcow2'))).rejects.toThrow();
-
-    const trusting = ['fetch', base?.name ?? '', at('hashed.qcow2'), '--socket', join(node.directory, 'control.sock')];
-    expect((await runQuarry([...trusting, '--expect-hash', `sha512:${'0'.repeat(128)}`])).code).toBe(5);
+    const words = ['fetch', base?.name ?? '', at('hashed.qcow2'), '--socket', join(node.directory, 'control.sock')];
+    expect((await runQuarry([...words, '--expect-hash', `sha512:${'0'.repeat(128)}`])).code).toBe(5);
     await expect(stat(at('hashed.qcow2'))).rejects.toThrow();
-    expect((await runQuarry([...trusting, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
-    await stranger.process.stop();
+    expect((await runQuarry([...words, '--expect-hash', `sha512:${hash}`])).code).toBe(0);
   });
 });

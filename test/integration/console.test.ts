@@ -118,7 +118,7 @@ describeWithChromium('the console', () => {
       seeder = await cluster.startSeeder([store]);
       for (const role of ['read', 'control'] as const)
         urls[role] = String((await say('seeder', 'console', '--name', role, '--role', role)).address);
-      const joins = ['--bootstrap', seeder.address, '--trust', seeder.id];
+      const joins = ['--bootstrap', seeder.address];
       const node = await cluster.startNode('node', [...joins, '--zone', 'rack-1']);
       const other = await cluster.startNode('other', [...joins, '--zone', 'rack-2']);
       for (const member of [node, other]) await meets(member, seeder.id);

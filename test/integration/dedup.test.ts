@@ -52,7 +52,7 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
     { held: 'base.c.qcow2', wanted: 'app.c.qcow2', cutter: 'cdc-64k' },
   ] as const)('a node that holds $held fetches of $wanted at most 2 % more than the script counts', async (choice) => {
     const { held, wanted, cutter } = choice;
-    const node = await cluster.startNode(wanted, ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    const node = await cluster.startNode(wanted, ['--bootstrap', seeder.address]);
     const destination = join(node.directory, 'fetched');
     await fetchImage(node.client, { image: held, destination: join(node.directory, 'held') });
     const { bytesBySource } = await fetchImage(node.client, { image: wanted, destination });

@@ -24,16 +24,7 @@ describe('quarry doctor', () => {
     await mkdir(at('store'));
     await writeFile(at('store', 'one'), createSeededRandom(9).bytes(1e6));
     seeder = await cluster.startSeeder([at('store')]);
-    const flags = [
-      '--bootstrap',
-      seeder.address,
-      '--trust',
-      seeder.id,
-      '--store-size',
-      '50MB',
-      '--origin-rate',
-      '1GB/s',
-    ];
+    const flags = ['--bootstrap', seeder.address, '--store-size', '50MB', '--origin-rate', '1GB/s'];
     node = await cluster.startNode('node', flags);
     await fetchImage(node.client, { image: 'one', destination: at('one') });
   });
@@ -88,7 +79,7 @@ describe('quarry doctor', () => {
       '/ip4/127.0.0.1/tcp/0',
     ]);
     expect(code).toBe(2);
-    expect(out).toContain('ERROR   cluster-key: ');
+    expect(out).toContain('ERROR   key: ');
     expect(out).toContain('chmod 640');
     expect(out).toMatch(/ERROR {3}ports: cannot listen on 127\.0\.0\.1:\d+ \(network\.listen\): EADDRINUSE/);
     expect(out).toContain('WARNING daemon: no daemon uses');

@@ -16,7 +16,7 @@ let seeder: Member;
 const content = createSeededRandom(3).bytes(IMAGE_BYTES);
 const at = (...path: string[]): string => join(cluster.root, ...path);
 const isWhole = async (path: string): Promise<boolean> => Buffer.compare(await readFile(path), content) === 0;
-const joining = (): string[] => ['--bootstrap', seeder.address, '--trust', seeder.id];
+const joining = (): string[] => ['--bootstrap', seeder.address];
 
 beforeAll(async () => {
   cluster = await createCluster();

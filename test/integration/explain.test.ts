@@ -28,7 +28,7 @@ async function explain(member: Member, what: string): Promise<DownloadExplanatio
 }
 
 const start = (name: string, flags: readonly string[] = [], command?: readonly string[]): Promise<Member> =>
-  cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags], command);
+  cluster.startNode(name, ['--bootstrap', seeder.address, ...flags], command);
 const fetchTo = (member: Member, image: string): Promise<unknown> =>
   fetchImage(member.client, { image, destination: join(member.directory, image) });
 const sumOf = ({ waits }: DownloadExplanation): number => waits.reduce((sum, { ms }) => sum + ms, 0);

@@ -56,7 +56,7 @@ beforeAll(async () => {
   const seeder = await cluster.startSeeder(seeded, [...origin, '--watch-policy', at('policy.toml'), '--drain', '0s']);
   const address = `127.0.0.1:${await findFreePort()}`;
   url = `http://${address}`;
-  flags = ['--gateway', address, '--glance', glanceUrl, '--bootstrap', seeder.address, '--trust', seeder.id];
+  flags = ['--gateway', address, '--glance', glanceUrl, '--bootstrap', seeder.address];
 });
 afterAll(async () => {
   await cluster.stop();

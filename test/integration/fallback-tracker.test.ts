@@ -17,7 +17,7 @@ let holder: Member;
 let reader: Member;
 const at = (...path: string[]): string => join(cluster.root, ...path);
 const start = (name: string, ...flags: string[]): Promise<Member> =>
-  cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
+  cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 
 /** Resolves to the number of bytes that came from other nodes. */
 async function fetched(node: Member, image: string): Promise<number> {

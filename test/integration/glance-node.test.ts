@@ -66,7 +66,7 @@ describeWithGlance('nodes before a real Glance', () => {
 
   test('a seeder takes its images from Glance by reference, and gives them', async () => {
     const seeder = await cluster.startSeeder([ids[2] ?? ''], originFlags());
-    const node = await cluster.startNode('third', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    const node = await cluster.startNode('third', ['--bootstrap', seeder.address]);
     const report = await fetchOf(node, 2);
     expect(report.bytesBySource.seeder).toBeGreaterThan(0);
     await node.process.stop();

@@ -1,4 +1,4 @@
-// One machine sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
+// A hostile host sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
 import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,7 +13,6 @@ import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
-import { hostileAddress } from './support/hostile-host.ts';
 import type { HostileHost, Session } from './support/hostile-host.ts';
 
 const image = newImage(4);
@@ -59,21 +58,20 @@ const floods: Record<string, (host: HostileHost & Session) => void> = {
   },
   hellos(host) {
     const member = { ...host.member, addresses: range(16).map(() => 'x'.repeat(255)) };
-    host.update(memberChannel, ...range(200).map((wallMs) => ({ member, wallMs, isLeaving: false })));
+    host.update(memberChannel, ...range(200).map((wallMs) => ({ member, wallMs })));
   },
 };
 
-describe.skipIf(!hostileAddress)('the tracker of a seeder', () => {
-  test('admits 16 identities of a machine, and bounds what they make it remember', async ({ expect }) => {
+describe('the tracker of a seeder', () => {
+  test('bounds what hostile hosts make it remember', async ({ expect }) => {
     await using world = await createAttackedCluster([image], { flags: ['--origin-reads', '4'] });
     const { seeder } = world;
     const node = await world.startNode('node');
     const before = (await statusOf(seeder)).memory.rssBytes;
-    const hosts = await Promise.all(range(20).map(() => world.hostile.join(seeder)));
-    expect(hosts.filter((host) => host.isOpen())).toHaveLength(16);
+    const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder)));
     let most = before;
     for (const flood of Object.values(floods)) {
-      for (const host of hosts.filter((one) => one.isOpen()).slice(0, 4)) flood(host);
+      for (const host of hosts.filter((one) => one.isOpen())) flood(host);
       await sleep(500);
       most = Math.max(most, (await statusOf(seeder)).memory.rssBytes);
     }

@@ -1,5 +1,12 @@
 // A hostile host tries to read, replace and delete the images of others, and to change the settings of the cluster.
-import { decodeManifest, domain, encodeManifest, imageLocator, imageSecret } from '@quarry/content';
+import {
+  decodeManifest,
+  deriveImageSecret,
+  domain,
+  encodeImageKey,
+  encodeManifest,
+  imageLocator,
+} from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
 import type { Manifest, PackId, PeerId } from '@quarry/content';
 import { imageChannel } from '@quarry/tracker';
@@ -17,16 +24,17 @@ import {
   createAttackedCluster,
   originBytesOf,
   range,
-  readWithKey,
+  readWithToken,
+  requestSecret,
   statusOf,
 } from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { askSeeder, offer, pretendBlocks, signAs } from './support/false-offers.ts';
-import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
+import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import type { HostileHost } from './support/hostile-host.ts';
-import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
+import { imageOfBytes, LISTING_TOKEN, newImage, type GlanceImage } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 const CHUNK_BYTES = 65_536;
@@ -52,9 +60,9 @@ beforeAll(async () => {
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
-const proofOf = ({ key }: GlanceImage, requester: PeerId, { id }: Member) =>
-  makeImageProof(imageSecret(key), requester, id);
-const read = (host: HostileHost, image: GlanceImage) => readWithKey(host, world.seeder, image);
+const proofOf = async ({ key }: GlanceImage, requester: PeerId, { id }: Member) =>
+  makeImageProof(await deriveImageSecret(world.clusterKey, key), requester, id);
+const read = (host: HostileHost, image: GlanceImage) => readWithToken(host, world.seeder, image);
 
 /** The manifest of `wrong`, with the hash of `image`. */
 async function misdescribe(host: HostileHost, image: GlanceImage, wrong: GlanceImage): Promise<Manifest> {
@@ -189,7 +197,7 @@ test('a private image stays unreadable for a host that knows all its ids, and th
     expect(answers).toEqual(packProofs.map(() => absentRecord(8)));
     for (const proof of packProofs)
       expect(await thief.sendQuery(holder, 'descriptor', { id: pack, proof })).toHaveLength(0);
-    for (const proof of [undefined, proofOf(secret, reader.peer, holder), proofOf(own, thief.peer, holder)])
+    for (const proof of [undefined, await proofOf(secret, reader.peer, holder), await proofOf(own, thief.peer, holder)])
       for (const topic of [undefined, imageLocator(secret.key), topicOfRef(secret.key.ref), imageLocator(own.key)]) {
         for (const id of [manifest.id, manifestName(record)])
           expect(await thief.sendQuery(holder, 'manifest', { topic, id, proof })).toHaveLength(0);
@@ -200,9 +208,34 @@ test('a private image stays unreadable for a host that knows all its ids, and th
   await Promise.all([world.seeder, node].map(attack));
 });
 
+test('all that Glance lists, and the id of the manifest, get a host neither the secret nor a record', async () => {
+  expect(await boots(node, secret)).toBe(true);
+  const { record, manifest } = await read(await world.hostile.start(), secret);
+  const thief = await world.hostile.join(world.seeder);
+  expect(await requestSecret(thief, world.seeder, secret, LISTING_TOKEN)).toHaveLength(0);
+  expect(await requestSecret(thief, node, secret)).toHaveLength(0);
+  // It may download the image with this id, but the secret belongs to the size and the hash, too.
+  expect(
+    await requestSecret(thief, world.seeder, { ...secret, key: { ...secret.key, ref: own.key.ref } }),
+  ).toHaveLength(0);
+
+  const claimed = await signAs(thief, secret, manifest);
+  const guesses = [claimed.secret as Uint8Array, Buffer.from(manifest.id, 'hex'), encodeImageKey(secret.key)];
+  for (const guess of guesses) {
+    const proof = makeImageProof(guess, thief.peer, world.seeder.id);
+    const answer = await askSeeder(thief, world.seeder, { kind: 'offer', key: secret.key, offer: claimed, proof });
+    expect([answer.state, answer.secret]).toEqual(['signed', undefined]);
+    for (const holder of [world.seeder, node]) {
+      const request = { topic: imageLocator(secret.key), proof: makeImageProof(guess, thief.peer, holder.id) };
+      expect(await thief.sendQuery(holder, 'records', request)).toHaveLength(0);
+      expect(await thief.sendQuery(holder, 'manifest', { ...request, id: manifestName(record) })).toHaveLength(0);
+    }
+  }
+});
+
 test('a tombstone that a host relays counts only if the seeder has signed it for this image', async () => {
   for (const image of [open, secret, deleted]) expect(await boots(node, image)).toBe(true);
-  const [host, seeder] = [await world.hostile.join(world.seeder), await identityOf(world.seeder)];
+  const [host, seeder] = [await world.hostile.join(world.seeder), world.clusterKey];
   const tombstones = await forgedTombstones([open, secret], { hostile: host.identity, seeder, deleted });
   host.update(imageChannel, { ...noImages, tombstones });
   for (const daemon of [world.seeder, node]) {
@@ -211,8 +244,8 @@ test('a tombstone that a host relays counts only if the seeder has signed it for
   }
 });
 
-test('a host can neither set nor command anything: no limit, no ban, no lock, no pause', async () => {
-  const [host, seeder] = [await world.hostile.join(world.seeder), await identityOf(world.seeder)];
+test('a host can neither set nor command anything: no limit, no ban, no pause', async () => {
+  const [host, seeder] = [await world.hostile.join(world.seeder), world.clusterKey];
   const before = await Promise.all([world.seeder, node].map(settingsOn));
   for (const daemon of [world.seeder, node]) {
     const answer = await host.call(daemon, 'control', Buffer.from(JSON.stringify({ path: '/v1/pause', body: {} })));

@@ -5,7 +5,7 @@ import type { PackDescriptor, PeerId } from '@quarry/content';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import { boots, createAttackedCluster, originBytesOf, readWithKey, statusOf } from './support/attacked-cluster.ts';
+import { boots, createAttackedCluster, originBytesOf, readWithToken, statusOf } from './support/attacked-cluster.ts';
 import type { AttackedCluster } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
 import { offer, pretendBlocks } from './support/false-offers.ts';
@@ -35,10 +35,10 @@ beforeAll(async () => {
 });
 afterAll(() => world?.[Symbol.asyncDispose]());
 
-/** The descriptors of all packs that the key of an image opens. A descriptor gives access to all its chunks. */
+/** The descriptors of all packs that the secret of an image opens. A descriptor gives access to all its chunks. */
 async function packsOf(host: HostileHost, image: GlanceImage): Promise<PackDescriptor[]> {
   const { seeder } = world;
-  const { manifest } = await readWithKey(host, seeder, image);
+  const { manifest } = await readWithToken(host, seeder, image);
   const requested = [...manifest.secrets].map(async ([id, packSecret]) => {
     const proof = makePackProof(packSecret, { requester: host.peer, server: seeder.id as PeerId });
     return decodePackDescriptor(await host.sendQuery(seeder, 'descriptor', { id, proof }), id);
@@ -46,7 +46,7 @@ async function packsOf(host: HostileHost, image: GlanceImage): Promise<PackDescr
   return await Promise.all(requested);
 }
 
-test('the key of an image opens its own chunks, and none of an image with which it has blocks in common', async () => {
+test('the secret of an image opens its own chunks, and none of an image with which it has blocks in common', async () => {
   const opened = await packsOf(await world.hostile.start(), shared);
   const own = Array.from({ length: 32 }, (_, at) => digestOf(blockOf(shared, at)));
   expect(opened.map(({ digests }) => hexOf(digests))).toEqual([own.map(hexOf).join('')]);
@@ -70,7 +70,7 @@ test('a seeder that gets an offer of guessed blocks asks for the right guess as 
   expect(host.dataRequests.slice(0, 1).map(({ mask }) => chunksOfMask(mask))).toEqual([[0, 1]]);
 });
 
-test('no host keeps a deactivated image, because Glance shows its key to callers that may not read it', async () => {
+test('no host keeps a deactivated image', async () => {
   const locked = newImage(2, 'private');
   await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);

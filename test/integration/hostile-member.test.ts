@@ -1,28 +1,31 @@
-// A hostile machine with many identities meets a ban, the limit on reads, and a seeder that wants to stop.
+// A hostile host meets a ban, the limit on reads, and a seeder that wants to stop.
 import { chunkLength, segmentCount } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
+import { certify, createIdentity } from '@quarry/network';
+import { systemRandom } from '@quarry/runtime';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
-import { ban, changeLimits, lock } from '../../packages/daemon/src/control/control-api.ts';
-import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
+import { ban, changeLimits, listBans } from '../../packages/daemon/src/control/control-api.ts';
 import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
-import { hostileAddress } from './support/hostile-host.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 import { until } from './support/until.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
-describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
-  test('loses all members by a ban, and all other identities by the lock, on both ports', async ({ expect }) => {
+describe('a hostile host', { retry: 1 }, () => {
+  test('is expelled by one ban on both ports, also with new keys, and by a host that was away', async ({ expect }) => {
     await using world = await createAttackedCluster([image]);
     const { seeder, hostile } = world;
     const node = await world.startNode('node');
     await boots(node, image);
-    const [named, second, hidden] = [await hostile.join(seeder), await hostile.join(seeder), await hostile.start()];
+    const away = await world.startNode('away');
+    await boots(away, image);
+    await away.kill();
+    const named = await hostile.join(seeder);
     const { pack, descriptor } = await learn(named, seeder, image);
     const connect = (host: HostileHost, { id }: Member) =>
       host.connectData({ peer: id as PeerId, dataAddresses: [], ...named.members.get(id) });
@@ -38,30 +41,26 @@ describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
           .map((attempt) => attempt.catch(() => false)),
       );
     const [all, none] = [range(4).map(() => true), range(4).map(() => false)];
-    for (const host of [named, second, hidden]) expect(await access(host)).toEqual(all);
-    const open = await Promise.all([seeder, node].map((daemon) => connect(second, daemon)));
+    expect(await access(named)).toEqual(all);
+    const { credentials } = named;
+    const identity = await createIdentity(systemRandom);
+    const selfSigned = await certify(identity, credentials.certificate, credentials.identity);
+    for (const { certificate } of [credentials, selfSigned])
+      expect(await access(await hostile.start({ credentials: { ...credentials, identity, certificate } }))).toEqual(
+        none,
+      );
+    const open = await Promise.all([seeder, node].map((daemon) => connect(named, daemon)));
     for (const connection of open) expect(await getsChunk(connection)).toBe(true);
 
     await seeder.client.call(ban, { peer: named.peer, reason: 'broken into', isClusterWide: true });
     for (const connection of open) expect(await connection.read(1)).toHaveLength(0);
-    for (const host of [named, second]) await expect.poll(() => access(host)).toEqual(none);
-
-    // The lock first bans these two. The one that learns of that brings a new identity, before the cluster is locked.
-    const [returned, watcher, late] = [await hostile.join(seeder), await hostile.join(seeder), await hostile.start()];
-    await late.dial(seeder);
-    const joined = new Promise((resolve) =>
-      watcher.onNotice(settingsChannel, () => {
-        watcher.onNotice(settingsChannel, () => {});
-        resolve(late.join(seeder));
-      }),
-    );
-    joined.catch(() => {});
-    await seeder.client.call(lock, { isLocked: true });
-    // The ban may close the session before its notice arrives, and the lock may refuse the new identity.
-    await Promise.race([joined.catch(() => {}), watcher.closed]);
-    for (const host of [returned, watcher, late, hidden, await hostile.start()])
-      await expect.poll(() => access(host), { timeout: 20_000 }).toEqual(none);
+    expect(await access(await hostile.start({ credentials, address: '127.0.0.2' }))).toEqual(none);
     expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);
+
+    await seeder.kill();
+    const returned = await world.launchNode('away');
+    await expect.poll(() => returned.client.call(listBans), { timeout: 60_000 }).toMatchObject([{ peer: named.peer }]);
+    await expect(learn(named, returned, image)).rejects.toThrow();
   });
 
   test('that asks for everything gets one share of the limit, and another host still reads', async ({ expect }) => {
@@ -70,13 +69,13 @@ describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
     await using world = await createAttackedCluster([image, unseeded], { seeded: [image], flags });
     const node = await world.startNode('node');
     const [granted, beganMs] = [{ bytes: 0, slots: 0 }, performance.now()];
-    for (const host of await Promise.all(range(8).map(() => world.hostile.join(world.seeder, { role: 'seeder' })))) {
-      host.onNotice(quotaChannel, ({ bytes, slots }) => {
-        [granted.bytes, granted.slots] = [granted.bytes + bytes, Math.max(granted.slots, slots.length)];
-      });
-      const reads = range(256).map((id) => ({ id, hasSlot: true }));
-      host.update(quotaChannel, { totalBytes: 2 ** 50, isSending: true, reads });
-    }
+    const host = await world.hostile.join(world.seeder, { role: 'seeder' });
+    host.onNotice(quotaChannel, ({ bytes, slots }) => {
+      granted.bytes += bytes;
+      granted.slots = Math.max(granted.slots, slots.length);
+    });
+    const reads = range(256).map((id) => ({ id, hasSlot: true }));
+    host.update(quotaChannel, { totalBytes: 2 ** 50, isSending: true, reads });
     await until(() => granted.slots > 0 && granted.bytes > 0);
     expect(await boots(node, unseeded)).toBe(true);
     expect(granted.slots).toBeLessThanOrEqual(2);
@@ -87,10 +86,10 @@ describe.skipIf(!hostileAddress)('a hostile machine', { retry: 1 }, () => {
     await using world = await createAttackedCluster([image], { flags: ['--upload-rate', '20kB/s', '--drain', '5m'] });
     const { seeder } = world;
     const node = await world.startNode('node');
-    const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder, { role: 'seeder' })));
+    const hosts = [await world.hostile.join(seeder, { role: 'seeder' })];
     const { pack, descriptor } = await learn(hosts[0] as HostileHost, seeder, image);
     const segments = range(segmentCount(descriptor.chunkCount));
-    // Each identity has the tracker assign all segments, and reports at once that they have arrived.
+    // It has the tracker assign all segments, and reports at once that they have arrived.
     for (const host of hosts) {
       const left = new Set(segments);
       host.onNotice(segmentChannel, ({ assigned }) => {

@@ -3,7 +3,7 @@
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { chunkLength, chunkOffset, segmentChunks, segmentCount } from '@quarry/content';
-import type { PackId, PeerId } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import type { Assignment, PackNeed } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
@@ -14,7 +14,6 @@ import { PLAIN } from '../../packages/transfer/src/records.ts';
 import { record } from '../../packages/transfer/test/support/raw-peer.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import { hostileAddress } from './support/hostile-host.ts';
 import type { Session } from './support/hostile-host.ts';
 import { until } from './support/until.ts';
 
@@ -25,9 +24,9 @@ const needOf = (pack: PackId, segments: readonly number[], segmentBytes = 2 ** 1
   return { pack, segments, segmentBytes, shares: [], hasOrigin: true, urgent: [] };
 };
 
-/** A cluster, and a hostile machine that has the image. All its identities together send `bytesPerSecond`. */
-async function prepare(bytesPerSecond: number, { bytes = image.bytes, images = [image] } = {}) {
-  const world = await createAttackedCluster(images);
+/** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */
+async function prepare(bytesPerSecond: number, { bytes = image.bytes } = {}) {
+  const world = await createAttackedCluster([image]);
   const victim = await world.startNode('victim');
   const scout = await world.hostile.start();
   const { pack, descriptor } = await learn(scout, world.seeder, image);
@@ -83,23 +82,14 @@ function pretendToRead(host: Session, permilleAt: (ms: number) => number, runnin
 }
 
 describe('a source', { retry: 1 }, () => {
-  test.for([
-    [0, 1],
-    [30e3, 1],
-    [600e3, 1],
-    [600e3, 4],
-  ] as const)(
-    'that sends %i bytes per second as %i hosts is replaced',
-    async ([rate, identities], { expect, skip }) => {
-      skip(identities > 1 && !hostileAddress);
-      await using world = await prepare(rate);
-      await Promise.all(range(identities).map(() => world.joinAsHolder()));
-      expect(await boots(world.victim, image)).toBe(true);
-      expect(world.sent.requests).toBeGreaterThan(0);
-      expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
-      expect(await originBytesOf(world.victim)).toBe(0);
-    },
-  );
+  test.for([0, 30e3, 600e3])('that sends %i bytes per second is replaced', async (rate, { expect }) => {
+    await using world = await prepare(rate);
+    await world.joinAsHolder();
+    expect(await boots(world.victim, image)).toBe(true);
+    expect(world.sent.requests).toBeGreaterThan(0);
+    expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
+    expect(await originBytesOf(world.victim)).toBe(0);
+  });
 
   test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
     await using world = await prepare(300e3);
@@ -152,54 +142,26 @@ describe('a reader', { retry: 1 }, () => {
     expect(await originBytesOf(world.victim)).toBe(0);
   });
 
-  test('that relays slowly from an identity of its own is replaced', async ({ expect, skip }) => {
-    skip(!hostileAddress);
-    await using world = await prepare(20e3);
-    await world.joinAsHolder();
-    const relay = await world.join();
-    const streams = pretendToRead(relay, (ms) => ms / 200);
-    relay.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
-    await until(() => streams.size === 4);
-    expect(await boots(world.victim, image)).toBe(true);
-    expect(world.sent.bytes).toBeLessThan(20 * 20e3);
-    expect(await originBytesOf(world.victim)).toBe(0);
-  });
-
-  test('with many identities cannot take all streams of the seeder', async ({ expect, skip }) => {
-    skip(!hostileAddress);
-    await using world = await prepare(0, { images: [image, other] });
-    const { pack } = await learn(world.scout, world.seeder, other);
-    // Large needs that several hosts share make the tracker give the seeder few streams.
-    const shared = needOf('ab'.repeat(32) as PackId, range(64), 2 ** 26);
-    const all = await Promise.all(
-      range(8).map(async (at) => {
-        const host = await world.join();
-        const needs = [needOf(pack, [3 * at, 3 * at + 1, 3 * at + 2]), { ...shared, hasOrigin: false }];
-        host.update(segmentChannel, { ...noUpdate, needs });
-        return pretendToRead(host, () => 0);
-      }),
-    );
-    await until(() => all.reduce((sum, { size }) => sum + size, 0) >= 8);
-    expect(await boots(world.victim, image)).toBe(true);
-    expect(await originBytesOf(world.victim)).toBe(0);
-  });
-
-  test('with many identities cannot have an honest host set aside', async ({ expect, skip }) => {
-    skip(!hostileAddress);
+  test('that complains from many addresses and sessions cannot have an honest host set aside', async ({ expect }) => {
     await using world = await prepare(0);
     const honest = await world.startNode('honest');
     expect(await boots(honest, image)).toBe(true);
-    const accusers = new Set<PeerId>();
-    for (const host of await Promise.all(range(4).map(world.join))) {
+    const { credentials } = world.scout;
+    await world.scout.network.close();
+    for (const address of ['127.0.0.2', '127.0.0.3', '127.0.0.4']) {
+      const host = await world.hostile.join(world.seeder, { credentials, address });
+      let hasAccused = false;
       host.onNotice(segmentChannel, ({ assigned }) => {
         const accused = assigned.filter(({ source }) => source === honest.id);
         if (accused.length === 0) return;
-        accusers.add(host.peer);
+        hasAccused = true;
         const ended = accused.map((one) => ({ ...one, outcome: 'corrupt' as const }));
         host.update(segmentChannel, { ...noUpdate, ended, needs: [needOf(world.pack, [])] });
       });
       host.update(segmentChannel, { ...noUpdate, needs: [needOf(world.pack, world.segments)] });
-      await until(() => accusers.has(host.peer));
+      await until(() => hasAccused);
+      await learn(host, world.seeder, image); // the seeder has then received the complaint
+      await host.network.close();
     }
     expect(await boots(world.victim, image)).toBe(true);
     expect((await statusOf(world.seeder)).offenders).toEqual([]);

@@ -12,7 +12,7 @@ import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, range, statusOf } from './support/attacked-cluster.ts';
 import { originBytesOf, usesTracker } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
-import { forgedSettings, forgedTombstones, identityOf, imageIdsOf, settingsOn } from './support/forgeries.ts';
+import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
 import { memberOf } from './support/hostile-host.ts';
 import type { Session } from './support/hostile-host.ts';
 import { until } from './support/until.ts';
@@ -26,7 +26,7 @@ async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   const world = await createAttackedCluster([cached, deleted, wanted], { flags });
   const victim = await world.startNode('victim', '--gateway-stall', '10s');
   for (const image of images) await boots(victim, image);
-  const host = await world.hostile.join(world.seeder, { role: 'seeder' });
+  const host = await world.hostile.join(world.seeder, { isGoodId: (peer) => peer < victim.id });
   const { pack } = await learn(host, world.seeder, wanted);
   const sessions: Session[] = [];
   host.beTracker((session) => sessions.push(session));
@@ -41,10 +41,10 @@ describe('a hostile tracker', { retry: 1 }, () => {
     await using world = await takeOver([cached, deleted], '--origin-rate', '8MB/s');
     const { victim, session } = world;
     const before = await settingsOn(victim);
-    const signers = { hostile: world.host.identity, seeder: await identityOf(world.seeder), victim: victim.id };
+    const signers = { hostile: world.host.identity, seeder: world.clusterKey, victim: victim.id };
     const settings = await forgedSettings(signers);
     session.notify(settingsChannel, ...settings.map((one) => ({ kind: 'issued' as const, settings: [one] })));
-    session.notify(quotaChannel, { limit: { bytesPerSecond: Infinity, reads: Infinity }, bytes: 2 ** 32, slots: [] });
+    session.notify(quotaChannel, { bytes: 2 ** 32, slots: [] });
     const tombstones = await forgedTombstones([cached], { ...signers, deleted });
     session.notify(imageChannel, { tombstones, answer: undefined });
     await expect.poll(() => imageIdsOf(victim)).toEqual([cached.id]);
@@ -72,7 +72,7 @@ describe('a hostile tracker', { retry: 1 }, () => {
     for (let round = 0; round < 40; round += 1) {
       const session = sessions.at(-1) as Session;
       const joined = range(512).map((at) => memberOf(invented(512 * round + at), { addresses, dataAddresses }));
-      const rest = { left: undefined, hasStopped: false, isComplete: false };
+      const rest = { left: undefined, absent: undefined, isComplete: false };
       session.notify(memberChannel, ...joined.map((one) => ({ ...rest, joined: one })));
       const assigned = joined.map(({ peer }, at) => {
         const id = at % 2 === 0 ? pack : (randomBytes(32).toString('hex') as PackId);
@@ -102,18 +102,23 @@ describe('a hostile tracker', { retry: 1 }, () => {
     await expect.poll(async () => (await statusOf(victim)).tracker?.peer).toBe(world.seeder.id);
   });
 
-  test('cannot lower the limit with invented members while a seeder that starts follows it', async ({ expect }) => {
+  test('cannot lower the limit with invented members, once the node has reached a seeder', async ({ expect }) => {
     await using world = await createAttackedCluster([wanted], { flags: ['--origin-rate', '8MB/s'] });
     await world.seeder.kill();
-    const seeder = await world.restartSeeder();
-    const host = await world.hostile.start({ role: 'seeder', isGoodId: (peer) => peer < seeder.id });
+    const host = await world.hostile.start({ role: 'seeder' });
     host.beTracker(
       () => {},
-      range(4000).map((at) => memberOf(invented(at))),
+      range(4000).map((at) => memberOf(invented(at), { role: 'seeder' })),
     );
+    const victim = await world.launchNode('victim', '--bootstrap', host.member.addresses[0] as string);
+    await until(async () => (await statusOf(victim)).tracker !== null);
+    const seeder = await world.restartSeeder();
     await host.dial(seeder);
-    await usesTracker(seeder, host.peer);
-    // With a share of 2 in 4,000, the image would take a quarter of an hour.
-    expect(await boots(await world.startNode('victim'), wanted)).toBe(true);
+    await usesTracker(victim, seeder.id);
+    expect((await statusOf(seeder)).tracker?.peer).toBe(seeder.id);
+    await seeder.kill();
+    await host.network.close();
+    // With a share of 1 in 4,000, the image would take half an hour.
+    expect(await boots(victim, wanted)).toBe(true);
   });
 });

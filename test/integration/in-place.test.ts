@@ -65,7 +65,7 @@ describeWithGlance('a seeder without a second copy', () => {
   };
   /** By a node that has nothing yet. */
   const fetchNew = async (name: string, i: number): Promise<void> => {
-    const node = await cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    const node = await cluster.startNode(name, ['--bootstrap', seeder.address]);
     const destination = join(node.directory, 'image.qcow2');
     await fetchImage(node.client, { image: ids[i] ?? '', destination });
     expect(await countWrongBytes(images[i]?.path ?? '', destination)).toBe(0);

@@ -77,18 +77,16 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     }
   });
 
-  test('a ban covers every peer id that has connected from the address of the host, and no other host', async () => {
+  test('one command expels a host, and ends the token with which it could join again', async () => {
     const status = async (): Promise<DaemonStatus> => JSON.parse(await run(seeder, 'status', '--json')) as DaemonStatus;
     const [broken, honest] = network.hosts as [Place, Place];
-    await start(broken, 'join', token, '--listen', '/ip4/0.0.0.0/tcp/5747');
-    await until(async () => (await status()).members === 4);
-    const [first, second] = (await status()).swarm.members.filter(({ seenAt }) => seenAt === broken.address);
-    const said = await run(seeder, 'ban', first?.peer ?? '', '--reason', 'broken into', '--cluster');
-    expect(said).toContain(`other peer ids at its address: ${second?.peer}`);
-    const { swarm, offenders } = await status();
-    const hosts = swarm.members;
-    expect(hosts.map(({ seenAt }) => seenAt)).toEqual([honest.address]);
-    expect(offenders.filter(({ isBanned }) => isBanned)).toHaveLength(2);
+    await until(async () => (await status()).members === 3);
+    await run(seeder, 'ban', broken.address, '--reason', 'broken into', '--cluster');
+    const joining = runToEnd([...bareHost, ...quarry, 'join', token], { signal, prefix: broken.prefix });
+    await expect(joining).rejects.toThrow('was revoked');
+    expect((await status()).swarm.members).toMatchObject([
+      { addresses: expect.arrayContaining([expect.stringContaining(`/${honest.address}/`)]) },
+    ]);
   });
 
   test('an address without a host is named', async () => {

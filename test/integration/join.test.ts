@@ -1,7 +1,7 @@
 // A cluster as an operator makes it: one command on the storage host, and one on each compute host.
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
-import { copyFile, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -10,14 +10,17 @@ import { createSeededRandom, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
+import { until } from './support/until.ts';
 
 const WITHIN_MS = 60_000;
 
@@ -76,6 +79,7 @@ describe('quarry join', () => {
       const { client } = await start(await configure(name), 'join', '--token-file', at('token'));
       await fetchImage(client, { image: 'disk.raw', destination: at(name, 'copy') });
       expect((await readFile(at(name, 'copy'))).equals(await readFile(at('images', 'disk.raw')))).toBe(true);
+      expect((await readdir(at(name, 'data'))).filter((file) => file.endsWith('.key'))).toEqual(['host.key']);
       const { findings: all } = await client.call(examineHost, { isThorough: false });
       expect(all.filter(({ check, level }) => level !== 'ok' && !OF_MACHINE.includes(check))).toEqual([]);
     }
@@ -122,12 +126,9 @@ describe('quarry join', () => {
     expect(existsSync(at('foreign', 'quarry.d'))).toBe(false);
     const forced = await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
     expect(forced.code).toBe(0);
-    // as if the seeder had got a new cluster key since
-    const keyFile = at('foreign', 'data', 'cluster.key');
-    await copyFile(cluster.keyFile, keyFile);
-    expect(await runQuarry(['join', token, '--config', config, '--no-start'])).toMatchObject({ code: 2 });
-    await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
-    expect(await readFile(keyFile, 'utf8')).toBe(await readFile(at('seeder', 'data', 'cluster.key'), 'utf8'));
+    expect(await readFile(at('foreign', 'data', 'cluster.key'), 'utf8')).toBe(await readFile(cluster.keyFile, 'utf8'));
+    const { client } = await start(config, 'node');
+    await fetchImage(client, { image: 'disk.raw', destination: at('foreign', 'copy') });
   });
 
   test.for([
@@ -144,19 +145,22 @@ describe('quarry join', () => {
     expect(existsSync(at(name, 'data'))).toBe(false);
   });
 
-  test('another cluster key is named by quarry doctor on both hosts, and by a download', async () => {
+  test('another cluster is named by quarry doctor on both hosts, and by a download', async () => {
     const { addresses } = parseJoinToken(token);
     // as a tool such as Ansible writes it
     const own = `clusterKeyFile = "${cluster.keyFile}"\nbootstrap = ${JSON.stringify(addresses)}\n`;
     const host = await start(await configure('other-key', own), 'node');
     await expect
       .poll(() => findings(host, 'connections'), { timeout: WITHIN_MS })
-      .toMatchObject([{ level: 'error', message: expect.stringContaining('different cluster keys') }]);
+      .toMatchObject([{ level: 'error', message: expect.stringContaining('different clusters') }]);
     expect(await findings(seeder, 'connections')).toMatchObject([
-      { level: 'warning', message: expect.stringContaining('127.0.0.1 tried to connect with another cluster key') },
+      {
+        level: 'warning',
+        message: expect.stringContaining('127.0.0.1 tried to connect without a certificate of this cluster'),
+      },
     ]);
     const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
-    await expect(download).rejects.toThrow('different cluster keys');
+    await expect(download).rejects.toThrow('different clusters');
   });
 
   test('a token ends when it expires or is revoked, and hosts that have joined stay', async () => {
@@ -173,5 +177,76 @@ describe('quarry join', () => {
     await fetchImage(client, { image: 'disk.raw', destination: at('early', 'copy') });
     token = await showToken(seeder);
     expect(await joinWith(token, late)).toMatchObject({ code: 0 });
+  });
+
+  /** A cluster of its own, whose seeder has a fixed port. */
+  const startCluster = async (name: string, ...flags: readonly string[]) => {
+    const config = await configure(`${name}-seeder`);
+    const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+    const ports = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', '--drain', '0s'];
+    const startSeeder = (): Promise<Host> => start(config, 'seed', at('images'), ...ports, ...flags);
+    const first = await startSeeder();
+    const node = await start(await configure(`${name}-node`), 'join', await showToken(first));
+    await usesTracker(node, first);
+    return { first, node, startSeeder, data: at(`${name}-seeder`, 'data') };
+  };
+  const usesTracker = ({ client }: Host, tracker: Host): Promise<void> =>
+    until(async () => (await client.call(showStatus)).tracker?.peer === tracker.process.nodeId);
+
+  test('a cluster survives the loss of its only seeder with a backup of cluster.key', async () => {
+    const { first, node, startSeeder, data } = await startCluster('backup');
+    const backup = await readFile(join(data, 'cluster.key'));
+    await first.process.kill();
+    await rm(data, { recursive: true });
+    await mkdir(data, { mode: 0o700 });
+    await writeFile(join(data, 'cluster.key'), backup, { mode: 0o600 });
+    const restored = await startSeeder();
+    await restored.process.report('images');
+    await usesTracker(node, restored);
+    await fetchImage(node.client, { image: 'disk.raw', destination: at('backup-node', 'copy') });
+
+    await runQuarry(['join', await showToken(restored), '--config', node.config, '--no-start']);
+    expect(await readFile(at('backup-node', 'quarry.d', 'join.toml'), 'utf8')).not.toContain(first.process.nodeId);
+    await Promise.all([node, restored].map(({ process }) => process.stop()));
+  });
+
+  test('a second seeder joins with a token for its role, and goes on without the first', async () => {
+    const { first, node } = await startCluster('second');
+    const config = await configure('second-other');
+    expect(await runQuarry(['join', await showToken(first, '--seeder'), '--config', config])).toMatchObject({
+      code: 0,
+    });
+    const second = await start(config, 'seed', at('images'), '--drain', '0s');
+    await second.process.report('images');
+    await until(async () => (await node.client.call(showStatus)).members === 3);
+    await first.process.kill();
+    await usesTracker(node, second);
+    await fetchImage(node.client, { image: 'disk.raw', destination: at('second-node', 'copy') });
+    const late = await start(await configure('second-late'), 'join', await showToken(second));
+    await usesTracker(late, second);
+    await Promise.all([node, late, second].map(({ process }) => process.stop()));
+  });
+
+  test('a node keeps the limit of its seeder over a restart, and forgets it with its cluster', async () => {
+    const { first, node } = await startCluster('limited', '--origin-rate', '1MB/s');
+    const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
+    await until(() => existsSync(at('limited-node', 'data', 'orders.json')));
+    await Promise.all([first, node].map(({ process }) => process.kill()));
+    const alone = await start(node.config, 'node');
+    expect(await limitOf(alone)).toBe(1e6);
+    await alone.process.stop();
+    const moved = await start(node.config, 'join', await showToken(seeder), '--force');
+    await usesTracker(moved, seeder);
+    expect(await limitOf(moved)).toBeUndefined();
+    await moved.process.stop();
+  });
+
+  test('a ban ends the tokens that the banned host may have seen', async () => {
+    const { first, node } = await startCluster('banned');
+    const seen = await showToken(first);
+    await runQuarry(['ban', node.process.nodeId, '--reason', 'broken into', '--cluster', '--config', first.config]);
+    const again = await runQuarry(['join', seen, '--config', node.config, '--force', '--no-start']);
+    expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
+    await Promise.all([node, first].map(({ process }) => process.stop()));
   });
 });

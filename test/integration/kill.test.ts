@@ -37,7 +37,7 @@ describe('a node killed by SIGKILL', () => {
 
   test.for(parts)('after a part of %f of the image', async (part) => {
     const name = `victim-${part}`;
-    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
+    const flags = ['--bootstrap', seeder.address];
     const destination = join(cluster.root, name, 'image.qcow2');
     const request = { image: image.name, destination };
 

@@ -88,9 +88,7 @@ test.runIf(HOSTS > 0)(
     await until(async () => (await seeder.client.call(listImages, {})).some((image) => 'guestViewBytes' in image));
     const hosts: Member[] = [];
     while (hosts.length < HOSTS)
-      hosts.push(
-        await cluster.startNode(`host-${hosts.length}`, ['--bootstrap', seeder.address, '--trust', seeder.id]),
-      );
+      hosts.push(await cluster.startNode(`host-${hosts.length}`, ['--bootstrap', seeder.address]));
     for (const { client } of hosts)
       await until(async () => (await client.call(showStatus)).tracker?.peer === seeder.id);
 

@@ -34,11 +34,8 @@ async function createCores() {
     const role = name === 'seeder' ? 'seeder' : 'node';
     const system = { clock: systemClock, random: systemRandom, logger, warnings: createWarnings({ logger }) };
     const base = { ...system, config, role } as const;
-    const disk = {
-      ...base,
-      ...(await openDisk(base, {}, lifecycle)),
-      operator: await openOperatorState(base, lifecycle),
-    };
+    const opened = { ...base, ...(await openDisk(base, {}, lifecycle)) };
+    const disk = { ...opened, operator: await openOperatorState(opened, lifecycle) };
     const cluster = { ...disk, ...(await openCluster({ ...disk, metricSpecs: metricCatalogue }, lifecycle)) };
     const core = { ...cluster, ...(await openImages(cluster, lifecycle)), close: () => lifecycle.close() };
     await core.swarm.start();
@@ -49,8 +46,7 @@ async function createCores() {
 
 test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
   const { open } = await createCores();
-  const openNode = (name: string) =>
-    open(name, { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
+  const openNode = (name: string) => open(name, { 'network.bootstrap': seeder.network.addresses() });
   let seeder = await open('seeder');
   await publish(seeder, 1, 'image');
   const view = await publish(seeder, 1, 'view');
@@ -82,8 +78,7 @@ test('a stopped seeder names the host for which it keeps a view, until that host
   const { root, open } = await createCores();
   const findDependents = () => runQuarry(['dependents', '--data', join(root, 'seeder')]);
   let seeder = await open('seeder');
-  const openHost = () =>
-    open('host', { 'network.bootstrap': seeder.network.addresses(), 'trust.publishers': [seeder.self.peer] });
+  const openHost = () => open('host', { 'network.bootstrap': seeder.network.addresses() });
   await publish(seeder, 1, 'image');
   const view = await publish(seeder, 1, 'view');
   let host = await openHost();
@@ -107,7 +102,6 @@ test('a view that has the chunks of a file of the origin outlives that file, onc
   const seeder = await open('seeder');
   const host = await open('host', {
     'network.bootstrap': seeder.network.addresses(),
-    'trust.publishers': [seeder.self.peer],
   });
   const data = systemRandom.bytes(65_536);
   const bytes = writeQcow2({ virtualBytes: 2 ** 20, clusters: new Map([[3, data]]) });

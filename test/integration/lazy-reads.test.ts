@@ -43,7 +43,7 @@ afterAll(async () => {
 
 const startSeeder = (...flags: string[]) =>
   cluster.startSeeder([join(cluster.root, 'disk')], [...seederFlags, ...flags]);
-const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address]);
 const quarry = (node: Member, ...words: string[]) => runQuarry([...words, '--socket', node.process.socket]);
 
 async function expectRead({ socket, name }: MountedFile, offset: number, length: number): Promise<void> {

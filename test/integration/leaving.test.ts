@@ -22,7 +22,7 @@ describe('a seeder that gets SIGTERM while nodes fetch', () => {
     if (!base) throw new Error('no image was made');
     image = base;
     seeder = await cluster.startSeeder([store], ['--upload-rate', '100kB/s', '--drain', '5m']);
-    const flags = ['--bootstrap', seeder.address, '--trust', seeder.id];
+    const flags = ['--bootstrap', seeder.address];
     const nodes = await Promise.all(['node-a', 'node-b'].map((name) => cluster.startNode(name, flags)));
     const begun = nodes.map(() => Promise.withResolvers<void>());
     fetches = nodes.map(({ client, directory }, i) =>

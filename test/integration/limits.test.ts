@@ -30,7 +30,7 @@ describe('limits of a running daemon', () => {
     const random = createSeededRandom(9);
     for (const name of ['one', 'two', 'three']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
     seeder = await cluster.startSeeder([at('store')]);
-    node = await cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+    node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
   });
   afterAll(() => cluster.stop());
 

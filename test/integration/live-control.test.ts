@@ -1,5 +1,5 @@
 // Changes to running daemons: on one host, on another one and on all, over the Unix socket and in the console.
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
@@ -27,7 +27,7 @@ describe('an operator', () => {
     return JSON.parse(outcome.out) as Record<string, unknown>;
   };
   const started = (name: string): Promise<Member> =>
-    cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, '--zone', name]);
+    cluster.startNode(name, ['--bootstrap', seeder.address, '--zone', name]);
   const fetched = async (node: Member, image: string): Promise<void> => {
     const destination = at(`${image}.${node.id}`);
     await fetchImage(node.client, { image, destination });
@@ -66,7 +66,7 @@ describe('an operator', () => {
     expect((await two.client.call(showStatus)).limits.originBytesPerSecond).toBe(null);
   });
 
-  test('changes another node through one that it trusts, and no other way round', async () => {
+  test('changes another node from a seeder, and no other way round', async () => {
     const set = await done(seeder, 'limits', '--upload-rate', '7MB/s', '--node', one.id);
     expect(set.uploadBytesPerSecond).toBe(7e6);
     expect((await one.client.call(showStatus)).limits.uploadBytesPerSecond).toBe(7e6);
@@ -80,7 +80,7 @@ describe('an operator', () => {
     ]) {
       const refused = await quarry(one, ...words, '--node', seeder.id);
       expect(refused.code, refused.out).toBe(4);
-      expect(refused.err).toContain('trust.publishers');
+      expect(refused.err).toContain('only from seeders');
     }
     const refused = JSON.parse((await quarry(seeder, 'audit')).out) as AuditEntry[];
     const who = { via: 'swarm', peer: one.id };
@@ -128,19 +128,10 @@ describe('an operator', () => {
     await connected(two, 2);
   });
 
-  test('shuts out a host that comes back with a new peer id, until it is admitted', async () => {
-    await done(seeder, 'ban', two.id, '--reason', 'broken into', '--cluster');
-    expect(await done(seeder, 'ban', '--lock')).toMatchObject({ taken: [one.id] });
-    await two.kill();
-    await rm(two.directory, { recursive: true });
-    two = await started('two');
-    const warnings = async (): Promise<string> => (await seeder.client.call(showStatus)).warnings.join();
-    await expect.poll(warnings).toContain(two.id);
-    expect((await seeder.client.call(showStatus)).swarm.members).toHaveLength(1);
-    await done(seeder, 'ban', '--remove', two.id, '--cluster');
-    for (const member of [seeder, one, two]) await connected(member, 2);
-    expect(await warnings()).not.toContain(two.id);
-    await done(seeder, 'ban', '--unlock');
+  test('expels a host only from a seeder', async () => {
+    const refused = await quarry(one, 'ban', two.id, '--reason', 'broken into', '--cluster');
+    expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('only on a seeder') });
+    expect(await one.client.call(listBans)).toEqual([]);
   });
 
   test('drains a node: it takes nothing new, and may go when the seeder has all that it holds', async () => {

@@ -32,7 +32,7 @@ describeIf(missingForFuse, 'quarry mount', () => {
       names.filter((name) => /[.](json|raw|mount|readers|permissions|state)$/.test(name)),
     );
   const isMounted = async (): Promise<boolean> => (await stat(host.path(path)).catch(() => {}))?.size === disk.length;
-  const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address, '--trust', seeder.id]);
+  const startNode = () => cluster.startNode('node', ['--bootstrap', seeder.address]);
   const run = (...command: string[]) => host.run(...quarry, ...command, '--data', node.directory);
   /** The descriptor leads another user past the private directory of the test. */
   const canRead = async (uid: number): Promise<boolean> => {

@@ -20,7 +20,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   await mkdir(store);
   await writeFile(join(store, 'base'), createSeededRandom(4).bytes(IMAGE_BYTES));
   const seeder = await cluster.startSeeder([store]);
-  const joins = ['--bootstrap', seeder.address, '--trust', seeder.id];
+  const joins = ['--bootstrap', seeder.address];
   const nodes = await Promise.all([cluster.startNode('a', joins), cluster.startNode('b', joins)]);
   for (const [index, { client }] of nodes.entries()) {
     while ((await client.call(showStatus, {})).tracker?.peer !== seeder.id) await systemClock.sleep(50);

@@ -150,10 +150,7 @@ describeIf(missing, 'the packages', () => {
     await giving.said('seeded');
     await system.write(
       '/etc/quarry/quarry.toml',
-      settings(
-        '/var/lib/quarry',
-        `bootstrap = ["${String(ready.addresses)}"]\n[trust]\npublishers = ["${String(ready.nodeId)}"]\n`,
-      ),
+      settings('/var/lib/quarry', `bootstrap = ["${String(ready.addresses)}"]\n`),
     );
     const taking = system.start([...node, '--json']);
     await taking.said('ready');

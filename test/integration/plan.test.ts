@@ -40,9 +40,7 @@ beforeAll(async () => {
   for (const name of ['one', 'two'])
     await writeFile(at('store', name), Buffer.concat([base.subarray(0, SHARED_BYTES), random.bytes(OWN_BYTES)]));
   seeder = await cluster.startSeeder([at('store')]);
-  nodes = await Promise.all(
-    ['n1', 'n2', 'n3'].map((name) => cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id])),
-  );
+  nodes = await Promise.all(['n1', 'n2', 'n3'].map((name) => cluster.startNode(name, ['--bootstrap', seeder.address])));
   await until(async () => (await seeder.client.call(showStatus)).members === 4);
 });
 afterAll(() => cluster.stop());

@@ -31,7 +31,7 @@ beforeAll(async () => {
   for (const name of ['base', 'other']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
   seeder = await cluster.startSeeder([at('store')], ['--pin-top', '1']);
   const start = (name: string, zone: string): Promise<Member> =>
-    cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, '--zone', zone]);
+    cluster.startNode(name, ['--bootstrap', seeder.address, '--zone', zone]);
   nodes = await Promise.all([start('n1', 'a'), start('n2', 'a'), start('n3', 'b')]);
   await until(async () => (await seeder.client.call(showStatus)).members === 4);
 });

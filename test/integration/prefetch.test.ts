@@ -52,7 +52,6 @@ async function startNode(index: number): Promise<RunningDaemon> {
     'network.listen': '/ip4/127.0.0.1/tcp/0',
     'network.clusterKeyFile': cluster.keyFile,
     'network.bootstrap': seeder.address,
-    'trust.publishers': seeder.id,
   };
   return startDaemon(loadConfig({ flags }), { role: 'node', logger: silentLogger });
 }

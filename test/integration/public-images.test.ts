@@ -17,7 +17,7 @@ const curl = (...words: string[]) => run('curl', ['--silent', '--fail', '--nopro
 const SOON = { timeout: 60_000, interval: 100 };
 const gatewayAt = (url: string): string[] => ['--public-images', '--gateway', new URL(url).host];
 const freeUrl = async (): Promise<string> => `http://127.0.0.1:${await findFreePort()}`;
-const joining = ({ address, id }: Member): string[] => ['--bootstrap', address, '--trust', id];
+const joining = ({ address }: Member): string[] => ['--bootstrap', address];
 const statusOf = async (url: string, name: string): Promise<number> => (await query(url, `/images/${name}`)).status;
 const SEEDER = ['--set', 'seeder.guestViews=false', '--set', 'seeder.drainMs=0s'];
 

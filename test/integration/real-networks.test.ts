@@ -104,24 +104,22 @@ describeWithNetwork('a cluster in a real network', () => {
     expect(new Set(first)).toEqual(new Set(['11.0.0.2', SIX.split('/')[0]]));
   });
 
-  test.for(['four', 'seeder'])(
-    'a clone of %s takes a new identity, and the original keeps its own',
-    async (original) => {
-      const { nodeId } = await status(original);
-      await mkdir(join(root, 'clone'), { mode: 0o700 });
-      for (const file of ['identity.key', 'cluster.key'])
-        await cp(join(root, original, file), join(root, 'clone', file));
-      await start('clone', 'node', ...config('four'));
-      await daemons.get('clone')?.findLine((line) => line.startsWith('ready') && !line.includes(nodeId));
-      await untilSeeder('clone', 4);
-      expect((await status(original)).nodeId).toBe(nodeId);
-      await daemons.get('clone')?.stop();
-      await rm(join(root, 'clone'), { recursive: true });
-    },
-  );
+  test.for([
+    ['four', ['host.key']],
+    ['seeder', ['identity.key', 'cluster.key']],
+  ] as const)('a clone of %s leaves the cluster with a warning, and the original stays', async ([original, keys]) => {
+    await mkdir(join(root, 'clone'), { mode: 0o700 });
+    for (const file of keys) await cp(join(root, original, file), join(root, 'clone', file));
+    await start('clone', 'node', ...config('four'));
+    await until(async () => (await status('clone')).warnings.join().includes('is a clone'));
+    await until(async () => (await status('clone')).members === 1);
+    await untilSeeder('four', 3);
+    await daemons.get('clone')?.stop();
+    await rm(join(root, 'clone'), { recursive: true });
+  });
 
   test('the hosts find a seeder that has new addresses', async () => {
-    // The seeder calls the members that it has saved, and a clone has had the place of one.
+    // The seeder calls the members that it has saved, and a clone may have had the place of one.
     await untilSeeder('four', 3);
     await until(async () => (await readFile(join(root, 'seeder', 'members.json'), 'utf8')).includes('/11.0.0.2/'));
     await daemons.get('seeder')?.stop();

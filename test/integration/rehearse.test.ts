@@ -32,7 +32,7 @@ const wordsFor = (member: Member, words: readonly string[]): string[] => [
   join(member.directory, 'control.sock'),
 ];
 const startNode = (name: string, ...flags: string[]): Promise<Member> =>
-  cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
+  cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 const storedBytes = async ({ client }: Member): Promise<number> => (await client.call(showStatus)).store.presentBytes;
 const imagesOf = async ({ client }: Member): Promise<string[]> =>
   (await client.call(listImages)).flatMap(({ image, localBytes }) => (localBytes === undefined ? [] : image));

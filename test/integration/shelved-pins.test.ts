@@ -29,7 +29,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   const sentByGlance = async (id: string): Promise<number> =>
     readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0);
   const start = (name: string, ...flags: string[]): Promise<GatewayNode> =>
-    startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
+    startGatewayNode(cluster, name, glance.url, ['--bootstrap', seeder.address, ...flags]);
   const shelve = async (node: GatewayNode, name: string): Promise<{ readonly id: string; readonly bytes: Buffer }> => {
     const bytes = makeBytes(name, IMAGE_BYTES);
     return { ...(await createGlanceClient(node.url).createImage({ name, diskFormat: 'raw', bytes })), bytes };

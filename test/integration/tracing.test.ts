@@ -113,7 +113,7 @@ describe('traces', () => {
     await new Promise((resolve) => collector.server.close(resolve));
   });
   const start = (name: string, ...flags: string[]): Promise<Member> =>
-    cluster.startNode(name, ['--bootstrap', seeder.address, '--trust', seeder.id, ...flags]);
+    cluster.startNode(name, ['--bootstrap', seeder.address, ...flags]);
 
   test('of a download show how long each cause took', async () => {
     const node = await start('traced', '--trace-endpoint', endpoint);

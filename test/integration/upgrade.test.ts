@@ -50,9 +50,9 @@ function upgradeSuite(): void {
       return;
     }
     const gateway = `127.0.0.1:${await findFreePort()}`;
-    const { address: bootstrap, id: trust } = hosts.seeder;
+    const { address: bootstrap } = hosts.seeder;
     // On a busy machine a download may stand still for seconds. The node must not ask Glance because of that.
-    const flags = flagWords({ bootstrap, trust, gateway, glance: glance.url, 'gateway-stall': '60s' });
+    const flags = flagWords({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
     hosts[name] = { ...(await cluster.startNode(name, flags, command)), build, url: `http://${gateway}` };
   }
 

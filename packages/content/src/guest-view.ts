@@ -1,12 +1,11 @@
 /**
  * The guest view of an image is its raw form, cut every 64 KiB. It has a record and a manifest of its own. The record
  * has the size and the hash of the image in the origin, so that the key of an image gives the key of its view. The
- * manifest has the size of the raw form, and no hash. Only the signature of a trusted seeder connects the two.
+ * manifest has the size of the raw form, and no hash. Only the signature of a seeder connects the two.
  */
 import { hash as hashOf } from 'node:crypto';
 import { imageRef, type ImageRef } from './ids.ts';
-import type { ImageKey } from './image-key.ts';
-import type { ImageRecord } from './image-record.ts';
+import type { ImageHash, ImageKey } from './image-key.ts';
 import { ContentError } from './limits.ts';
 
 const PREFIX = 'guest-view:';
@@ -39,7 +38,10 @@ export function possibleViewKey(image: ImageKey): ImageKey | undefined {
  * The key with which the guest view of a record's image is signed and found. A file in a directory has no hash. The id
  * of its manifest identifies the content as well, so the SHA-256 of that id replaces the hash.
  */
-export function viewedImageKey({ ref, imageBytes, hash, manifest }: ImageRecord): ImageKey {
+export function viewedImageKey(
+  record: Omit<ImageKey, 'hash'> & { readonly hash: ImageHash | undefined; readonly manifest: string },
+): ImageKey {
+  const { ref, imageBytes, hash, manifest } = record;
   return { ref, imageBytes, hash: hash ?? { algorithm: 'sha256', value: hashOf('sha256', manifest) } };
 }
 

@@ -1,11 +1,10 @@
-import { timingSafeEqual } from 'node:crypto';
 import { ByteReader, ByteWriter } from './bytes.ts';
-import { digestHex, digestOf } from './digest.ts';
+import { digestHex } from './digest.ts';
 import { imageRef, type ImageRef } from './ids.ts';
 
 /**
- * The origin returns these values only to callers that may see the image. A node that knows the key can read the image.
- * Nodes refer to a private image by values derived from its key, which reveal nothing to nodes without the key.
+ * Identifies an image and its content. Each listing of the origin shows these values, so they open nothing: see
+ * `deriveImageSecret`. Nodes refer to a private image by its locator, which reveals nothing to nodes without the key.
  */
 export interface ImageKey {
   readonly ref: ImageRef;
@@ -18,8 +17,6 @@ declare const brand: unique symbol;
 export type ImageLocator = string & { readonly [brand]: 'ImageLocator' };
 
 const LOCATOR = Buffer.from('quarry image locator v2\0', 'latin1');
-const SECRET = Buffer.from('quarry image secret v1\0', 'latin1');
-const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
 
 /**
  * The canonical bytes: reference, size, hash.
@@ -48,24 +45,6 @@ export function imageLocator(key: ImageKey): ImageLocator {
   return digestHex(Buffer.concat([LOCATOR, encodeImageKey(key)])) as ImageLocator;
 }
 
-/** 32 bytes that only nodes with the key can compute. Never sent. */
-export function imageSecret(key: ImageKey): Uint8Array {
-  return digestOf(Buffer.concat([SECRET, encodeImageKey(key)]));
-}
-
-/**
- * Proves to `server` that `requester` knows the key: 32 bytes, valid for these two nodes only. The proof does not
- * reveal the secret.
- */
-export function makeImageProof(secret: Uint8Array, requester: string, server: string): Uint8Array {
-  return digestOf(Buffer.concat([PROOF, secret, named(requester), named(server)]));
-}
-
-/** Compares in constant time. */
-export function isImageProof(proof: Uint8Array, secret: Uint8Array, requester: string, server: string): boolean {
-  return isSame(proof, makeImageProof(secret, requester, server));
-}
-
 /** The key of the image in a record; undefined if the record has no hash. */
 export function imageKeyOf(image: {
   readonly ref: ImageRef;
@@ -74,16 +53,6 @@ export function imageKeyOf(image: {
 }): ImageKey | undefined {
   const { ref, imageBytes, hash } = image;
   return hash && { ref, imageBytes, hash };
-}
-
-function named(peer: string): Uint8Array {
-  const writer = new ByteWriter();
-  writer.text(peer);
-  return writer.finish();
-}
-
-function isSame(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length === b.length && timingSafeEqual(a, b);
 }
 
 /** Glance's os_hash_algo and os_hash_value. The hash and the size identify the content of an image; its id does not. */

@@ -2,10 +2,12 @@ import type { Domain, ImageRef, ManifestId } from './ids.ts';
 import type { ImageHash } from './image-key.ts';
 import { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
 import { ContentError, limits } from './limits.ts';
-import { domain as checkedDomain, idBytes, imageRef, manifestIdFrom } from './ids.ts';
+import { domain as checkedDomain, idBytes, imageRef, manifestIdFrom, publicDomain } from './ids.ts';
 import { readImageHash, writeImageHash } from './image-key.ts';
+import { deriveImageSecret } from './image-secret.ts';
 import { readImageBytes } from './manifest.ts';
-import { checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
+import { authorityOf, checkKeyBytes, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
+import type { Signer } from './signature.ts';
 
 /**
  * A publisher's signed statement: "the image `ref` has this size and hash, and this manifest describes it". The record
@@ -18,27 +20,24 @@ export interface ImageRecord {
   readonly imageBytes: number;
   readonly hash: ImageHash | undefined;
   readonly manifest: ManifestId;
+  /** Only for a private image. A host that has it can read the image. See `deriveImageSecret`. */
+  readonly secret?: Uint8Array;
   /** Unix milliseconds; of two records of one publisher for one ref the later counts. */
   readonly publishedAtMs: number;
   /** Raw Ed25519 public key, 32 bytes: the publisher's node identity. */
   readonly publisher: Uint8Array;
+  /** The raw Ed25519 key that has signed: the cluster key for a seeder, and else the publisher itself. */
+  readonly authority: Uint8Array;
   /** Ed25519 over the record's canonical bytes without this field, after a context string (FORMAT.md). 64 bytes. */
   readonly signature: Uint8Array;
 }
 
-/** Signs with a node's identity. The private key stays inside the implementation. */
-export interface Signer {
-  /** Raw Ed25519 public key, 32 bytes. */
-  readonly publicKey: Uint8Array;
-  sign(bytes: Uint8Array): Promise<Uint8Array>;
-}
-
-const MAGIC = 'QIR1';
+const MAGIC = 'QIR2';
 /** Stands before the signed bytes, so that no signature made for something else is ever one of a record. */
 const CONTEXT = Buffer.from('quarry image record v1\0', 'latin1');
 
 /** The fields of a record that the publisher states. The signature adds the others. */
-export type ImageRecordFields = Omit<ImageRecord, 'publisher' | 'signature'>;
+export type ImageRecordFields = Omit<ImageRecord, 'secret' | 'publisher' | 'authority' | 'signature'>;
 
 export function encodeImageRecord(record: ImageRecord): Uint8Array {
   checkKeyBytes(record.publisher, record.signature);
@@ -65,8 +64,10 @@ export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
     imageBytes: readImageBytes(reader),
     hash: readImageHash(reader),
     manifest: manifestIdFrom(reader.view(limits.digestBytes)),
+    ...(domainText !== publicDomain && { secret: reader.copy(limits.digestBytes) }),
     publishedAtMs: reader.varint(),
     publisher: reader.copy(PUBLIC_KEY_BYTES),
+    authority: reader.copy(PUBLIC_KEY_BYTES),
     signature: reader.copy(SIGNATURE_BYTES),
   };
   reader.end();
@@ -74,24 +75,35 @@ export function decodeImageRecord(bytes: Uint8Array): ImageRecord {
 }
 
 export async function signImageRecord(fields: ImageRecordFields, signer: Signer): Promise<ImageRecord> {
-  const publisher = new Uint8Array(signer.publicKey);
-  const signature = await signer.sign(signedBytes({ ...fields, publisher }));
-  checkKeyBytes(publisher, signature);
-  return { ...fields, publisher, signature };
+  const { ref, domain, imageBytes, hash, manifest, publishedAtMs } = fields;
+  const statement = {
+    ref,
+    domain,
+    imageBytes,
+    hash,
+    manifest,
+    publishedAtMs,
+    ...(domain !== publicDomain && { secret: await deriveImageSecret(signer, fields) }),
+    publisher: new Uint8Array(signer.publicKey),
+    authority: new Uint8Array(authorityOf(signer).publicKey),
+  };
+  const signature = await authorityOf(signer).sign(signedBytes(statement));
+  checkKeyBytes(statement.publisher, signature);
+  return { ...statement, signature };
 }
 
 /**
- * Checks the signature. The caller decides whether to trust the publisher.
+ * Checks the signature. The caller decides whether to trust the authority.
  * @throws ContentError CONTENT_BAD_SIGNATURE
  */
 export function verifyImageRecord(record: ImageRecord): void {
-  if (isSignedBy(record.publisher, signedBytes(record), record.signature)) return;
-  const publisher = Buffer.from(record.publisher).toString('hex');
+  if (isSignedBy(record.authority, signedBytes(record), record.signature)) return;
+  const authority = Buffer.from(record.authority).toString('hex');
   throw new ContentError(
     'CONTENT_BAD_SIGNATURE',
-    `the record of image ${JSON.stringify(record.ref)} is not signed by ${publisher}`,
+    `the record of image ${JSON.stringify(record.ref)} is not signed by ${authority}`,
     {
-      details: { ref: record.ref, manifest: record.manifest, publisher },
+      details: { ref: record.ref, manifest: record.manifest, authority },
     },
   );
 }
@@ -109,8 +121,10 @@ function statementOf(record: Omit<ImageRecord, 'signature'>): Uint8Array {
   writer.varint(record.imageBytes);
   writeImageHash(writer, record.hash);
   writer.raw(idBytes(record.manifest));
+  if (record.domain !== publicDomain) writer.raw(record.secret ?? new Uint8Array(limits.digestBytes));
   writer.varint(record.publishedAtMs);
   writer.raw(record.publisher);
+  writer.raw(record.authority);
   return writer.finish();
 }
 
@@ -122,4 +136,10 @@ interface ImageContent {
 /** Selects the records of an image by its size and hash: an id may have been used for another image before. */
 export function isOfImage(image: ImageContent): (other: ImageContent) => boolean {
   return ({ imageBytes, hash }) => imageBytes === image.imageBytes && hash?.value === image.hash?.value;
+}
+
+/** Whether this host has signed the record, in the cluster to which it belongs now. */
+export function isOwnRecord(signer: Signer, { publisher, authority }: ImageRecord): boolean {
+  const isPublisher = Buffer.compare(publisher, signer.publicKey) === 0;
+  return isPublisher && Buffer.compare(authority, authorityOf(signer).publicKey) === 0;
 }

@@ -23,7 +23,7 @@ export {
   signImageRecord,
   verifyImageRecord,
 } from './image-record.ts';
-export type { ImageRecordFields, ImageRecord, Signer } from './image-record.ts';
+export type { ImageRecordFields, ImageRecord } from './image-record.ts';
 export { isSignedBy } from './signature.ts';
 export * from './tombstone.ts';
 export { createManifestBuilder } from './manifest-builder.ts';
@@ -50,4 +50,7 @@ export type * from './ports/transfer.ts';
 export type { AbortOptions } from '@quarry/runtime';
 export * from './guest-view.ts';
 export { findFormats, isVhdFooter, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from './disk-formats.ts';
-export { isOfImage } from './image-record.ts';
+export { isOfImage, isOwnRecord } from './image-record.ts';
+export { deriveImageSecret, isImageProof, makeImageProof } from './image-secret.ts';
+export { authorityOf } from './signature.ts';
+export type { Signer } from './signature.ts';

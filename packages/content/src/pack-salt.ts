@@ -6,7 +6,7 @@
  */
 import { digestEquals, digestOf } from './digest.ts';
 import type { Domain, ImageRef } from './ids.ts';
-import type { Signer } from './image-record.ts';
+import type { Signer } from './signature.ts';
 import { limits } from './limits.ts';
 import type { PackDescriptor } from './pack-descriptor.ts';
 

@@ -1,5 +1,19 @@
 import { createPublicKey, verify } from 'node:crypto';
 
+/** Signs with a node's identity. The private key stays inside the implementation. */
+export interface Signer {
+  /** Raw Ed25519 public key, 32 bytes. */
+  readonly publicKey: Uint8Array;
+  sign(bytes: Uint8Array): Promise<Uint8Array>;
+  /** Signs records and tombstones in the place of this identity. A seeder has the cluster key here. */
+  readonly authority?: Signer | undefined;
+}
+
+/** The key that signs the records and tombstones of a host. */
+export function authorityOf(signer: Signer): Signer {
+  return signer.authority ?? signer;
+}
+
 export const PUBLIC_KEY_BYTES = 32;
 export const SIGNATURE_BYTES = 64;
 /** The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key itself (RFC 8410, section 4). */

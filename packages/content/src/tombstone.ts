@@ -1,12 +1,12 @@
 import { ByteReader, ByteWriter } from './bytes.ts';
-import { imageSecret } from './image-key.ts';
+import { encodeImageKey } from './image-key.ts';
 import type { ImageKey } from './image-key.ts';
-import type { Signer } from './image-record.ts';
 import { ContentError } from './limits.ts';
-import { isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
+import { authorityOf, isSignedBy, PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from './signature.ts';
+import type { Signer } from './signature.ts';
 
 /**
- * An author's signed statement that an image was deleted. The signature covers the image's secret, which is not sent.
+ * An author's signed statement that an image was deleted. The signature covers the image's key, which is not sent.
  * So the bytes name no image, and only a host with the image's key can make or verify them.
  */
 export interface Tombstone {
@@ -21,16 +21,17 @@ export interface Tombstone {
 /** Time for which a tombstone is valid. */
 export const TOMBSTONE_MS: number = 24 * 3_600_000;
 
-const MAGIC = 'QTS1';
-const CONTEXT = Buffer.from('quarry tombstone v1\0', 'latin1');
+const MAGIC = 'QTS2';
+const CONTEXT = Buffer.from('quarry tombstone v2\0', 'latin1');
 
-export async function signTombstone(key: ImageKey, deletedAtMs: number, signer: Signer): Promise<Tombstone> {
+export async function signTombstone(key: ImageKey, deletedAtMs: number, host: Signer): Promise<Tombstone> {
+  const signer = authorityOf(host);
   const writer = new ByteWriter();
   writer.magic(MAGIC);
   writer.varint(deletedAtMs);
   writer.raw(signer.publicKey);
   const statement = writer.finish();
-  const signature = await signer.sign(Buffer.concat([CONTEXT, imageSecret(key), statement]));
+  const signature = await signer.sign(Buffer.concat([CONTEXT, encodeImageKey(key), statement]));
   return { author: signer.publicKey, deletedAtMs, signed: Buffer.concat([statement, signature]) };
 }
 
@@ -43,7 +44,7 @@ export function openTombstone(bytes: Uint8Array, key: ImageKey): Tombstone | und
     const author = reader.copy(PUBLIC_KEY_BYTES);
     const signature = reader.view(SIGNATURE_BYTES);
     reader.end();
-    const covered = Buffer.concat([CONTEXT, imageSecret(key), bytes.subarray(0, -SIGNATURE_BYTES)]);
+    const covered = Buffer.concat([CONTEXT, encodeImageKey(key), bytes.subarray(0, -SIGNATURE_BYTES)]);
     return isSignedBy(author, covered, signature) ? { author, deletedAtMs, signed: new Uint8Array(bytes) } : undefined;
   } catch (error) {
     if (error instanceof ContentError) return undefined;

@@ -8,7 +8,8 @@ import { digestHex, digestOf } from '../src/digest.ts';
 import { chunkNeeds } from '../src/chunk-needs.ts';
 import { domain, imageRef, packId, publicDomain } from '../src/ids.ts';
 import { decodeImageRecord, encodeImageRecord, signImageRecord, verifyImageRecord } from '../src/image-record.ts';
-import { encodeImageKey, imageLocator, imageSecret, makeImageProof } from '../src/image-key.ts';
+import { encodeImageKey, imageLocator } from '../src/image-key.ts';
+import { deriveImageSecret, makeImageProof } from '../src/image-secret.ts';
 import { limits } from '../src/limits.ts';
 import { createManifestBuilder } from '../src/manifest-builder.ts';
 import { decodeManifest, encodeManifest } from '../src/manifest.ts';
@@ -157,13 +158,13 @@ describe('FORMAT.md', () => {
     verifyImageRecord(decodeImageRecord(exampleBytes('record')));
   });
 
-  test('has the bytes of an image key and what is made of it', () => {
+  test('has the bytes of an image key and what is made of it', async () => {
     const key = {
       ref: imageRef('debian-13'),
       imageBytes: 262_150,
       hash: { algorithm: 'sha256' as const, value: `${'00'.repeat(31)}ff` },
     };
-    const secret = imageSecret(key);
+    const secret = await deriveImageSecret(rfcSigner, key);
     expect(example('image-key')).toBe(wrapped(encodeImageKey(key)));
     expect(example('image-locator')).toBe(imageLocator(key));
     expect(example('image-secret')).toBe(wrapped(secret));

@@ -1,15 +1,12 @@
+import { generateKeyPairSync, sign } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { imageRef } from '../src/ids.ts';
-import {
-  encodeImageKey,
-  imageKeyOf,
-  imageLocator,
-  imageSecret,
-  isImageProof,
-  makeImageProof,
-} from '../src/image-key.ts';
+import { guestViewKey } from '../src/guest-view.ts';
+import { encodeImageKey, imageKeyOf, imageLocator } from '../src/image-key.ts';
 import type { ImageKey } from '../src/image-key.ts';
+import { deriveImageSecret, isImageProof, makeImageProof } from '../src/image-secret.ts';
+import type { Signer } from '../src/signature.ts';
 
 const key: ImageKey = {
   ref: imageRef('11111111-2222-3333-4444-555555555555'),
@@ -26,14 +23,26 @@ const keyArb: fc.Arbitrary<ImageKey> = fc.record({
   ),
 });
 
+function newSigner(authority?: Signer): Signer {
+  const { privateKey } = generateKeyPairSync('ed25519');
+  return { publicKey: new Uint8Array(32), sign: async (bytes) => sign(null, bytes, privateKey), authority };
+}
+const clusterKey = newSigner();
+const secret = await deriveImageSecret(clusterKey, key);
+
+test('all seeders of a cluster derive one secret for an image and its view, and other hosts another one', async () => {
+  expect(await deriveImageSecret(newSigner(clusterKey), guestViewKey(key))).toEqual(secret);
+  expect(await deriveImageSecret(newSigner(), key)).not.toEqual(secret);
+});
+
 describe('an image key', () => {
-  test('has a locator and a secret of its own, which differ', () => {
-    fc.assert(
-      fc.property(keyArb, keyArb, (a, b) => {
+  test('has a locator and a secret of its own', async () => {
+    await fc.assert(
+      fc.asyncProperty(keyArb, keyArb, async (a, b) => {
         const isSame = Buffer.compare(encodeImageKey(a), encodeImageKey(b)) === 0;
         expect(imageLocator(a) === imageLocator(b)).toBe(isSame);
-        expect(Buffer.compare(imageSecret(a), imageSecret(b)) === 0).toBe(isSame);
-        expect(imageLocator(a)).not.toBe(Buffer.from(imageSecret(a)).toString('hex'));
+        const secrets = [await deriveImageSecret(clusterKey, a), await deriveImageSecret(clusterKey, b)] as const;
+        expect(Buffer.compare(...secrets) === 0).toBe(isSame);
       }),
     );
   });
@@ -60,7 +69,6 @@ describe('an image key', () => {
 });
 
 describe('a proof', () => {
-  const secret = imageSecret(key);
   const proof = makeImageProof(secret, 'requester', 'server');
 
   test('is good for this requester, this server and this image alone', () => {
@@ -69,7 +77,7 @@ describe('a proof', () => {
     expect(isImageProof(proof, secret, 'other', 'server')).toBe(false);
     expect(isImageProof(proof, secret, 'requester', 'other')).toBe(false);
     expect(isImageProof(proof, secret, 'requesters', 'erver')).toBe(false);
-    expect(isImageProof(proof, imageSecret({ ...key, imageBytes: 1 }), 'requester', 'server')).toBe(false);
+    expect(isImageProof(proof, secret.with(0, (secret[0] ?? 0) ^ 1), 'requester', 'server')).toBe(false);
   });
 
   test('of another length, or with a bit changed, is wrong', () => {

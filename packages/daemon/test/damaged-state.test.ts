@@ -16,7 +16,7 @@ const data = (): string => join(directory, 'data');
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-damaged-'));
   await writeClusterKey(join(directory, 'cluster.key'));
-  const node = await start('node');
+  const node = await start('seeder'); // only a seeder can sign a setting
   try {
     await changeEverything();
   } finally {
@@ -74,10 +74,10 @@ test.for([
   await again.close();
 });
 
-test('a seeder with a damaged identity does not become another one: other hosts would not trust it', async () => {
+test('a seeder with a damaged identity makes a new one, because hosts know it by its certificate', async () => {
   await truncate(join(data(), 'identity.key'), 0);
-  await expect(start('seeder')).rejects.toMatchObject({
-    code: 'SWARM_BAD_IDENTITY',
-    message: expect.stringContaining('Restore it from a backup'),
-  });
+  const seeder = await start('seeder');
+  const { warnings } = await seeder.call(showStatus);
+  await seeder.close();
+  expect(warnings).toContainEqual(expect.stringContaining('identity.key was damaged'));
 });

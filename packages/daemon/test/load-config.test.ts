@@ -92,10 +92,10 @@ describe('configuration', () => {
   });
 
   test('takes --set like the file, and before all flags', () => {
-    const set = ['store.maxBytes=4GiB', 'trust.publishers=a,b'];
+    const set = ['store.maxBytes=4GiB', 'network.announce=/dns/a/tcp/1,/dns/b/tcp/1'];
     const config = loadConfig({ flags: { 'store.maxBytes': '3GiB' }, set });
     expect(config.store.maxBytes).toBe(4 * 2 ** 30);
-    expect(config.trust.publishers).toEqual(['a', 'b']);
+    expect(config.network.announce).toEqual(['/dns/a/tcp/1', '/dns/b/tcp/1']);
     expect(errorOf(() => loadConfig({ set: ['store.maxByte=4GiB'] })).message).toContain('store.maxBytes');
     expect(errorOf(() => loadConfig({ set: ['store.maxBytes'] })).code).toBe('CONFIG_BAD_VALUE');
   });

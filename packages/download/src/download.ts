@@ -160,7 +160,7 @@ export async function findViewWhenSigned(
 }
 
 /**
- * Finds the guest view that a trusted seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
+ * Finds the guest view that a seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
  * an image without a view costs one request to the tracker. The size of the view is `manifest.imageBytes`.
  */
 export async function findGuestView(

@@ -1,7 +1,7 @@
 /**
  * download: decides where the next byte of an image comes from. Start at `download.ts` and `states.ts`.
  * - driver.ts runs the states of one download, with resolver.ts and meter.ts.
- * - resolving/ finds the manifest, which counts only if a trusted seeder has signed it.
+ * - resolving/ finds the manifest, which counts only if a seeder has signed it.
  * - file/ is the `ImageFile`: a manifest as a file that is filled on demand. cluster-read.ts uses it for the driver.
  * - direct/ reads the origin within the limit.
  * - images/ exchanges records, manifests and descriptors with other hosts, and asks seeders for signatures.
@@ -34,3 +34,4 @@ export { getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, retryUntilFound, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';
+export type { GlanceTokens } from './images/sign-messages.ts';

@@ -42,13 +42,13 @@ describe('whose word counts', () => {
     expect(fetched).toMatchObject({ report: { wantedBytes: image.length } });
   });
 
-  test('that of a stranger does not, and the refusal names the key', async () => {
+  test('that of a stranger does not', async () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(stranger, [seeder]);
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({
       code: 'IMAGE_UNTRUSTED',
-      message: expect.stringMatching(/no trusted seeder has signed image noble.img. It is signed only by \w{64}/),
-      details: { ref: anyRef, publishers: [Buffer.from(seeder.signer.publicKey).toString('hex')] },
+      message: expect.stringContaining('no seeder of this cluster has signed image noble.img'),
+      details: { ref: anyRef },
     });
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
   });

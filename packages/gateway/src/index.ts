@@ -21,3 +21,4 @@ export type { UpstreamAnswer, UpstreamRequest } from './glance/upstream-messages
 export { gatewayDefaults, type GatewayNumbers } from './options.ts';
 export { openSpool, type Spool, type SpoolFile, type SpoolOptions } from './spool.ts';
 export type * from './ports.ts';
+export { findAllowedImage } from './glance/image-metadata.ts';

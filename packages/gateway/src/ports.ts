@@ -2,8 +2,8 @@ import type { ByteRange, BytesBySource, Domain, ImageHash, ImageRef, OpenedImage
 import type { DownloadBytes, DownloadEnd, Origin, ProgressSource } from '@quarry/content';
 
 /**
- * Headers that identify the caller. They are sent to Glance only, and never written to a log or a file, or sent to a
- * peer.
+ * Headers that identify the caller. They are never written to a log or a file. Glance gets all of them, and a seeder
+ * gets the tokens.
  */
 export interface GlanceCaller {
   /** By lower-case name: `x-auth-token`, `x-service-token`, `x-openstack-request-id`, … as the caller sent them. */
@@ -89,6 +89,8 @@ export interface ImageService {
       readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
     },
   ): Promise<void>;
+  /** Called before `open`, `PreparedDisks.plan` and the end of `ingest`, with the caller whose request it is. */
+  noteCaller?(image: ImageRef, caller: GlanceCaller): void;
   forget(image: GlanceImage): Promise<void>;
   limit(
     bytes: AsyncIterable<Uint8Array>,

@@ -41,6 +41,8 @@ const FAILED: Answer = { ...REFUSED, status: 'failed' };
 const MIN_PROGRESS_BYTES = 64 * 1024;
 /** Memory of a call besides its request. */
 const CALL_OVERHEAD_BYTES = 4096;
+/** For the rate of a peer, this many bytes of requests and answers count as one more call. */
+const BYTES_PER_CALL = 32 * 1024;
 
 export function createCallServer(deps: ServerDeps, options: NetworkOptions): CallServer {
   const { clock, logger } = deps;
@@ -73,7 +75,7 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
     const paced = async (): Promise<void> => {
       const waitMs = limit.rate.take(clock.now(), 1);
       if (waitMs > 0) await clock.sleep(waitMs);
-      if (!signal.aborted) await work();
+      if (!signal.aborted) await work((bytes) => void limit.rate.take(clock.now(), Math.floor(bytes / BYTES_PER_CALL)));
     };
     await limit.atOnce.run(paced, { signal });
   };
@@ -96,7 +98,12 @@ interface Serving extends ServerDeps {
   readonly memory: RequestMemory;
   readonly accepts: (name: string, byteLength: number) => boolean;
   readonly answer: CallServer['answer'];
-  readonly inTurn: (peer: PeerId, signal: AbortSignal, work: () => Promise<void>) => Promise<void>;
+  /** `work` reports the bytes of the call. Later calls of the peer wait for them. */
+  readonly inTurn: (
+    peer: PeerId,
+    signal: AbortSignal,
+    work: (charge: (bytes: number) => void) => Promise<void>,
+  ) => Promise<void>;
 }
 
 /** The caller ends the stream when it has the answer, or to cancel the call. */
@@ -125,7 +132,11 @@ function serveCall(serving: Serving, peer: PeerId, stream: Stream): void {
     state = 'answering';
     watch.pause(); // The peer is not at fault if the handler is slow.
     try {
-      await serving.inTurn(peer, signal, async () => await send(await serving.answer(name, { peer, bytes, signal })));
+      await serving.inTurn(peer, signal, async (charge) => {
+        const answer = await serving.answer(name, { peer, bytes, signal });
+        charge(bytes.length + answer.bytes.length);
+        await send(answer);
+      });
       state = 'answered';
     } finally {
       release();

@@ -7,6 +7,7 @@
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
 import type { Clock, Random } from '@quarry/runtime';
+import type { Certificate } from './certificate.ts';
 import type { Traffic } from './frames.ts';
 import type { Identity } from './identity.ts';
 import type { MessageStream } from './network.ts';
@@ -18,14 +19,12 @@ export const CLONE_PROTOCOL = '/quarry/clone/1';
 export interface Clone {
   /** Whether this host must give way. That is true for exactly one of the two. */
   readonly isThisHost: boolean;
-  /** The `identityRank` of the other host. */
-  readonly otherRank: number;
 }
 
 interface CloneDeps {
   readonly node: Libp2p;
   readonly identity: Identity;
-  readonly identityRank?: number | undefined;
+  readonly certificate: Pick<Certificate, 'role'>;
   readonly onClone?: ((clone: Clone) => void) | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -61,8 +60,8 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       compare(older, newer).catch(() => {}); // the network has closed
     });
 
-  // The lower greeting keeps the identity: first by rank, then by the start of the process.
-  const rank = Buffer.alloc(7, deps.identityRank ?? 0);
+  // The lower greeting keeps the identity: a seeder before a node, then the process that started first.
+  const rank = Buffer.alloc(7, Number(deps.certificate.role === 'node'));
   rank.writeUIntBE(Math.floor(clock.wallMs()), 1, 6);
   /** The greetings of all running checks, which a host in the middle could send back. */
   const greetings = new Set<string>();
@@ -78,7 +77,7 @@ export function watchForClones(deps: CloneDeps): (peer: PeerId, stream: Stream, 
       stream.close();
       if (!(await identity.privateKey.publicKey.verify(Buffer.concat([CONTEXT, greeting, own]), signature))) return;
       const isThisHost = own.compare(greeting) > 0;
-      deps.onClone?.({ isThisHost, otherRank: greeting.readUInt8(0) });
+      deps.onClone?.({ isThisHost });
       if (isThisHost) await connection.close();
     };
     const onMessage = (message: Uint8Array): void => {

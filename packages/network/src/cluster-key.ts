@@ -1,21 +1,21 @@
-import { hkdfSync } from 'node:crypto';
+import { createHash, hkdfSync } from 'node:crypto';
+import type { Signer } from '@quarry/content';
 import type { Random } from '@quarry/runtime';
+import { identityFromSeed, SEED_BYTES } from './identity.ts';
 import { SwarmError } from './swarm-error.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
 
 /**
- * The secret of a cluster. All its nodes have it, and without it no connection is possible (see cluster-noise.ts). Only
- * derived values are kept in memory, and none of them reveals the key.
+ * The Ed25519 key that signs certificates, images, deletions and settings. Only seeders need it. All hosts have its
+ * public half.
  */
-export interface ClusterKey {
-  /** Part of every handshake. 32 bytes, secret. */
-  readonly handshakeSecret: Uint8Array;
-  /** Eight hexadecimal digits that identify the cluster for operators. They reveal nothing about the key. */
-  readonly fingerprint: string;
+export interface ClusterKey extends Signer {
+  /** Returns the key in its text form. It is a function, so that no log of this object contains the key. */
+  reveal(): string;
 }
 
 const PREFIX = 'quarry-cluster-key-v1:';
-/** An attacker can test guesses against a recorded handshake, so the key must be random, and never a password. */
+/** An attacker can test guesses against the public half, so the key must be random, and never a password. */
 const MIN_KEY_BYTES = 32;
 const MAX_KEY_BYTES = 128;
 /** 32 random bytes have fewer different values than this once in 10^15. Repeated letters and words always do. */
@@ -40,7 +40,7 @@ export function parseClusterKey(text: string, source: string = 'the cluster key 
   const bad = (found: string): SwarmError =>
     new SwarmError(
       'SWARM_BAD_IDENTITY',
-      `${source} ${found}. A cluster key is one line, ${PREFIX}<43 letters>. Copy it from another host of the cluster`,
+      `${source} ${found}. A cluster key is one line, ${PREFIX}<43 letters>. Copy it from a seeder, or from your backup`,
     );
   if (!line.startsWith(PREFIX)) throw bad(`does not begin with ${PREFIX}`);
   const encoded = line.slice(PREFIX.length);
@@ -51,31 +51,20 @@ export function parseClusterKey(text: string, source: string = 'the cluster key 
   if (key.byteLength < MIN_KEY_BYTES) throw bad(`has ${key.byteLength} bytes, fewer than ${MIN_KEY_BYTES}`);
   if (key.byteLength > MAX_KEY_BYTES) throw bad(`has ${key.byteLength} bytes, more than ${MAX_KEY_BYTES}`);
   if (new Set(key).size < MIN_DISTINCT_BYTES) throw bad('is not random');
-  return {
-    handshakeSecret: derive(key, 'quarry v1 handshake', 32),
-    fingerprint: Buffer.from(derive(key, 'quarry v1 fingerprint', 4)).toString('hex'),
-  };
+  const seed = new Uint8Array(hkdfSync('sha256', key, new Uint8Array(0), 'quarry v1 signing', SEED_BYTES));
+  const identity = identityFromSeed(seed);
+  return { publicKey: identity.publicKey, sign: (bytes) => identity.sign(bytes), reveal: () => line };
 }
 
-export async function loadClusterKey(path: string): Promise<ClusterKey> {
-  return parseClusterKey(await readClusterKey(path), path);
+/** Eight hexadecimal digits that identify a cluster for operators. `cluster` is the public half of its key. */
+export function fingerprintOf(cluster: Uint8Array): string {
+  return createHash('sha256').update(cluster).digest('hex').slice(0, 8);
 }
 
-/** Returns the key in its text form. Rejects like `loadClusterKey`. */
-export async function readClusterKey(path: string): Promise<string> {
+/** Undefined if there is no such file. Rejects with SWARM_BAD_IDENTITY. */
+export async function loadClusterKey(path: string): Promise<ClusterKey | undefined> {
   const bytes = await readSecretFile(path, RULES);
-  if (bytes === undefined) {
-    throw new SwarmError(
-      'SWARM_BAD_IDENTITY',
-      `there is no cluster key at ${path}. Copy it from another host of the cluster, or create the first one with "quarry key"`,
-      {
-        details: { path },
-      },
-    );
-  }
-  const text = Buffer.from(bytes).toString('utf8').trim();
-  parseClusterKey(text, path);
-  return text;
+  return bytes && parseClusterKey(Buffer.from(bytes).toString('utf8'), path);
 }
 
 /** Writes a key to a new file with mode 0600. Never replaces a file. */
@@ -84,13 +73,9 @@ export async function saveClusterKey(path: string, text: string): Promise<void> 
   if (await createSecretFile(path, Buffer.from(`${text.trim()}\n`), WHAT)) return;
   throw new SwarmError(
     'SWARM_BAD_IDENTITY',
-    `${path} exists. To replace the cluster key, delete the file first, and copy the new key to all hosts`,
+    `${path} exists. A new cluster key starts a new cluster, which all hosts must join. For that, delete the file first`,
     {
       details: { path },
     },
   );
-}
-
-function derive(key: Uint8Array, purpose: string, byteLength: number): Uint8Array {
-  return new Uint8Array(hkdfSync('sha256', key, new Uint8Array(0), purpose, byteLength));
 }

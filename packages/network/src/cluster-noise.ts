@@ -1,69 +1,83 @@
 import { noise } from '@chainsafe/libp2p-noise';
 import type { NoiseComponents, NoiseExtensions } from '@chainsafe/libp2p-noise';
-import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface';
+import type { ConnectionEncrypter, MessageStream, PeerId } from '@libp2p/interface';
 import { isMultiaddr } from '@multiformats/multiaddr';
 import { errorCode, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { hostOfAddress } from './addresses.ts';
-import type { ClusterKey } from './cluster-key.ts';
+import { openCertificate } from './certificate.ts';
+import type { Certificate } from './certificate.ts';
+import type { Credentials } from './credentials.ts';
+import { limitHandshakeBytes, openHandshakeFrames } from './handshake-frames.ts';
 
 /**
- * Only hosts with the cluster key can connect. The handshake is Noise XX as everywhere in libp2p, with a secret derived
- * from the cluster key as its prologue. Both sides hash it first, and every encrypted part of the handshake is
- * authenticated against that hash (Noise, revision 34, sections 5.2, 5.3 and 6). Without the key, the dialling side
- * cannot verify the answer, nor create the third message, which would admit it. A listener without the key cannot
- * create the answer.
+ * Only hosts with a certificate can connect. Noise XX proves both identities, as everywhere in libp2p. Then the caller
+ * sends its certificate, and the listener answers with its own. So a stranger learns only the peer id of the listener.
  *
- * This protects less than a pre-shared key for the whole connection (@libp2p/pnet, which halves the throughput):
- * - A stranger that connects learns that Noise is used, and the peer id of this node, because the key in the answer
- *   does not depend on the prologue.
- * - It can test guesses of the cluster key against that answer. So the key has at least 32 random bytes, and is never a
- *   password.
- * - The session keys do not depend on the prologue. They rely on X25519 alone, as everywhere in libp2p.
+ * The prologue of Noise is the public half of the cluster key. That is no secret. It lets both sides recognize a host of
+ * another cluster, and report that.
  */
 
 /** libp2p keeps only the message of an error during the handshake, so callers recognize the error by this text. */
-export const otherClusterMessage = 'the handshake does not fit this cluster key';
+export const otherClusterMessage = 'the handshake does not fit this cluster';
 
 /**
  * The third message of a handshake, with zeros in place of everything encrypted (Noise XX: key, two authentication
- * tags). A dialler with another cluster key sends it before it hangs up. Without it the listener could not tell such a
+ * tags). A dialler of another cluster sends it before it hangs up. Without it the listener could not tell such a
  * dialler from one whose connection broke.
  */
 const OTHER_KEY_MESSAGE = Uint8Array.of(0, 64, ...new Uint8Array(64));
 
-export interface ClusterNoiseDeps {
-  readonly clusterKey: ClusterKey;
-  /** Called with the address of a host that tried to connect with another cluster key. */
+export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'cluster'> {
+  /** Called with the verified certificate of a peer, before its connection opens. */
+  readonly onCertificate: (certificate: Certificate) => void;
+  /** Called with the address of a host that tried to connect without a certificate of this cluster. */
   readonly onStranger: (host: string) => void;
 }
 
-export function clusterNoise({
-  clusterKey,
-  onStranger,
-}: ClusterNoiseDeps): (components: NoiseComponents) => ConnectionEncrypter<NoiseExtensions> {
-  const create = noise({ prologueBytes: clusterKey.handshakeSecret });
+export function clusterNoise(
+  deps: ClusterNoiseDeps,
+): (components: NoiseComponents) => ConnectionEncrypter<NoiseExtensions> {
+  const { certificate, cluster, onStranger } = deps;
+  const create = noise({ prologueBytes: cluster });
+  const admit = (peer: PeerId, bytes: Uint8Array): boolean => {
+    const shown = openCertificate(bytes, cluster);
+    if (shown?.peer !== peer.toString()) return false;
+    deps.onCertificate(shown);
+    return true;
+  };
   return (components) => {
     const plain = create(components);
     return {
       protocol: plain.protocol,
-      async secureOutbound(connection, options) {
-        try {
-          return await plain.secureOutbound(connection, options);
-        } catch (error) {
+      async secureOutbound(socket, options) {
+        const secured = await plain.secureOutbound(socket, options).catch(async (error: unknown) => {
           if (!isRefusal(error)) throw error;
-          if (connection.status === 'open') connection.send(OTHER_KEY_MESSAGE);
-          await closed(connection, options?.signal);
+          if (socket.status === 'open') socket.send(OTHER_KEY_MESSAGE);
+          await closed(socket, options?.signal);
           throw new Error(otherClusterMessage, { cause: error });
-        }
+        });
+        const frames = openHandshakeFrames(secured.connection, options);
+        await frames.write(certificate.encoded);
+        if (!admit(secured.remotePeer, await frames.read())) throw new Error(otherClusterMessage);
+        frames.release();
+        return secured;
       },
-      async secureInbound(connection, options) {
-        try {
-          return await plain.secureInbound(connection, options);
-        } catch (error) {
-          if (isRefusal(error)) onStranger(remoteHost(connection));
+      async secureInbound(socket, options) {
+        const endLimit = limitHandshakeBytes(socket);
+        const secured = await plain.secureInbound(socket, options).catch((error: unknown) => {
+          if (isRefusal(error)) onStranger(remoteHost(socket));
           throw error;
+        });
+        const frames = openHandshakeFrames(secured.connection, options);
+        if (!admit(secured.remotePeer, await frames.read())) {
+          onStranger(remoteHost(socket));
+          throw new Error(otherClusterMessage);
         }
+        endLimit();
+        await frames.write(certificate.encoded);
+        frames.release();
+        return secured;
       },
     };
   };
@@ -88,7 +102,7 @@ export function remoteHost(connection: object): string {
   return (isMultiaddr(address) && hostOfAddress(address)) || 'unknown';
 }
 
-/** A host that tried to connect with another cluster key. */
+/** A host that tried to connect without a certificate of this cluster. */
 export interface Stranger {
   readonly host: string;
   readonly attempts: number;

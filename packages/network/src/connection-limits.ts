@@ -31,7 +31,7 @@ export function createConnectionGater(rules: {
     // Checked again, because the peer may have been banned since.
     denyInboundUpgradedConnection(peer, connection) {
       if (isRefused(peer)) return true;
-      const dropped = open.add(connection, addressOf(connection));
+      const dropped = open.add(connection, peerIdOf(peer));
       if (dropped !== connection) dropped?.abort(new Error('too many connections'));
       return dropped === connection;
     },
@@ -40,40 +40,40 @@ export function createConnectionGater(rules: {
 }
 
 /**
- * A limited number of connections. If there are too many, the address with the most loses one, so a host that opens
- * many connections only loses its own.
+ * A limited number of connections. If there are too many, the owner with the most loses one, so a host that opens
+ * many connections only loses its own. The owner is a peer id, or an address until the peer has shown its certificate.
  */
 export interface LimitedConnections<T> {
   /** Returns the connection to drop, if there are too many: perhaps the new one. It does not count any more. */
-  add(connection: T, address: string): T | undefined;
+  add(connection: T, owner: string): T | undefined;
   /** Returns whether the connection counted. */
   remove(connection: T): boolean;
 }
 
 export function createLimitedConnections<T>(options: {
   readonly max: number;
-  /** Which connection of the address to drop. */
+  /** Which connection of the owner to drop. */
   readonly drops: 'oldest' | 'newest';
 }): LimitedConnections<T> {
-  const addresses = new Map<T, string>();
-  const byAddress = new Map<string, Set<T>>();
+  const owners = new Map<T, string>();
+  const byOwner = new Map<string, Set<T>>();
 
   const remove = (connection: T): boolean => {
-    const address = addresses.get(connection);
-    if (address === undefined) return false;
-    addresses.delete(connection);
-    const connections = byAddress.get(address);
-    if (connections?.delete(connection) && connections.size === 0) byAddress.delete(address);
+    const owner = owners.get(connection);
+    if (owner === undefined) return false;
+    owners.delete(connection);
+    const connections = byOwner.get(owner);
+    if (connections?.delete(connection) && connections.size === 0) byOwner.delete(owner);
     return true;
   };
   return {
-    add(connection, address) {
-      const own = (byAddress.get(address) ?? new Set<T>()).add(connection);
-      addresses.set(connection, address);
-      byAddress.set(address, own);
-      if (addresses.size <= options.max) return undefined;
+    add(connection, owner) {
+      const own = (byOwner.get(owner) ?? new Set<T>()).add(connection);
+      owners.set(connection, owner);
+      byOwner.set(owner, own);
+      if (owners.size <= options.max) return undefined;
       let most = own;
-      for (const connections of byAddress.values()) if (connections.size > most.size) most = connections;
+      for (const connections of byOwner.values()) if (connections.size > most.size) most = connections;
       const dropped = options.drops === 'oldest' ? [...most][0] : [...most].at(-1);
       if (dropped !== undefined) remove(dropped);
       return dropped;

@@ -4,24 +4,21 @@ import { yamux } from '@libp2p/yamux';
 import { createLibp2p } from 'libp2p';
 import type { Clock, Logger } from '@quarry/runtime';
 import { clusterNoise } from './cluster-noise.ts';
-import type { ClusterKey } from './cluster-key.ts';
+import type { ClusterNoiseDeps } from './cluster-noise.ts';
 import type { Identity } from './identity.ts';
 import { answerJoins } from './join-exchange.ts';
-import type { JoinHandler } from './join-exchange.ts';
+import type { JoinHandler } from './join-messages.ts';
 import type { NetworkOptions } from './network-options.ts';
 import { within } from './deadlines.ts';
 
-interface NodeDeps {
+interface NodeDeps extends ClusterNoiseDeps {
   readonly identity: Identity;
-  readonly clusterKey: ClusterKey;
   readonly gater: ConnectionGater;
-  /** Called with the address of a host that tried to connect with another cluster key. */
-  readonly onStranger: (host: string) => void;
   readonly findJoinHandler: () => JoinHandler | undefined;
 }
 
 /**
- * Creates a libp2p node without starting it. The only transport is TCP with Noise and the cluster key, and encryption
+ * Creates a libp2p node without starting it. The only transport is TCP with Noise and certificates, and encryption
  * cannot be skipped. The limits that libp2p sets for strangers on the internet are set for a cluster here.
  */
 export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions): Promise<Libp2p> {

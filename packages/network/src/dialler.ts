@@ -1,7 +1,7 @@
 import type { Connection, Libp2p } from '@libp2p/interface';
 import type { Multiaddr } from '@multiformats/multiaddr';
 import type { PeerId } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import { groupByPeer, hostOfAddress, parseAddress, peerIdOf, peerOfAddress, toLibp2pPeerId } from './addresses.ts';
 import { otherClusterMessage } from './cluster-noise.ts';
@@ -17,6 +17,7 @@ import { SwarmError } from './swarm-error.ts';
 export interface Dialler {
   readonly dial: Network['dial'];
   readonly dialAddress: (address: string | readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
+  readonly dialBootstrap: (addresses: readonly string[], abortOptions?: AbortOptions) => Promise<PeerId>;
   /** Connects to all bootstrap peers, each at one of its addresses, and keeps them connected until the network closes. */
   start(): void;
   /** Restarts the time after which an unused connection is closed. */
@@ -32,6 +33,7 @@ interface DiallerDeps {
   readonly random: Random;
   readonly logger: Logger;
   readonly peers: ConnectedPeers;
+  readonly certificateOf: Network['certificateOf'];
   readonly isBanned: (peer: PeerId) => boolean;
   /** Aborts when the network closes. */
   readonly closing: AbortSignal;
@@ -85,12 +87,21 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
 
   const dialAddress: Dialler['dialAddress'] = async (address, abortOptions = {}) =>
     await connect([address].flat().join(', '), [address].flat().map(parseAddress), abortOptions);
+  const dialBootstrap: Dialler['dialBootstrap'] = (group, abortOptions) =>
+    dialAddress(group, abortOptions).catch(async (error: unknown) => {
+      for (const address of errorCode(error) === 'SWARM_BAD_ADDRESS' ? group : []) {
+        // The first error names the problem better than those of the single addresses.
+        const peer = await dialAddress(address.replace(/\/p2p\/.*/, ''), abortOptions).catch(() => undefined);
+        if (peer && deps.certificateOf(peer)?.role === 'seeder') return peer;
+      }
+      throw error;
+    });
   /** Undefined: the address is this node's own. */
-  const dialBootstrap = async (group: readonly string[], signal: AbortSignal): Promise<PeerId | undefined> => {
+  const dialGroup = async (group: readonly string[], signal: AbortSignal): Promise<PeerId | undefined> => {
     const [address = ''] = group;
     if (peerOfAddress(parseAddress(address)) === peerIdOf(node.peerId)) return undefined;
     try {
-      const peer = await dialAddress(group, { signal });
+      const peer = await dialBootstrap(group, { signal });
       bootstrapPeers.set(address, peer);
       return peer;
     } catch (error) {
@@ -126,9 +137,10 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
       await connect(peer, targets, abortOptions);
     },
     dialAddress,
+    dialBootstrap,
     start() {
       for (const group of groupByPeer(options.bootstrap)) {
-        const dial = (_: string, signal: AbortSignal) => dialBootstrap(group, signal);
+        const dial = (_: string, signal: AbortSignal) => dialGroup(group, signal);
         const keeping = { ...deps, dial, disconnected: peers.disconnected, unreachable };
         void keepDialling(keeping, group[0] ?? '', { ...options, signal: closing });
       }
@@ -170,7 +182,7 @@ export function dialError(error: unknown, target: string): SwarmError {
   if (has(({ message }) => message === otherClusterMessage)) {
     return new SwarmError(
       'SWARM_OTHER_CLUSTER',
-      `${target} answers, but has another cluster key. Compare the fingerprints ("quarry doctor --verbose" on both hosts)`,
+      `${target} answers, but belongs to another cluster. Compare the fingerprints ("quarry doctor --verbose" on both hosts)`,
       { details, cause: error },
     );
   }

@@ -14,7 +14,7 @@ export interface Identity extends Signer {
   readonly privateKey: Ed25519PrivateKey;
 }
 
-const SEED_BYTES = 32;
+export const SEED_BYTES = 32;
 /** The bytes before the seed in the PKCS #8 form of an Ed25519 key (RFC 8410). */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 const WHAT = 'the identity of this host';
@@ -26,11 +26,19 @@ const RULES = {
 
 /** Creates an identity in memory. `random` must be the system's, except in tests. */
 export function createIdentity(random: Random): Promise<Identity> {
-  const seed = random.bytes(SEED_BYTES);
+  return Promise.resolve(identityFromSeed(random.bytes(SEED_BYTES)));
+}
+
+/** The secret from which `identityFromSeed` makes this identity again. */
+export function seedOf({ privateKey }: Identity): Uint8Array {
+  return privateKey.raw.subarray(0, SEED_BYTES);
+}
+
+export function identityFromSeed(seed: Uint8Array): Identity {
   // libp2p derives the public half in JavaScript, which takes 60 ms.
   const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
   const publicKey = Buffer.from(key.export({ format: 'jwk' }).x ?? '', 'base64url');
-  return Promise.resolve(identityOf(privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey));
+  return identityOf(privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey)) as Ed25519PrivateKey);
 }
 
 /**

@@ -9,15 +9,17 @@ export {
   peerOfPublicKey,
   publicKeyOfPeer,
 } from './addresses.ts';
-export { generateClusterKey, loadClusterKey, parseClusterKey, readClusterKey, saveClusterKey } from './cluster-key.ts';
+export { fingerprintOf, generateClusterKey, loadClusterKey, parseClusterKey, saveClusterKey } from './cluster-key.ts';
 export type { ClusterKey } from './cluster-key.ts';
 export type { Stranger } from './cluster-noise.ts';
+export { certify, encodeHostKey, loadHostKey } from './credentials.ts';
+export type { Credentials } from './credentials.ts';
 export type { Traffic } from './frames.ts';
 export type { Clone } from './clones.ts';
 export { createIdentity, loadIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
 export { redeemTicket } from './join-exchange.ts';
-export { createJoinTickets } from './join-tickets.ts';
+export { createJoinTickets, roleOfTicket } from './join-tickets.ts';
 export { encodeJoinToken, parseJoinToken } from './join-token.ts';
 export type { JoinToken } from './join-token.ts';
 export { createLibp2pNetwork } from './libp2p-network.ts';

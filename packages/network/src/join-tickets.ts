@@ -3,51 +3,71 @@ import { rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { syncDirectory } from '@quarry/runtime';
 import type { Clock, Random } from '@quarry/runtime';
-import { readClusterKey } from './cluster-key.ts';
+import { roles, signCertificate } from './certificate.ts';
+import type { Role } from './certificate.ts';
+import type { ClusterKey } from './cluster-key.ts';
+import type { JoinHandler } from './join-messages.ts';
 import { createSecretFile, readSecretFile } from './secret-file.ts';
 
 /** The secret part of join tokens. Only the seeder that has issued a ticket can check it. */
 export interface JoinTickets {
   /** `expiresMs`: Unix milliseconds. */
-  issue(expiresMs: number): Promise<Uint8Array>;
-  /** Resolves to the cluster key as text, or to `expired` or `revoked`. A forged ticket counts as revoked. */
-  redeem(ticket: Uint8Array): Promise<string>;
+  issue(role: Role, expiresMs: number): Promise<Uint8Array>;
+  /** A new node gets a certificate, and a new seeder gets the cluster key. */
+  readonly redeem: JoinHandler;
   /** Ends all tickets that were issued so far. */
   revoke(): Promise<void>;
 }
 
+export interface JoinTicketDeps {
+  readonly clusterKey: ClusterKey;
+  /** The signatures of the cluster's bans. A ticket ends when they change, because the banned host may have it. */
+  readonly bans: () => readonly Uint8Array[];
+  readonly clock: Clock;
+  readonly random: Random;
+}
+
 const TIME_BYTES = 6;
+/** The role, and the time at which the ticket ends. */
+const TERMS_BYTES = 1 + TIME_BYTES;
 const MAC_BYTES = 16;
-export const ticketBytes: number = TIME_BYTES + MAC_BYTES;
+export const ticketBytes: number = TERMS_BYTES + MAC_BYTES;
 
 const RULES = { what: 'the key for join tokens', forbiddenMode: 0o077, remedy: 'run "quarry join --revoke"' };
 
+/** The role that a host gets for this ticket. */
+export function roleOfTicket(ticket: Uint8Array): Role {
+  return roles[ticket[0] ?? 0] ?? 'node';
+}
+
 /**
- * A ticket is the time of its end, and an HMAC of that time and the cluster key with the key in `keyFile`. So the
- * seeder keeps no list, and all tickets end if that file is lost or the cluster gets another key.
+ * A ticket is its terms, and an HMAC of them, the cluster and its bans with the key in `keyFile`. So the seeder keeps
+ * no list, and all tickets end if that file is lost or the cluster gets another key.
  */
-export function createJoinTickets(
-  { clock, random }: { readonly clock: Clock; readonly random: Random },
-  { keyFile, clusterKeyFile }: { readonly keyFile: string; readonly clusterKeyFile: string },
-): JoinTickets {
-  const ticketFor = (time: Uint8Array, key: Uint8Array, clusterKey: string): Uint8Array =>
-    Buffer.concat([time, createHmac('sha256', key).update(time).update(clusterKey).digest()], ticketBytes);
-  const issue = async (expiresMs: number): Promise<Uint8Array> => {
+export function createJoinTickets({ clusterKey, bans, clock, random }: JoinTicketDeps, keyFile: string): JoinTickets {
+  const cluster = clusterKey.publicKey;
+  const ticketFor = (terms: Uint8Array, key: Uint8Array): Uint8Array => {
+    const covered = Buffer.concat([terms, cluster, ...bans().toSorted((a, b) => Buffer.compare(a, b))]);
+    return Buffer.concat([terms, createHmac('sha256', key).update(covered).digest()], ticketBytes);
+  };
+  const issue: JoinTickets['issue'] = async (role, expiresMs) => {
     const key = await readSecretFile(keyFile, RULES);
-    if (!key) return await createSecretFile(keyFile, random.bytes(32), RULES.what).then(() => issue(expiresMs));
-    const time = Buffer.alloc(TIME_BYTES);
-    time.writeUIntBE(Math.floor(expiresMs), 0, TIME_BYTES);
-    return ticketFor(time, key, await readClusterKey(clusterKeyFile));
+    if (!key) return await createSecretFile(keyFile, random.bytes(32), RULES.what).then(() => issue(role, expiresMs));
+    const terms = Buffer.alloc(TERMS_BYTES, roles.indexOf(role));
+    terms.writeUIntBE(Math.floor(expiresMs), 1, TIME_BYTES);
+    return ticketFor(terms, key);
   };
   return {
     issue,
-    async redeem(ticket) {
-      const clusterKey = await readClusterKey(clusterKeyFile);
+    async redeem({ ticket, peer, name, zone }) {
       const key = await readSecretFile(keyFile, RULES);
-      const time = Buffer.from(ticket.subarray(0, TIME_BYTES));
-      if (!key || ticket.length !== ticketBytes || !timingSafeEqual(ticket, ticketFor(time, key, clusterKey)))
-        return 'revoked';
-      return clock.wallMs() < time.readUIntBE(0, TIME_BYTES) ? clusterKey : 'expired';
+      const terms = Buffer.from(ticket.subarray(0, TERMS_BYTES));
+      const isGenuine = key && ticket.length === ticketBytes && timingSafeEqual(ticket, ticketFor(terms, key));
+      if (!isGenuine) return { verdict: 'revoked' };
+      if (clock.wallMs() >= terms.readUIntBE(1, TIME_BYTES)) return { verdict: 'expired' };
+      if (roleOfTicket(ticket) === 'seeder') return { verdict: 'accepted', cluster, clusterKey: clusterKey.reveal() };
+      const { encoded } = await signCertificate({ peer, role: 'node', name, zone }, clusterKey);
+      return { verdict: 'accepted', cluster, certificate: encoded };
     },
     async revoke() {
       await rm(keyFile, { force: true });

@@ -7,7 +7,7 @@ import { SwarmError } from './swarm-error.ts';
 
 /** Everything that a new host needs to join a cluster. Secret, because it contains the ticket. */
 export interface JoinToken {
-  /** The seeder gives the cluster key for it, until it expires or is revoked. */
+  /** The seeder admits a host for it, until it expires or is revoked. */
   readonly ticket: Uint8Array;
   /** The seeder that made the token. */
   readonly seeder: PeerId;

@@ -1,30 +1,31 @@
 /**
- * The Network port on libp2p. The connection gater refuses banned peers, and cluster-noise refuses hosts without the
- * cluster key. A call goes from call-client over its own stream to the call-server of the other host.
+ * The Network port on libp2p. The connection gater refuses banned peers, and cluster-noise refuses hosts without a
+ * certificate. A call goes from call-client over its own stream to the call-server of the other host.
  */
 import { setMaxListeners } from 'node:events';
 import type { Connection, Libp2p, Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
+import { setRecent } from '@quarry/runtime';
 import type { Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import { hostOfAddress, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
 import { createCallClient } from './call-client.ts';
 import { CALL_PROTOCOL } from './call-messages.ts';
 import { createCallServer } from './call-server.ts';
+import type { Certificate } from './certificate.ts';
 import { CLONE_PROTOCOL, watchForClones } from './clones.ts';
 import type { Clone } from './clones.ts';
-import type { ClusterKey } from './cluster-key.ts';
 import { createStrangers } from './cluster-noise.ts';
 import type { Stranger } from './cluster-noise.ts';
 import { createConnectedPeers } from './connected-peers.ts';
 import { createConnectionGater } from './connection-limits.ts';
 import { createLibp2pNode, stopNode } from './create-libp2p-node.ts';
+import type { Credentials } from './credentials.ts';
 import { withDeadline } from './deadlines.ts';
 import { bannedError, createDialler } from './dialler.ts';
 import type { Traffic } from './frames.ts';
-import type { Identity } from './identity.ts';
 import { createIncompatiblePeers } from './incompatible-peers.ts';
 import type { IncompatiblePeers } from './incompatible-peers.ts';
-import type { JoinHandler } from './join-exchange.ts';
+import type { JoinHandler } from './join-messages.ts';
 import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
 import type { Network } from './network.ts';
@@ -32,16 +33,12 @@ import { watchOwnAddresses } from './own-addresses.ts';
 import { toDuplex, toMessageStream } from './streams.ts';
 import { SwarmError } from './swarm-error.ts';
 
-export interface NetworkDeps {
-  readonly identity: Identity;
-  readonly clusterKey: ClusterKey;
+export interface NetworkDeps extends Credentials {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
   /** Whether a peer that is not banned may connect. Called for each connection and stream. Default: yes. */
   readonly admits?: ((peer: PeerId) => boolean) | undefined;
-  /** Of two hosts with one identity, the one with the higher rank gives way. From 0, the default, to 255. */
-  readonly identityRank?: number | undefined;
   /** Called each time that another running process proves that it has the identity of this host. */
   readonly onClone?: ((clone: Clone) => void) | undefined;
 }
@@ -50,6 +47,8 @@ export interface NetworkDeps {
 export interface Libp2pNetwork extends Network {
   /** Dials an address, or several of one peer. Resolves to the peer that answered. */
   dialAddress(address: string | readonly string[], options?: AbortOptions): Promise<PeerId>;
+  /** Like `dialAddress`, but any seeder may answer for the named peer: a restored seeder has a new peer id. */
+  dialBootstrap(addresses: readonly string[], options?: AbortOptions): Promise<PeerId>;
   /** The peers that have answered at the bootstrap addresses. They may be disconnected now. */
   bootstrapPeers(): readonly PeerId[];
   traffic(): Traffic;
@@ -58,16 +57,18 @@ export interface Libp2pNetwork extends Network {
    * SWARM_REFUSED: the peer closed the connection at once, for example because it has banned this node.
    */
   unreachable(): ReadonlyMap<string, SwarmError>;
-  /** Hosts that tried to connect with another cluster key, the latest first. */
+  /** Hosts that tried to connect without a certificate of this cluster, the latest first. */
   strangers(): readonly Stranger[];
   /** Connected peers whose version of Quarry lacks a protocol that this host needs. */
   readonly incompatible: IncompatiblePeers['list'];
-  /** Answers hosts that have a join token instead of the cluster key. */
+  /** Answers hosts that have a join token instead of a certificate. */
   handleJoins(handler: JoinHandler): void;
 }
 
 /** Maximum number of incoming streams of one protocol on one connection. */
 const MAX_STREAMS = { calls: 256, messages: 8, bytes: 32 };
+/** Maximum number of certificates to remember: four times the hosts of the largest cluster. */
+const MAX_CERTIFICATES = 16_384;
 
 /** Resolves when the node listens. Rejects with SWARM_BAD_ADDRESS if it cannot, and closes everything. */
 export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<NetworkOptions>): Promise<Libp2pNetwork> {
@@ -84,15 +85,19 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const strangers = createStrangers(clock);
   const traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
   const onStranger = (host: string): void => {
-    if (strangers.add(host)) logger.warn('refused a host that has another cluster key', { host });
+    if (strangers.add(host)) logger.warn('refused a host that has no certificate of this cluster', { host });
   };
   const gater = createConnectionGater({ ...options, isBanned });
   let joinHandler: JoinHandler | undefined;
-  const node = await createLibp2pNode({ ...deps, gater, onStranger, findJoinHandler: () => joinHandler }, options);
+  const findJoinHandler = (): JoinHandler | undefined => joinHandler;
+  const certificates = new Map<PeerId, Certificate>();
+  const onCertificate = (shown: Certificate): void => setRecent(certificates, shown.peer, shown, MAX_CERTIFICATES);
+  const certificateOf = (peer: PeerId) => (peer === identity.peerId ? deps.certificate : certificates.get(peer));
+  const node = await createLibp2pNode({ ...deps, gater, onCertificate, onStranger, findJoinHandler }, options);
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 
-  const dialler = createDialler({ ...deps, node, peers, isBanned, closing }, options);
+  const dialler = createDialler({ ...deps, node, peers, certificateOf, isBanned, closing }, options);
   const incompatible = createIncompatiblePeers(deps);
   peers.listen({ peerDisconnected: incompatible.forget });
   const { markUsed } = dialler;
@@ -131,12 +136,14 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     addresses: () => (closing.aborted ? [] : ownAddresses()),
     peers: () => [...peers.all],
     listen: peers.listen,
+    certificateOf,
     hostOf(peer) {
       const connection = newestConnection(node, peer);
       return connection && hostOfAddress(connection.remoteAddr);
     },
     dial: dialler.dial,
     dialAddress: dialler.dialAddress,
+    dialBootstrap: dialler.dialBootstrap,
     call: createCallClient({ self, clock, traffic, answer: server.answer, openStream, closing }, options),
     handle: server.handle,
     openMessages: async (peer, protocol, limits) =>

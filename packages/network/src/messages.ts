@@ -5,3 +5,5 @@ export { isBadMessage, SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
 export { withDeadline, within } from './deadlines.ts';
 export { createRequestLimit } from './peer-limits.ts';
+export { headOfCertificate, openCertificate, openCertificateHead } from './certificate.ts';
+export type { Certificate, CertifiedFacts, Role } from './certificate.ts';

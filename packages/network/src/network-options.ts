@@ -5,7 +5,7 @@ export interface NetworkOptions {
   readonly listen: readonly string[];
   /** Multiaddrs to announce instead of those in `listen`, for a node behind a relay or a NAT. */
   readonly announce: readonly string[];
-  /** Multiaddrs that this node keeps connected. `/p2p/…` at the end names the peer that must answer. */
+  /** Multiaddrs that this node keeps connected. With `/p2p/…` at the end, that peer or a seeder must answer. */
   readonly bootstrap: readonly string[];
   /** Peers that were banned in an earlier run. */
   readonly banned: readonly PeerId[];
@@ -25,7 +25,7 @@ export interface NetworkOptions {
   readonly maxCallsPerHandler: number;
   /** Maximum number of calls of one peer that are served at once, over all handlers. Other calls wait. */
   readonly maxServedPerPeer: number;
-  /** Maximum number of calls of one peer that are served in a second. Twice as many may come at once. */
+  /** Calls of one peer that are served in a second, and twice as many at once. Large ones count more. */
   readonly servedPerSecond: number;
   /** Memory for the unanswered requests of all peers. The largest request, to store an image, has 8 MiB. */
   readonly maxRequestMemoryBytes: number;

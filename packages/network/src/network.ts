@@ -1,10 +1,11 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
+import type { CertifiedFacts } from './certificate.ts';
 
 /**
  * Carries messages between the hosts of a cluster. It knows nothing about images. Laws:
- * - Only hosts with the cluster key can connect, and each `peer` is verified.
+ * - Only hosts with a certificate of the cluster can connect, and each `peer` is verified.
  * - `call`, `openMessages` and `openBytes` do not dial. They reject with SWARM_UNREACHABLE (not connected, connection
  *   broken, or the handler threw), SWARM_REFUSED (no such handler, or it refused), or the signal's reason.
  * - `peerConnected` and `peerDisconnected` alternate for each peer, however many connections there are.
@@ -18,6 +19,8 @@ export interface Network {
   /** Connected peers. */
   peers(): readonly PeerId[];
   listen(events: PeerEvents): () => void;
+  /** The certificate that a peer has shown last, or that of this host. Undefined: the peer has never connected. */
+  certificateOf(peer: PeerId): CertifiedFacts | undefined;
   /** The address or name of the host of a connected peer. Undefined: not connected, or unknown. */
   hostOf(peer: PeerId): string | undefined;
   /** Resolves when the peer is connected, at once if it is. Tries the given addresses and its bootstrap ones. */

@@ -13,7 +13,7 @@ export type SwarmErrorCode =
   | 'SWARM_UNREACHABLE'
   /** The host is connected, but did not send or receive anything in time. */
   | 'SWARM_STALLED'
-  /** The host has another cluster key. */
+  /** The host has no certificate of this cluster. */
   | 'SWARM_OTHER_CLUSTER'
   /** The host refused the request, or does not know this kind of request. */
   | 'SWARM_REFUSED'
@@ -23,7 +23,7 @@ export type SwarmErrorCode =
   | 'SWARM_BANNED'
   /** The network was not started yet, or was closed. */
   | 'SWARM_CLOSED'
-  /** The identity or the cluster key cannot be read, or is damaged. */
+  /** A key of this host is missing or damaged, or a seeder has refused its join token. */
   | 'SWARM_BAD_IDENTITY'
   /** An address is wrong or in use. */
   | 'SWARM_BAD_ADDRESS';

@@ -2,20 +2,20 @@ import { createVirtualClock, systemRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { CLONE_PROTOCOL } from '../src/clones.ts';
 import { createIdentity } from '../src/index.ts';
-import type { Clone, Identity, Libp2pNetwork } from '../src/index.ts';
+import type { Clone, Identity, Libp2pNetwork, Role } from '../src/index.ts';
 import { connected, roundTrip, startNode, until } from './nodes.ts';
 
-async function startHost(identity: Identity, startedAtMs: number, identityRank = 0) {
+async function startHost(identity: Identity, startedAtMs: number, role: Role = 'node') {
   const found: Clone[] = [];
   const clock = Object.assign(createVirtualClock(), { wallMs: () => startedAtMs });
-  const network = await startNode({}, { identity, identityRank, clock, onClone: (clone) => found.push(clone) });
+  const network = await startNode({}, { identity, role, clock, onClone: (clone) => found.push(clone) });
   return { network, found };
 }
 
 test.for([
-  { name: 'the one that started later', first: [2000, 2], second: [1000, 2], yields: [true, false] },
-  { name: 'the one with the higher rank', first: [1000, 2], second: [2000, 0], yields: [true, false] },
-  { name: 'one of two that started together', first: [1000, 0], second: [1000, 0], yields: undefined },
+  { name: 'the one that started later', first: [2000, 'node'], second: [1000, 'node'], yields: [true, false] },
+  { name: 'the node', first: [1000, 'node'], second: [2000, 'seeder'], yields: [true, false] },
+  { name: 'one of two that started together', first: [1000, 'seeder'], second: [1000, 'seeder'], yields: undefined },
 ] as const)('of two hosts with one identity, $name gives way', async ({ first, second, yields }) => {
   const identity = await createIdentity(systemRandom);
   const witness = await startNode({}, { clock: createVirtualClock() });
@@ -24,7 +24,6 @@ test.for([
   await until(() => hosts.every(({ found }) => found.length > 0));
   const answers = hosts.map(({ found }) => found[0]?.isThisHost);
   expect(yields ? answers : answers.toSorted((a, b) => Number(a) - Number(b))).toEqual(yields ?? [false, true]);
-  expect(hosts.map(({ found }) => found[0]?.otherRank)).toEqual([second[1], first[1]]);
 });
 
 test('of many clones only the oldest stays connected', async () => {

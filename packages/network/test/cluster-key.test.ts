@@ -3,7 +3,13 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createSeededRandom, systemRandom } from '@quarry/runtime';
 import { afterAll, describe, expect, test } from 'vitest';
-import { generateClusterKey, loadClusterKey, parseClusterKey, saveClusterKey } from '../src/cluster-key.ts';
+import {
+  fingerprintOf,
+  generateClusterKey,
+  loadClusterKey,
+  parseClusterKey,
+  saveClusterKey,
+} from '../src/cluster-key.ts';
 
 const PREFIX = 'quarry-cluster-key-v1:';
 const good = generateClusterKey(createSeededRandom(1));
@@ -18,23 +24,18 @@ const temporary = async (): Promise<string> => {
 afterAll(() => Promise.all(made.map((directory) => rm(directory, { recursive: true }))));
 
 describe('a cluster key', () => {
-  test('is one line of text; the same line gives the same secret, white space around it does not matter', () => {
+  test('is one line of text; the same line gives the same key, white space around it does not matter', () => {
     expect(good).toMatch(/^quarry-cluster-key-v1:[A-Za-z0-9_-]{43}$/);
-    expect(parseClusterKey(`\n ${good}\r\n`)).toEqual(parseClusterKey(good));
+    expect(parseClusterKey(`\n ${good}\r\n`).publicKey).toEqual(parseClusterKey(good).publicKey);
   });
 
-  test('differs from every other in secret and fingerprint', () => {
+  test('differs from every other in its fingerprint', () => {
     const keys = Array.from({ length: 50 }, () => parseClusterKey(generateClusterKey(systemRandom)));
-    expect(new Set(keys.map(({ fingerprint }) => fingerprint)).size).toBe(50);
-    expect(new Set(keys.map(({ handshakeSecret }) => Buffer.from(handshakeSecret).toString('hex'))).size).toBe(50);
-    expect(keys.every(({ handshakeSecret }) => handshakeSecret.byteLength === 32)).toBe(true);
+    expect(new Set(keys.map(({ publicKey }) => fingerprintOf(publicKey))).size).toBe(50);
   });
 
   test('does not print itself', () => {
-    const letters = good.slice(PREFIX.length);
-    expect(JSON.stringify(parseClusterKey(good))).not.toContain(letters);
-    const raw = Buffer.from(letters, 'base64url');
-    expect(Buffer.from(parseClusterKey(good).handshakeSecret).equals(raw)).toBe(false);
+    expect(JSON.stringify(parseClusterKey(good))).not.toContain(good.slice(PREFIX.length));
   });
 
   test.for([
@@ -65,7 +66,7 @@ describe('a cluster key file', () => {
     const path = join(await temporary(), 'deep', 'cluster.key');
     await saveClusterKey(path, good);
     expect((await stat(path)).mode & 0o777).toBe(0o600);
-    expect(await loadClusterKey(path)).toEqual(parseClusterKey(good));
+    expect((await loadClusterKey(path))?.reveal()).toBe(good);
     expect(await readdir(join(path, '..'))).toEqual(['cluster.key']);
   });
 
@@ -77,13 +78,9 @@ describe('a cluster key file', () => {
     expect(await readFile(path, 'utf8')).toBe(`${good}\n`);
   });
 
-  test('that is missing, malformed or open to others gives an error that names it', async () => {
+  test('that is malformed or open to others gives an error that names it', async () => {
     const folder = await temporary();
-    const missing = join(folder, 'missing');
-    await expect(loadClusterKey(missing)).rejects.toMatchObject({
-      code: 'SWARM_BAD_IDENTITY',
-      message: expect.stringContaining(missing),
-    });
+    expect(await loadClusterKey(join(folder, 'missing'))).toBeUndefined();
     const malformed = join(folder, 'malformed');
     await writeFile(malformed, 'hello', { mode: 0o600 });
     await expect(loadClusterKey(malformed)).rejects.toThrow(malformed);

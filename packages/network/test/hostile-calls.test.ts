@@ -1,4 +1,4 @@
-// A host with the cluster key that breaks the rules of a call.
+// A host with a certificate that breaks the rules of a call.
 import type { Stream } from '@libp2p/interface';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';

@@ -11,66 +11,87 @@ import { createVirtualClock, systemClock, systemRandom } from '@quarry/runtime';
 import { createLibp2p } from 'libp2p';
 import { expect, onTestFinished, test } from 'vitest';
 import { CALL_PROTOCOL } from '../src/call-messages.ts';
-import { generateClusterKey, saveClusterKey } from '../src/cluster-key.ts';
+import { openCertificate } from '../src/certificate.ts';
+import type { Role } from '../src/certificate.ts';
+import { openHandshakeFrames } from '../src/handshake-frames.ts';
+import { createIdentity } from '../src/identity.ts';
 import { redeemTicket } from '../src/join-exchange.ts';
+import { joinRequest } from '../src/join-messages.ts';
 import { createJoinTickets } from '../src/join-tickets.ts';
-import { startNode } from './nodes.ts';
+import { newClusterKey, startNode } from './nodes.ts';
+
+const newHost = { identity: await createIdentity(systemRandom), name: 'compute-7', zone: 'rack-1' };
 
 async function startSeeder() {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-tickets-'));
   onTestFinished(() => rm(directory, { recursive: true }));
-  const files = { keyFile: join(directory, 'join.key'), clusterKeyFile: join(directory, 'cluster.key') };
-  const clusterKey = generateClusterKey(systemRandom);
-  await saveClusterKey(files.clusterKeyFile, clusterKey);
   const clock = createVirtualClock();
-  const openTickets = () => createJoinTickets({ clock, random: systemRandom }, files);
-  const tickets = openTickets();
+  const cluster = { clusterKey: newClusterKey(), bans: [] as Uint8Array[] };
+  const openTickets = () =>
+    createJoinTickets(
+      { ...cluster, bans: () => cluster.bans, clock, random: systemRandom },
+      join(directory, 'join.key'),
+    );
   const network = await startNode();
   const seen: Uint8Array[] = [];
-  network.handleJoins(async (ticket) => {
-    seen.push(ticket);
-    return await openTickets().redeem(ticket); // as after a restart
+  network.handleJoins(async (request) => {
+    seen.push(request.ticket);
+    return await openTickets().redeem(request); // as after a restart
   });
   const [address = ''] = network.addresses();
-  const issue = () => tickets.issue(clock.wallMs() + 1000);
-  return { ...files, clusterKey, clock, tickets, network, address, seen, issue };
+  const issue = (role: Role = 'node') => openTickets().issue(role, clock.wallMs() + 1000);
+  const verdictOf = async (ticket: Uint8Array) =>
+    (await openTickets().redeem({ ...newHost, ticket, peer: newHost.identity.peerId, address })).verdict;
+  return { cluster, clock, network, address, seen, issue, verdictOf, revoke: () => openTickets().revoke() };
 }
 
-const redeem = (address: string, ticket: Uint8Array): Promise<string> =>
-  redeemTicket({ addresses: ['/ip4/127.0.0.1/tcp/1', address], ticket }, { clock: systemClock, timeoutMs: 60_000 });
+const redeem = (address: string, ticket: Uint8Array) =>
+  redeemTicket({ addresses: ['/ip4/127.0.0.1/tcp/1', address], ticket }, newHost, {
+    clock: systemClock,
+    timeoutMs: 60_000,
+  });
 
-test('a ticket gets the cluster key until it expires', async () => {
-  const { address, clusterKey, clock, issue } = await startSeeder();
+test('the ticket of a node gets a certificate for its identity, and not the cluster key, until it expires', async () => {
+  const { address, cluster, clock, issue } = await startSeeder();
   const ticket = await issue();
   await clock.advance(999);
-  expect(await redeem(address, ticket)).toBe(clusterKey);
+  const { certificate = new Uint8Array(), clusterKey } = await redeem(address, ticket);
+  const expected = { peer: newHost.identity.peerId, role: 'node', name: 'compute-7', zone: 'rack-1' };
+  expect(openCertificate(certificate, cluster.clusterKey.publicKey)).toMatchObject(expected);
+  expect(clusterKey).toBeUndefined();
   await clock.advance(1);
   await expect(redeem(address, ticket)).rejects.toThrow('the join token has expired');
 });
 
+test('the ticket of a seeder gets the cluster key', async () => {
+  const { address, cluster, issue } = await startSeeder();
+  expect((await redeem(address, await issue('seeder'))).clusterKey).toBe(cluster.clusterKey.reveal());
+});
+
 test('a revoked ticket stays revoked when the seeder issues new ones', async () => {
-  const { address, clusterKey, tickets, issue } = await startSeeder();
+  const { address, revoke, issue, verdictOf } = await startSeeder();
   const old = await issue();
-  await tickets.revoke();
+  await revoke();
   await expect(redeem(address, old)).rejects.toThrow('the join token was revoked');
-  expect(await redeem(address, await issue())).toBe(clusterKey);
-  expect(await tickets.redeem(old)).toBe('revoked');
+  expect([await verdictOf(await issue()), await verdictOf(old)]).toEqual(['accepted', 'revoked']);
 });
 
-test('a ticket does not get a later cluster key', async () => {
-  const { clusterKeyFile, tickets, issue } = await startSeeder();
-  const ticket = await issue();
-  await rm(clusterKeyFile);
-  await saveClusterKey(clusterKeyFile, generateClusterKey(systemRandom));
-  expect(await tickets.redeem(ticket)).toBe('revoked');
+test('a ticket ends with a ban, and with a new cluster key', async () => {
+  const { cluster, issue, verdictOf } = await startSeeder();
+  for (const change of [() => cluster.bans.push(Uint8Array.of(1)), () => (cluster.clusterKey = newClusterKey())]) {
+    const ticket = await issue();
+    expect(await verdictOf(ticket)).toBe('accepted');
+    change();
+    expect(await verdictOf(ticket)).toBe('revoked');
+  }
 });
 
-test('a ticket with any other byte or length gets nothing, so nobody can prolong it', async () => {
-  const { tickets, issue } = await startSeeder();
+test('a ticket with any other byte or length gets nothing, so no host can prolong it or change its role', async () => {
+  const { verdictOf, issue } = await startSeeder();
   const ticket = Uint8Array.from(await issue());
   for (const [at, byte] of ticket.entries())
     for (const forged of [ticket.with(at, byte ^ 1), ticket.subarray(0, at), Uint8Array.of(...ticket, byte)])
-      expect(await tickets.redeem(forged)).toBe('revoked');
+      expect(await verdictOf(forged)).toBe('revoked');
 });
 
 test('another host at the address of the seeder does not see the ticket', async () => {
@@ -82,14 +103,15 @@ test('another host at the address of the seeder does not see the ticket', async 
 
 /** Tries to open a stream after the handshake for joining. `before` is sent unencrypted before a wrong ticket. */
 async function dialAsStranger(address: string, before: Uint8Array): Promise<void> {
-  const protocol = '/quarry/join/1';
+  const protocol = '/quarry/join/2';
   const encrypter = (components: NoiseComponents) => {
     const plain = noise({ prologueBytes: Buffer.from(protocol) })(components);
     const secureOutbound: typeof plain.secureOutbound = async (socket, options) => {
       const secured = await plain.secureOutbound(socket, options);
       socket.send(before);
-      secured.connection.send(Buffer.from('AAAA\n'));
-      await Promise.race([once(secured.connection, 'message'), once(socket, 'close')]);
+      const frames = openHandshakeFrames(secured.connection);
+      await frames.write(joinRequest.encode({ ticket: new Uint8Array(3), name: '', zone: '' }));
+      await Promise.race([frames.read(), once(socket, 'close')]);
       return secured;
     };
     return { protocol, secureOutbound, secureInbound: plain.secureInbound.bind(plain) };

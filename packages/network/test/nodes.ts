@@ -1,7 +1,6 @@
 // Real nodes on loopback for tests: each ends with its test, whatever came of it.
 import { setTimeout } from 'node:timers/promises';
-import { noise } from '@chainsafe/libp2p-noise';
-import type { Libp2p, PrivateKey, Stream } from '@libp2p/interface';
+import type { Libp2p, Stream } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { multiaddr } from '@multiformats/multiaddr';
@@ -9,9 +8,14 @@ import { createLibp2p } from 'libp2p';
 import type { PeerId } from '@quarry/content';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
+import type { Role } from '../src/certificate.ts';
 import { generateClusterKey, parseClusterKey } from '../src/cluster-key.ts';
 import type { ClusterKey } from '../src/cluster-key.ts';
+import { clusterNoise } from '../src/cluster-noise.ts';
+import { certify } from '../src/credentials.ts';
+import type { Credentials } from '../src/credentials.ts';
 import { createIdentity } from '../src/identity.ts';
+import type { Identity } from '../src/identity.ts';
 import { createLibp2pNetwork } from '../src/libp2p-network.ts';
 import type { Libp2pNetwork, NetworkDeps } from '../src/libp2p-network.ts';
 import type { NetworkOptions } from '../src/network-options.ts';
@@ -20,16 +24,27 @@ export function newClusterKey(): ClusterKey {
   return parseClusterKey(generateClusterKey(systemRandom));
 }
 
+interface HostOptions {
+  readonly identity?: Identity;
+  readonly clusterKey?: ClusterKey;
+  readonly role?: Role;
+}
+
 const commonKey = newClusterKey();
+
+/** A new identity, unless `host` names one, with a certificate of the common cluster. */
+export async function newCredentials(host: HostOptions = {}): Promise<Credentials> {
+  const { identity = await createIdentity(systemRandom), clusterKey = commonKey, role = 'node' } = host;
+  return await certify(identity, { role, name: 'test', zone: '' }, clusterKey);
+}
 
 export async function startNode(
   options: Partial<NetworkOptions> = {},
-  deps: Partial<NetworkDeps> = {},
+  deps: Partial<NetworkDeps> & HostOptions = {},
 ): Promise<Libp2pNetwork> {
   const node = await createLibp2pNetwork(
     {
-      identity: deps.identity ?? (await createIdentity(systemRandom)),
-      clusterKey: commonKey,
+      ...(await newCredentials(deps)),
       clock: systemClock,
       random: systemRandom,
       logger: silentLogger,
@@ -57,13 +72,14 @@ export interface RawNode {
   open(node: Libp2pNetwork, protocol: string): Promise<Stream>;
 }
 
-/** A host that has the cluster key and follows no other rule. */
-export async function startRawNode(clusterKey: ClusterKey = commonKey, privateKey?: PrivateKey): Promise<RawNode> {
+/** A host that shows this certificate, and follows no other rule. */
+export async function startRawNode(given?: Credentials): Promise<RawNode> {
+  const credentials = given ?? (await newCredentials());
   const libp2p = await createLibp2p({
-    ...(privateKey ? { privateKey } : {}),
+    privateKey: credentials.identity.privateKey,
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
     transports: [tcp()],
-    connectionEncrypters: [noise({ prologueBytes: clusterKey.handshakeSecret })],
+    connectionEncrypters: [clusterNoise({ ...credentials, onCertificate() {}, onStranger() {} })],
     streamMuxers: [yamux()],
   });
   onTestFinished(async () => await libp2p.stop());

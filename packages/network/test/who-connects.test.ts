@@ -1,14 +1,16 @@
 // Who gets in. Strangers here are as capable as they come: they speak the same protocols with the same libraries.
 import { connect } from 'node:net';
 import { noise } from '@chainsafe/libp2p-noise';
-import { generateKeyPair } from '@libp2p/crypto/keys';
 import type { Libp2p } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { systemRandom } from '@quarry/runtime';
+import { errorCode, systemRandom } from '@quarry/runtime';
+import { openCertificate } from '../src/certificate.ts';
+import { certify } from '../src/credentials.ts';
+import type { Credentials } from '../src/credentials.ts';
 import { createIdentity } from '../src/identity.ts';
 import type { Libp2pNetwork } from '../src/libp2p-network.ts';
 import {
@@ -16,6 +18,7 @@ import {
   connected,
   disconnected,
   newClusterKey,
+  newCredentials,
   startNode,
   startPair,
   startRawNode,
@@ -23,7 +26,7 @@ import {
   until,
 } from './nodes.ts';
 
-/** A libp2p node without the cluster key. `prologueBytes`: its guess of the key, if any. */
+/** A libp2p node without a certificate. `prologueBytes`: its guess of the cluster's public key, if any. */
 async function startStranger(prologueBytes?: Uint8Array): Promise<Libp2p> {
   const stranger = await createLibp2p({
     addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
@@ -39,13 +42,23 @@ function address(node: Libp2pNetwork): string {
   return node.addresses()[0] ?? '';
 }
 
-describe('nodes with the same cluster key', () => {
+describe('nodes of one cluster', () => {
   test('connect and answer each other', async () => {
     const [one, other] = await startPair();
     other.handle('test', { maxRequestBytes: 10 }, async () => bytes('yes'));
     expect(text(await one.call(other.peerId, 'test', bytes('?'), { maxBytes: 10 }))).toBe('yes');
     expect(one.peers()).toEqual([other.peerId]);
     expect(other.peers()).toEqual([one.peerId]);
+  });
+
+  test('learn the role of each other from the certificates', async () => {
+    const [node, seeder] = [await startNode(), await startNode({}, { role: 'seeder' })];
+    expect(node.certificateOf(seeder.peerId)).toBeUndefined();
+    await node.dial(seeder.peerId, seeder.addresses());
+    expect([node.certificateOf(seeder.peerId)?.role, seeder.certificateOf(node.peerId)?.role]).toEqual([
+      'seeder',
+      'node',
+    ]);
   });
 
   test('connect by an address that does not say who is there', async () => {
@@ -55,7 +68,7 @@ describe('nodes with the same cluster key', () => {
   });
 });
 
-describe('a node with another cluster key', () => {
+describe('a node of another cluster', () => {
   test.for(['by peer', 'by address'] as const)('can neither dial nor be dialled (%s), and is told why', async (how) => {
     const [one, foreign] = [await startNode(), await startNode({}, { clusterKey: newClusterKey() })];
     const dial = (from: Libp2pNetwork, to: Libp2pNetwork): Promise<unknown> =>
@@ -131,7 +144,7 @@ describe('a stranger without any key', () => {
       'na',
       'na',
       expect.stringContaining('/noise'),
-      '/quarry/join/1',
+      '/quarry/join/2',
     ]);
     expect(answers.at(-2)?.match(/\/[a-z]+/g)).toEqual(['/noise']);
   });
@@ -181,19 +194,49 @@ test('a node that has enough connections keeps them', async () => {
   expect([node.peers(), first.peers()]).toEqual([[first.peerId], [node.peerId]]);
 });
 
-test('a holder of the cluster key whose identity is not an Ed25519 key is not let in', async () => {
-  const clusterKey = newClusterKey();
-  const node = await startNode({}, { clusterKey });
-  const odd = await startRawNode(clusterKey, await generateKeyPair('secp256k1'));
-  await odd.libp2p.dial(multiaddr(address(node))).catch(() => undefined);
-  await until(() => odd.libp2p.getConnections().length === 0);
-  await expect(node.dialAddress(String(odd.libp2p.getMultiaddrs()[0]))).rejects.toMatchObject({
-    code: 'SWARM_BAD_ADDRESS',
+describe('a compromised node', () => {
+  const forgeries: Readonly<Record<string, (own: Credentials) => Promise<Credentials>>> = {
+    'a new identity with its own certificate': async (own) => ({
+      ...own,
+      identity: await createIdentity(systemRandom),
+    }),
+    'the certificate of a seeder': async (own) => ({
+      ...(await newCredentials({ role: 'seeder' })),
+      identity: own.identity,
+    }),
+    'a certificate that it has signed itself': async ({ identity, cluster }) => ({
+      ...(await certify(identity, { role: 'seeder', name: 'test', zone: '' }, identity)),
+      cluster,
+    }),
+  };
+  test.for(Object.entries(forgeries))('cannot connect or be connected to with %s', async ([, forge]) => {
+    const node = await startNode();
+    const hostile = await startRawNode(await forge(await newCredentials()));
+    await expect(hostile.open(node, '/quarry/call/1')).rejects.toThrow();
+    await until(() => node.strangers().length === 1);
+    await expect(node.dialAddress(String(hostile.libp2p.getMultiaddrs()[0]))).rejects.toThrow();
+    expect(node.peers()).toEqual([]);
   });
-  const bare = String(odd.libp2p.getMultiaddrs()[0]).replace(/\/p2p\/.*/, '');
-  await expect(node.dialAddress(bare)).rejects.toMatchObject({ code: 'SWARM_UNREACHABLE' });
-  expect(node.peers()).toEqual([]);
+
+  test('cannot change any byte of its certificate', async () => {
+    const { certificate, cluster } = await newCredentials();
+    const { encoded } = certificate;
+    expect(openCertificate(encoded, cluster)).toEqual(certificate);
+    for (const [at, byte] of encoded.entries())
+      for (const forged of [encoded.with(at, byte ^ 1), encoded.subarray(0, at), Uint8Array.of(...encoded, byte)])
+        expect(openCertificate(forged, cluster)).toBeUndefined();
+  });
 });
+
+test.for(['seeder', 'node'] as const)(
+  'only a seeder may answer for another one at a bootstrap address: %s',
+  async (role) => {
+    const [node, other] = [await startNode(), await startNode({}, { role })];
+    const lost = await createIdentity(systemRandom);
+    const dialled = node.dialBootstrap([address(other).replace(other.peerId, lost.peerId)]).catch(errorCode);
+    expect(await dialled).toBe(role === 'seeder' ? other.peerId : 'SWARM_BAD_ADDRESS');
+  },
+);
 
 describe('a banned peer', () => {
   test('is cut off at once, and can neither come back nor be dialled', async () => {

@@ -34,11 +34,7 @@ test('the doctor warns if the placer has a problem or does not run, and says how
     statusOf({ apiObstacle: 'it has no nova.url' }),
   ])
     expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
-  const [finding] = await checkBaseFiles(
-    silent,
-    { ...host.nova, preparesDisks: true, isLazy: false, hasSeeder: true },
-    {},
-  );
+  const [finding] = await checkBaseFiles(silent, { ...host.nova, preparesDisks: true, isLazy: false }, {});
   expect(finding).toMatchObject({ level: 'warning', advice: expect.stringContaining('quarry-placer.socket') });
 });
 

@@ -4,16 +4,13 @@ import type { Network } from '@quarry/network';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
 import { within } from '@quarry/runtime';
 import type { Abortable, AbortOptions, Clock } from '@quarry/runtime';
-import { machineOf } from '@quarry/tracker';
 import type { Member } from '@quarry/tracker';
 import type { PinAnswer, PinRequest, PinStatus } from './pin.ts';
 import { MAX_LISTED_PINS, MAX_NAMED_PINS, MAX_REASON_BYTES, pinAnswer, pinRequest } from './pin-messages.ts';
 
 export interface Requester {
   readonly peer: string;
-  /** The same for all identities of one machine. */
-  readonly machine: string;
-  /** Whether it is this host, or in `trust.publishers`. */
+  /** Whether it is this host, or a seeder. */
   readonly isTrusted: boolean;
 }
 
@@ -37,7 +34,7 @@ const MAX_REQUEST_BYTES = 2 ** 20;
 const MAX_ANSWER_BYTES = 2 ** 24;
 /** Timeout of one call, in addition to its `waitMs`. */
 const ANSWER_MS = 5000;
-/** Limit on the requests and named pins of a machine that is not trusted. It renews each lazy pin four times a minute. */
+/** Limit on the requests and named pins of a node. It renews each lazy pin four times a minute. */
 const REQUEST_LIMIT = { burst: 2048, perSecond: 128 };
 
 /** Answers the calls of other hosts from now on, and returns the function that calls them. */
@@ -46,8 +43,7 @@ export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): Requ
   serveCalls(deps, answer);
 
   const call = async (host: PeerId, request: PinRequest, { signal }: Abortable): Promise<PinAnswer> => {
-    if (host === network.peerId)
-      return await answer(request, { peer: host, machine: host, isTrusted: true }, { signal });
+    if (host === network.peerId) return await answer(request, { peer: host, isTrusted: true }, { signal });
     await network.dial(host, findMember(host)?.addresses ?? [], { signal });
     const options = { signal, maxBytes: MAX_ANSWER_BYTES };
     return pinAnswer.decode(await network.call(host, CALL_NAME, pinRequest.encode(request), options));
@@ -66,21 +62,18 @@ export function openPinCalls(deps: PinCallsDeps, answer: AnswerPinRequest): Requ
   return requestPins;
 }
 
-function serveCalls({ network, findMember, trustsPeer, clock }: PinCallsDeps, answer: AnswerPinRequest): void {
+function serveCalls({ network, trustsPeer, clock }: PinCallsDeps, answer: AnswerPinRequest): void {
   const admits = createRequestLimit(clock, REQUEST_LIMIT);
-  const charge = (machine: string, cost: number): void => {
+  const charge = (peer: PeerId, cost: number): void => {
     for (let paid = 0; paid < cost; paid += 1)
-      if (!admits(machine as PeerId)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+      if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
   };
   network.handle(CALL_NAME, { maxRequestBytes: MAX_REQUEST_BYTES }, async ({ peer, bytes, signal }) => {
     const isTrusted = trustsPeer(peer);
-    const member = findMember(peer);
-    if (!isTrusted && !member) throw new SwarmError('SWARM_REFUSED', 'only members can request pins. Try again later');
-    const machine = member ? machineOf(member) : peer;
-    if (!isTrusted) charge(machine, 1);
+    if (!isTrusted) charge(peer, 1);
     const request = pinRequest.decode(bytes);
-    if (!isTrusted) charge(machine, request.add.length + request.remove.length);
-    const from = { peer, machine, isTrusted };
+    if (!isTrusted) charge(peer, request.add.length + request.remove.length);
+    const from = { peer, isTrusted };
     const { pins, ...received } = await answer(request, from, { signal });
     return pinAnswer.encode({ pins: pins.slice(0, MAX_LISTED_PINS).map(withShortReason), ...received });
   });

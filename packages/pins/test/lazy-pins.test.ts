@@ -108,7 +108,7 @@ test('a host that the seeder does not know yet learns within 2 s that its view i
   expect(await answer).toBe(true);
 });
 
-test('a seeder keeps only whole views whose record the host has read, and a limited number for each machine', async () => {
+test('a seeder keeps only whole views whose record the host has read, and a limited number for each host', async () => {
   const { seeder, a, add, isKept } = await start();
   await seeder.download(image);
   const guesses = [
@@ -118,15 +118,12 @@ test('a seeder keeps only whole views whose record the host has read, and a limi
   ];
   for (const record of guesses) expect(await isKept(a, { ...view, record })).toBe(false);
 
-  const clones = [await add('c1', { address: '10.0.0.1' }), await add('c2', { address: '10.0.0.1' })];
-  const views = await Promise.all(Array.from({ length: 513 }, (_, n) => imageOf(`guest-view:${n}`, [4])));
+  const greedy = await add('c');
+  const views = await Promise.all(Array.from({ length: 1026 }, (_, n) => imageOf(`guest-view:${n}`, [4])));
   for (const { record, manifest } of views)
     await Promise.all([seeder.catalog.putManifest(manifest), seeder.catalog.putRecord(record)]);
-  let kept = 0;
-  for (const clone of clones) {
-    const answers = await clone.request(seeder, { add: views.map((one) => wanted('lazy', one)) });
-    kept += answers.filter(({ state }) => state !== 'refused').length;
-  }
+  const answers = await greedy.request(seeder, { add: views.map((one) => wanted('lazy', one)) });
+  const kept = answers.filter(({ state }) => state !== 'refused').length;
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });
 

@@ -47,7 +47,7 @@ export function createSigner(): Signer {
 }
 
 const seederKey = createSigner();
-export const trust = { publishers: [seederKey.publicKey] };
+export const trust = { keys: [seederKey.publicKey] };
 
 /** Packs 0 to 3 are public, and 4 to 11 are private. */
 const library = Array.from({ length: 12 }, (_, seed) =>

@@ -2,7 +2,6 @@
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
-import { machineOf } from '@quarry/tracker';
 import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { sliceRanges } from '../src/host/fill-work.ts';
@@ -31,8 +30,7 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
   const deps: ShelvedCopiesDeps = {
     ...seeder,
     trust,
-    hosts: () =>
-      [...world.members.values()].flatMap((one) => (one.role === 'node' ? { ...one, machine: machineOf(one) } : [])),
+    hosts: () => [...world.members.values()].filter(({ role }) => role === 'node'),
     nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
     isResponsible: () => settings.isResponsible,
     isWatching,
@@ -248,26 +246,20 @@ describe('the seeder', () => {
   });
 });
 
-test('a host that lies about its zone, under any number of names, gets copies of few snapshots', () => {
-  const honest = Array.from(
-    { length: 200 },
-    (_, n): CopyHost => ({ peer: `h${n}` as PeerId, machine: `m${n}`, zone: 'a' }),
-  );
-  const liars = Array.from(
-    { length: 16 },
-    (_, n): CopyHost => ({ peer: `liar${n}` as PeerId, machine: 'liar', zone: `z${n}` }),
-  );
+test('a host that is alone in its zone gets copies of few snapshots', () => {
+  const honest = Array.from({ length: 200 }, (_, n): CopyHost => ({ peer: `h${n}` as PeerId, zone: 'a' }));
+  const alone: CopyHost = { peer: 'alone' as PeerId, zone: 'b' };
   const copies = honest.slice(0, 1).map((host) => ({ ...host, isComplete: true, isConnected: true }));
   const facts = {
     copies,
-    hosts: [...honest, ...liars],
+    hosts: [...honest, alone],
     hasUnpinnedSource: false,
     mayMissCopies: false,
     isUnable: () => false,
     wantedCopies: 2,
   };
   const chosen = Array.from({ length: 300 }, (_, n) => decideCopies({ ...facts, secret: `${n}` }).add);
-  expect(chosen.filter((peer) => peer?.startsWith('liar')).length).toBeLessThan(0.08 * 300);
+  expect(chosen.filter((peer) => peer === alone.peer).length).toBeLessThan(0.08 * 300);
   expect(new Set(chosen).size).toBeGreaterThan(120);
 });
 

@@ -94,7 +94,7 @@ export function createTestSeeder(settings: Settings = {}) {
     swarm,
     downloads: createDownloadTable({ clock }),
     logger: { ...silentLogger, info: log, warn: log, error: log },
-    trust: { publishers: [node.signer.publicKey] },
+    trust: { keys: [node.signer.publicKey] },
     compute: createCompute({ maxThreads: 0 }),
     hasPeers: async () => hosts.length > 0,
     originReads: new Set<never>(),

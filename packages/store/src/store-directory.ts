@@ -28,7 +28,7 @@ export interface StoreDirectory {
 
 const FORMAT = /^quarry-store (\d{1,9})\n$/;
 /** A store with a lower number is emptied, and one with a higher number is refused. */
-const VERSION = 4;
+const VERSION = 5;
 const OWN_NAMES = new Set(
   'FORMAT FORMAT.new holder probe index index.damaged packs images directories stages lost+found'.split(' '),
 );

@@ -75,7 +75,7 @@ describe('the directory of a store', () => {
     await writeFile(join(directory, 'FORMAT'), 'quarry-store 7\n');
     await expect(createDiskStore(deps, { directory })).rejects.toMatchObject({
       code: 'STORE_VERSION',
-      details: { directory, found: 7, known: 4 },
+      details: { directory, found: 7, known: 5 },
     });
     expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 7\n');
   });
@@ -133,7 +133,7 @@ describe('the directory of a store', () => {
     const again = await createDiskStore(deps, { directory });
     expect(again.packs.usage().packs).toBe(1);
     await again.close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 4\n');
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 5\n');
   });
 
   test('with a mark that is not ours is refused', async () => {
@@ -156,7 +156,7 @@ describe('the directory of a store', () => {
     await mkdir(directory);
     await writeFile(join(directory, 'FORMAT.new'), 'quarry-st');
     await (await createDiskStore(deps, { directory })).close();
-    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 4\n');
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-store 5\n');
   });
 
   test('that is a file, or lies below one, is refused', async () => {

@@ -12,9 +12,9 @@ import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } fro
 export interface TrackerDeps {
   readonly network: Network;
   /** This host as it is now. Called every few seconds. */
-  readonly self: () => Omit<Member, 'seenAt' | 'clockAheadMs'>;
-  /** `trust.publishers`. */
-  readonly trusted: readonly PeerId[];
+  readonly self: () => Omit<Member, 'clockAheadMs'>;
+  /** Whether the whole cluster has banned the peer. It then has no share of the limit any more. */
+  readonly isExpelled: (peer: PeerId) => boolean;
   /** Whether the configuration names other hosts. A node then waits a few seconds for them when it starts. */
   readonly expectsPeers: boolean;
   /** What `saveMembers` got in the last run. */
@@ -33,19 +33,19 @@ export interface OpenedTracker {
   readonly tracker: Tracker;
   /** The connection to the tracker that this host uses, which may be its own. */
   readonly client: TrackerClient;
-  /** The other trusted hosts that this one has heard of, also while it cannot get the member list. */
+  /** The other seeders that this one has heard of, also while it cannot get the member list. */
   knownSeeders(): readonly Member[];
   /** `Member.clockAheadMs` of this host. */
   clockAheadMs(): number;
   /** Call it after all services were added to `tracker` and `client`. */
   start(): void;
-  /** Says goodbye. The caller closes the network afterwards. */
+  /** Ends all sessions. The caller closes the network afterwards. */
   close(): void;
 }
 
 /** Every host has both halves: it uses a tracker, and it can be one. */
 export function openTracker(deps: TrackerDeps): OpenedTracker {
-  const { network, trusted, expectsPeers, clock, random, logger, disconnectData = () => {} } = deps;
+  const { network, isExpelled, expectsPeers, clock, random, logger, disconnectData = () => {} } = deps;
   const disconnect = (peer: PeerId, addresses: readonly string[]): void => {
     disconnectData(peer);
     if (!addresses.some((address) => address.includes(`/${network.hostOf(peer)}/`))) network.hangUp(peer);
@@ -54,7 +54,7 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
   // Timers call this, and listing the addresses fails while the process has no free file descriptor.
   const self = (): Member => {
     try {
-      const now = { ...deps.self(), seenAt: '', clockAheadMs: 0 };
+      const now = { ...deps.self(), clockAheadMs: 0 };
       if (hasMoved(last, now)) queueMicrotask(() => roster.members.forEach(({ peer }) => disconnect(peer, [])));
       return (last = now);
     } catch (error) {
@@ -65,24 +65,19 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
   const roster = createRoster(clock, deps.savedMembers, deps.saveMembers, (moved) =>
     disconnect(moved.peer, moved.addresses),
   );
-  const server = new Server({
-    self: network.peerId,
-    roster: roster.members,
-    isTrustedSeeder: ({ peer, role }) => role === 'seeder' && (peer === network.peerId || trusted.includes(peer)),
-    clock,
-    random,
-    logger,
-  });
-  const client = new Client({ network, server, roster, self, trusted, expectsPeers, clock, logger });
+  const server = new Server({ self: network.peerId, roster: roster.members, clock, random, logger });
+  const client = new Client({ network, server, roster, self, isExpelled, expectsPeers, clock, logger });
   return {
     tracker: server,
     client,
     knownSeeders: () => client.knownSeeders(),
     clockAheadMs: () => client.clockAheadMs(),
     start() {
-      network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) =>
-        server.accept(peer, network.hostOf(peer) ?? '', stream),
-      );
+      network.handleMessages(TRACKER_PROTOCOL, streamLimits, (peer, stream) => {
+        const certificate = network.certificateOf(peer);
+        if (certificate) server.accept(peer, certificate, stream);
+        else stream.close();
+      });
       network.handle(DESCRIBE_CALL, { maxRequestBytes: 1024 }, async () =>
         descriptionMessage.encode(client.describe()),
       );

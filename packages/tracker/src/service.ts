@@ -6,6 +6,7 @@
 import type { PeerId } from '@quarry/content';
 import type { Message } from '@quarry/network/messages';
 import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Credit } from './credit.ts';
 import type { Member } from './members/member.ts';
 
 /** The number of each service in the messages. */
@@ -25,16 +26,8 @@ export interface Channel<Update, Notice> {
   readonly notice: Message<Notice>;
 }
 
-/** A member as the tracker sees it. */
-export interface Session extends Member {
-  /** A seeder that the tracker's configuration trusts. The tracker's own host counts if it is a seeder. */
-  readonly isTrustedSeeder: boolean;
-  /**
-   * The same for all identities of one machine: its IP address, or the peer id on loopback. A host can make any number
-   * of identities, so share things fairly between machines. The tracker admits only a few sessions for each.
-   */
-  readonly machine: string;
-}
+/** A connected member. The tracker keeps one object for it until it leaves. */
+export type Session = Member;
 
 export interface TrackerContext<Notice> {
   readonly self: PeerId;
@@ -42,6 +35,8 @@ export interface TrackerContext<Notice> {
   readonly random: Random;
   readonly logger: Logger;
   readonly sessions: ReadonlyMap<PeerId, Session>;
+  /** The tracker charges updates by itself. A service charges other work for a host here. */
+  readonly credit: Pick<Credit, 'isLow' | 'timed'>;
   /**
    * All notices of one turn of the event loop leave as one message. Does nothing if the host has left.
    * `isPaced`: the notice waits for the next tick if the host's credit is low. That slows a host that sends an update
@@ -88,7 +83,7 @@ export interface ChannelListener<Notice> {
 
 export interface CurrentTracker {
   readonly peer: PeerId;
-  /** It is this host, or a seeder in `trust.publishers`. */
+  /** It is this host, or a seeder. */
   readonly isTrusted: boolean;
 }
 
@@ -104,8 +99,10 @@ export interface TrackerClient {
   current(): CurrentTracker | undefined;
   /** The other members. The list stays as it is while there is no tracker. */
   members(): ReadonlyMap<PeerId, Member>;
-  /** Whether the peer is a seeder in `trust.publishers`. */
-  isTrustedSeeder(peer: PeerId): boolean;
+  /** The other hosts that belong to the cluster, connected or not. */
+  roster(): ReadonlyMap<PeerId, Member>;
+  /** Whether the peer has shown the certificate of a seeder: to this host, or to a seeder that was its tracker. */
+  isSeeder(peer: PeerId): boolean;
 }
 
 export type SendUpdate<Update> = (update: Update, options?: { readonly isUrgent: boolean }) => void;

@@ -8,7 +8,7 @@ import type { Member } from './members/member.ts';
 import { channelNumbers } from './service.ts';
 import type { Channel } from './service.ts';
 
-export const TRACKER_PROTOCOL = '/quarry/tracker/1';
+export const TRACKER_PROTOCOL = '/quarry/tracker/2';
 export const DESCRIBE_CALL = 'tracker.describe';
 export const MAX_PART_BYTES: number = 2 ** 20;
 export const MAX_PARTS = 4096;
@@ -32,31 +32,30 @@ export interface Batch {
 const part = pb.message<Part>('Part', { channel: [1, pb.uint()], body: [2, pb.bytes(MAX_PART_BYTES)] });
 export const batchMessage: Message<Batch> = pb.message<Batch>('Batch', { parts: [1, pb.repeated(part, MAX_PARTS)] });
 
-/** The first update of a host. It is sent again when the host has changed or stops. */
+/** The first update of a host. It is sent again when the host has changed. */
 export interface Hello {
   readonly member: Member;
   /** Unix milliseconds. */
   readonly wallMs: number;
-  readonly isLeaving: boolean;
 }
 
 export interface MemberNotice {
   readonly joined: Member | undefined;
   readonly left: PeerId | undefined;
-  /** The member that left has stopped on purpose, so it reads nothing from an origin. */
-  readonly hasStopped: boolean;
+  /** A host that belongs to the cluster, but is not connected. Only before `isComplete`. */
+  readonly absent: Member | undefined;
   /** The notices before this one named all members. */
   readonly isComplete: boolean;
 }
 
 export const memberChannel: Channel<Hello, MemberNotice> = {
   number: channelNumbers.members,
-  update: pb.message<Hello>('Hello', { member: [1, memberMessage], wallMs: [2, pb.uint()], isLeaving: [3, pb.bool] }),
+  update: pb.message<Hello>('Hello', { member: [1, memberMessage], wallMs: [2, pb.uint()] }),
   notice: pb.message<MemberNotice>('MemberNotice', {
     joined: [1, pb.optional(memberMessage)],
     left: [2, pb.optional(pb.peerId)],
-    hasStopped: [3, pb.bool],
     isComplete: [4, pb.bool],
+    absent: [5, pb.optional(memberMessage)],
   }),
 };
 
@@ -64,12 +63,9 @@ export const memberChannel: Channel<Hello, MemberNotice> = {
 export interface Description {
   readonly member: Member;
   readonly tracker: Member | undefined;
-  /** The host's configuration lists that tracker in `trust.publishers`. */
-  readonly isTrackerTrusted: boolean;
 }
 
 export const descriptionMessage: Message<Description> = pb.message<Description>('Description', {
   member: [1, memberMessage],
   tracker: [2, pb.optional(memberMessage)],
-  isTrackerTrusted: [3, pb.bool],
 });

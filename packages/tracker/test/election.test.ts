@@ -87,7 +87,7 @@ describe('the choice of the tracker', () => {
       await clock.advance(10_000);
       const again = start('a');
       await clock.advance(40_000);
-      expect(trackersOf([again, ...others])).toEqual([end === 'close' ? 'b' : 'a']);
+      expect(trackersOf([again, ...others])).toEqual(['a']);
     },
   );
 
@@ -96,7 +96,7 @@ describe('the choice of the tracker', () => {
     const hosts = [
       start('s1', { role: 'seeder' }),
       start('s2', { role: 'seeder' }),
-      start('a', { trusted: ids('s2') }),
+      start('a', { bootstrap: ids('s2') }),
     ];
     await clock.advance(5000);
     expect(trackersOf(hosts)).toEqual(['s1']);
@@ -104,29 +104,30 @@ describe('the choice of the tracker', () => {
 
   test('two seeders that do not know each other get together through their nodes', async () => {
     const { clock, start } = createCluster();
-    const alone = { role: 'seeder', trusted: [] } as const;
-    const hosts = [start('s1', alone), start('s2', alone), start('a', { trusted: ids('s1', 's2') })];
+    const alone = { role: 'seeder', bootstrap: [] } as const;
+    const hosts = [start('s1', alone), start('s2', alone), start('a', { bootstrap: ids('s1', 's2') })];
     await clock.advance(5000);
     expect(trackersOf(hosts)).toEqual(['s1']);
   });
 
-  test('a host that calls itself a seeder takes nobody away from the trusted one', async () => {
+  test('a host that calls itself a seeder takes nobody away from the real one', async () => {
     const { clock, start } = createCluster();
-    const seeder = start('s', { role: 'seeder', trusted: [] });
-    start('1', { role: 'seeder', trusted: [], bootstrap: ids('s', 'a') });
+    const seeder = start('s', { role: 'seeder' });
+    start('1', { claimedRole: 'seeder', bootstrap: ids('s', 'a') });
     await clock.advance(3000);
-    const node = start('a', { trusted: ids('s') });
+    const node = start('a', { bootstrap: ids('s') });
     await clock.advance(3000);
     expect(trackersOf([seeder, node])).toEqual(['s']);
+    expect([seeder, node].map(({ client }) => client.isSeeder('1' as PeerId))).toEqual([false, false]);
   });
 
   test('a host that joins while no seeder can be reached does not become the tracker of the others', async () => {
     const { clock, start } = createCluster();
     const seeder = start('s', { role: 'seeder' });
-    const nodes = [start('a', { trusted: ids('s') }), start('b', { trusted: ids('s') })];
+    const nodes = [start('a', { bootstrap: ids('s') }), start('b', { bootstrap: ids('s') })];
     await clock.advance(5000);
     seeder.kill();
-    start('1', { role: 'seeder', trusted: [], bootstrap: ids('a', 'b') });
+    start('1', { claimedRole: 'seeder', bootstrap: ids('a', 'b') });
     await clock.advance(20_000);
     expect(trackersOf(nodes)).toEqual(['a']);
   });
@@ -160,15 +161,42 @@ describe('the choice of the tracker', () => {
     expect(shareOf('s')).toBe(1);
   });
 
-  test('identities of one machine are bounded, and lower the share only like one host', async () => {
-    const { clock, start, shareOf } = createCluster();
-    const seeder = start('s', { role: 'seeder' });
-    for (const name of 'abc') start(name);
-    const invented = Array.from('ABCDEFGHJKLMNPQRSTUVWXYZ').map((name) => start(`x${name}`, { address: '10.0.0.9' }));
-    await clock.advance(2000);
-    expect(seeder.client.members().size).toBe(3 + 16);
-    for (const host of invented) host.kill();
-    await clock.advance(2000);
-    expect(shareOf('s')).toBe(0.8);
+  test('the shares never add up to more than one, however hosts stop, return and are separated', async () => {
+    const nodes = Array.from('abcd');
+    const step = fc.record({ remote: fc.subarray(nodes), restarted: fc.subarray(['s', ...nodes]) });
+    await fc.assert(
+      fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 3 }), async (steps) => {
+        const { clock, networks, start, shareOf } = createCluster();
+        const launch = (name: string) => start(name, { role: name === 's' ? 'seeder' : 'node' });
+        const hosts = new Map(['s', ...nodes].map((name) => [name, launch(name)]));
+        await clock.advance(5000);
+        for (const { remote, restarted } of steps) {
+          for (const name of restarted) hosts.get(name)?.close();
+          await clock.advance(1000);
+          networks.isCut = (x, y) => remote.includes(x) !== remote.includes(y);
+          for (const name of restarted) hosts.set(name, launch(name));
+          await clock.advance(15_000);
+          expect([...hosts.keys()].reduce((sum, name) => sum + shareOf(name), 0)).toBeLessThan(1.001);
+        }
+      }),
+      { numRuns: 10 },
+    );
+  });
+
+  test('an absent host keeps its share for any time, also on later hosts, until it is expelled', async () => {
+    const { clock, networks, expelled, start, shareOf } = createCluster();
+    start('s', { role: 'seeder' });
+    const absent = start('a');
+    await clock.advance(5000);
+    absent.close();
+    await clock.advance(700_000);
+    start('b');
+    await clock.advance(5000);
+    networks.isCut = () => true;
+    await clock.advance(15_000);
+    expect([shareOf('s'), shareOf('b')]).toEqual([1 / 3, 1 / 3]);
+    expelled.add('a');
+    await clock.advance(1000);
+    expect([shareOf('s'), shareOf('b')]).toEqual([1 / 2, 1 / 2]);
   });
 });

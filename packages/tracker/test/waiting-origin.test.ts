@@ -69,7 +69,7 @@ test('a download is served at any place behind a large one that waits for a paus
       const hold = (peer: string, pack: PackId): void =>
         scheduler.update(peer as PeerId, { ...nothing, holdings: [{ pack, whole: segments, partial: [] }] }, 0);
       for (const peer of ['reader', 'node', 'seeder'] as PeerId[])
-        scheduler.join({ peer, zone: '', machine: peer, isSeeder: peer === 'seeder' }, 0);
+        scheduler.join({ peer, zone: '', isSeeder: peer === 'seeder' }, 0);
       for (const each of packs) hold(each === later ? holder : waitsFor, each);
       scheduler.update('reader' as PeerId, { ...nothing, needs: packs.map((each) => ({ pack: each, ...need })) }, 0);
       const { assigned } = scheduler.decide(0, { isSettling: false }).get('reader' as PeerId) ?? {};

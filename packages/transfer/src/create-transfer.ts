@@ -14,7 +14,7 @@ const SEED_BYTES = 32;
 
 /** Resolves when the data port listens. Rejects with SWARM_BAD_ADDRESS if an address is wrong or in use. */
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
-  const { store, network, identity, admits, quota, clock, logger } = deps;
+  const { store, network, identity, certificate, cluster, admits, quota, clock, logger } = deps;
   const files = store.chunkFiles;
   if (!files) throw new TypeError('transfers need a store with files');
   const announced = (options.announce ?? []).map(parseEndpoint);
@@ -23,7 +23,12 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
 
   const self = identity.peerId;
   const seed = new Uint8Array(identity.privateKey.raw.subarray(0, SEED_BYTES));
-  const keys = { peerId: self, seed, clusterSecret: new Uint8Array(deps.clusterKey.handshakeSecret) };
+  const keys = {
+    peerId: self,
+    seed,
+    certificate: new Uint8Array(certificate.encoded),
+    cluster: new Uint8Array(cluster),
+  };
   const host = { isSeeder: quota !== undefined, linkBytesPerSecond: options.linkBytesPerSecond ?? Infinity };
   const counters = createCounters();
   const thread = createTransferThread({
@@ -62,7 +67,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   }
   network.handleBytes(SEGMENT_PROTOCOL, (peer, stream) => {
     const port = portOf(stream);
-    thread.begin({ kind: 'accept', peer, host: network.hostOf(peer) ?? peer, port }, port);
+    thread.begin({ kind: 'accept', peer, port }, port);
   });
   const isAnnounced = options.isAnnounced !== false && listen.length > 0;
   const addresses = isAnnounced ? [...new Set((announced.length > 0 ? announced : listen).map(dataAddressOf))] : [];

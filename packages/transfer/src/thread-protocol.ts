@@ -27,7 +27,9 @@ export interface OwnKeys {
   readonly peerId: PeerId;
   /** The Ed25519 seed. */
   readonly seed: Uint8Array;
-  readonly clusterSecret: Uint8Array;
+  /** The encoded certificate of this host, and the public half of the cluster key. */
+  readonly certificate: Uint8Array;
+  readonly cluster: Uint8Array;
 }
 
 /** One request to a source, and the file for its answer. */
@@ -90,7 +92,7 @@ export type ToThread =
   | { readonly kind: 'abort'; readonly id: number }
   | { readonly kind: 'prioritise'; readonly id: number }
   /** A peer has opened a libp2p stream. */
-  | { readonly kind: 'accept'; readonly peer: PeerId; readonly host: string; readonly port: MessagePort }
+  | { readonly kind: 'accept'; readonly peer: PeerId; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
   | { readonly kind: 'recall'; readonly id: number }
   /** Closes the connection of a request. */

@@ -29,8 +29,9 @@ export interface TransferDeps {
   readonly network: Pick<Network, 'dial' | 'hostOf' | 'openBytes' | 'handleBytes'>;
   /** An `Identity`. The raw key begins with the 32 bytes of the Ed25519 seed. */
   readonly identity: { readonly peerId: PeerId; readonly privateKey: { readonly raw: Uint8Array } };
-  /** A `ClusterKey`. */
-  readonly clusterKey: { readonly handshakeSecret: Uint8Array };
+  /** See `Credentials`. */
+  readonly certificate: { readonly encoded: Uint8Array };
+  readonly cluster: Uint8Array;
   /** Whether the peer may read from this host. Called for each request. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isOtherZone: (peer: PeerId) => boolean;

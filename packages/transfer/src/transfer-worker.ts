@@ -20,7 +20,7 @@ const post = (message: FromThread): void => main.postMessage(message);
 const keys = createPairKeys(ownKeys);
 const upload = createRateLimit(clock, rates.uploadBytesPerSecond);
 const download = createRateLimit(clock, rates.downloadBytesPerSecond);
-const dialer = createDialer({ self: ownKeys.peerId, keys, counters, clock });
+const dialer = createDialer({ keys, counters, clock });
 const idleMs = (): number => performance.nodeTiming.idleTime;
 const receiver = createReceiver({ dialer, download, clock, idleMs, post });
 const compressor = createCompressor(clock, host);
@@ -39,7 +39,7 @@ main.on('message', (message: ToThread) => {
     case 'prioritise':
       return receiver.prioritise(message.id);
     case 'accept':
-      return sender.serve({ peer: message.peer, host: message.host, isLibp2p: true }, portStream(message.port));
+      return sender.serve({ peer: message.peer, isLibp2p: true }, portStream(message.port));
     case 'rates':
       upload.setRate(message.rates.uploadBytesPerSecond);
       return download.setRate(message.rates.downloadBytesPerSecond);

@@ -40,17 +40,17 @@ test('the addresses of a hostile source become at most eight endpoints that a so
   );
 });
 
-test('two hosts with any number of identities exceed no limit, and never close the connection of a third', () => {
-  const limits = { maxPerPeer: 3, maxPerHost: 6, maxTotal: 10 };
+test('hosts with any number of connections exceed no limit, and never close the connection of another', () => {
+  const limits = { maxPerOwner: 4, maxTotal: 10 };
   fc.assert(
-    fc.property(fc.array(fc.tuple(fc.nat(1), fc.nat(5), fc.boolean()), { maxLength: 60, size: 'max' }), (attempts) => {
-      const honest = { host: 'honest', peer, close: () => {} };
+    fc.property(fc.array(fc.tuple(fc.nat(2), fc.boolean()), { maxLength: 60, size: 'max' }), (attempts) => {
+      const honest = { owner: 'honest', close: () => {} };
       const open = new Set<Incoming>([honest]);
-      for (const [host, id, isBusy] of attempts) {
-        const added = { host: `${host}`, peer: `${id}`, isBusy, close: () => {} };
+      for (const [host, isBusy] of attempts) {
+        const added = { owner: `${host}`, isBusy, close: () => {} };
         addWithin(open, added, limits);
-        const count = (key: 'host' | 'peer'): number => [...open].filter((each) => each[key] === added[key]).length;
-        if (count('peer') > 3 || count('host') > 6 || open.size > 10 || !open.has(honest)) return false;
+        const own = [...open].filter(({ owner }) => owner === added.owner);
+        if (own.length > 4 || open.size > 10 || !open.has(honest)) return false;
       }
       return true;
     }),

@@ -422,14 +422,16 @@ describe('access', () => {
     for (const answer of answers) expect(await answer).toEqual({ bytes: absentRecord(8), atMs: a.clock.now() });
   });
 
-  test('a client needs the cluster key and the private key of its id', async () => {
+  test('a client needs a certificate of the cluster, and the private key of its id', async () => {
     const before = a.transfer.figures().refusedConnections;
-    await expect(connectRaw(await newCredentials(newClusterKey()), a)).rejects.toThrow();
-    await expect(connectRaw(await newCredentials(), a, { claimed: b.peer })).rejects.toThrow();
+    await expect(
+      connectRaw({ ...(await newCredentials(newClusterKey())), cluster: a.deps.cluster }, a),
+    ).rejects.toThrow();
+    await expect(connectRaw({ ...(await newCredentials()), certificate: b.deps.certificate }, a)).rejects.toThrow();
     await until(() => a.transfer.figures().refusedConnections === before + 2);
   });
 
-  test('a server gets no request without the cluster key and the private key of its id', async () => {
+  test('a server gets no request without the public key of the cluster and the private key of its id', async () => {
     const subject = ['-subj', '/CN=127.0.0.1', '-addext', 'subjectAltName=IP:127.0.0.1'];
     const pem = execFileSync('openssl', ['req', '-x509', '-newkey', 'ed25519', '-nodes', '-keyout', '-', ...subject], {
       stdio: ['ignore', 'pipe', 'ignore'],

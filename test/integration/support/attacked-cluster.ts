@@ -1,11 +1,14 @@
 // A small Glance, a seeder with its images, nodes with gateways, and a hostile machine.
-import { decodeManifest, decodePackDescriptor, imageLocator, imageSecret, makeImageProof } from '@quarry/content';
+import { decodeManifest, decodePackDescriptor, imageLocator, makeImageProof } from '@quarry/content';
 import type { ImageRecord, PackId } from '@quarry/content';
+import { loadClusterKey } from '@quarry/network';
+import type { ClusterKey } from '@quarry/network';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import type { SegmentUpdate } from '@quarry/tracker/decisions';
 import { showMetrics, showStatus } from '../../../packages/daemon/src/control/control-api.ts';
 import { recordsAnswer } from '../../../packages/download/src/images/blob-messages.ts';
 import { manifestName, topicOfRef } from '../../../packages/download/src/images/records.ts';
+import { seederRequest } from '../../../packages/download/src/images/sign-messages.ts';
 import { createCluster } from './cluster.ts';
 import type { Member } from './cluster.ts';
 import { startGatewayNode } from './gateway-node.ts';
@@ -29,7 +32,8 @@ export async function createAttackedCluster(
   { seeded = images, flags = [] }: { readonly seeded?: readonly GlanceImage[]; readonly flags?: string[] } = {},
 ) {
   const cluster = await createCluster();
-  const hostile = createHostileMachine(cluster);
+  const clusterKey = (await loadClusterKey(cluster.keyFile)) as ClusterKey;
+  const hostile = createHostileMachine(clusterKey);
   const glance = await startSmallGlance(images);
   const { url } = glance;
   const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
@@ -48,10 +52,11 @@ export async function createAttackedCluster(
     throw error;
   });
   const launchNode = (name: string, ...more: string[]): Promise<GatewayNode> =>
-    startGatewayNode(cluster, name, url, ['--bootstrap', seeder.address, '--trust', seeder.id, ...more]);
+    startGatewayNode(cluster, name, url, ['--bootstrap', seeder.address, ...more]);
   return {
     seeder,
     hostile,
+    clusterKey,
     launchNode,
     glance,
     [Symbol.asyncDispose]: stop,
@@ -90,9 +95,15 @@ export async function learn(host: HostileHost, holder: Member, { key }: GlanceIm
   return { record, manifest, pack, descriptor };
 }
 
-/** The record and the manifest that a host with the key of an image gets. */
-export async function readWithKey(host: HostileHost, holder: Member, { key }: GlanceImage) {
-  const request = { topic: imageLocator(key), proof: makeImageProof(imageSecret(key), host.peer, holder.id) };
+/** Asks a seeder for the secret of an image. No bytes: it refuses. */
+export function requestSecret(host: HostileHost, seeder: Member, { key }: GlanceImage, authToken = 'token') {
+  return host.call(seeder, 'images/seeder', seederRequest.encode({ secret: { key, tokens: { authToken } } }));
+}
+
+/** The record and the manifest that a host gets from a seeder, if it has a token for the image. */
+export async function readWithToken(host: HostileHost, holder: Member, image: GlanceImage) {
+  const proof = makeImageProof(await requestSecret(host, holder, image), host.peer, holder.id);
+  const request = { topic: imageLocator(image.key), proof };
   const record = recordsAnswer.decode(await host.sendQuery(holder, 'records', request)).records[0] as ImageRecord;
   const manifest = decodeManifest(await host.sendQuery(holder, 'manifest', { ...request, id: manifestName(record) }));
   return { record, manifest };

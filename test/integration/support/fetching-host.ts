@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { PackStore, PeerId } from '@quarry/content';
-import { createIdentity, createLibp2pNetwork } from '@quarry/network';
+import { certify, createIdentity, createLibp2pNetwork } from '@quarry/network';
 import type { ClusterKey } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -43,15 +43,16 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   const store = disk.packs;
   const identity = await createIdentity(systemRandom);
   const peer = identity.peerId;
+  const credentials = await certify(identity, { role, name: role, zone: '' }, clusterKey);
   const bootstrap = seeder?.addresses ?? [];
-  const network = await createLibp2pNetwork({ ...base, identity, clusterKey }, { listen: ANY_PORT, bootstrap });
+  const network = await createLibp2pNetwork({ ...base, ...credentials }, { listen: ANY_PORT, bootstrap });
   lifecycle.onClose('network', () => network.close());
   const facts = { peer, role, host: role, zone: '', version: '0' } as const;
   const opened = openTracker({
     ...base,
     network,
     self: () => ({ ...facts, addresses: network.addresses(), dataAddresses: transfer.addresses() }),
-    trusted: [seeder?.peer ?? peer],
+    isExpelled: () => false,
     expectsPeers: seeder !== undefined,
     savedMembers: [],
     saveMembers() {},
@@ -61,13 +62,13 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   const quota = createQuotaClient(client, base, { role, limit: { bytesPerSecond: Infinity, reads: Infinity } });
   lifecycle.onClose('quota', () => quota.close());
   const rules = { admits: () => true, isOtherZone: () => false, quota: quota.sendQuota };
-  const transferDeps = { ...base, ...rules, store, network, identity, clusterKey };
+  const transferDeps = { ...base, ...rules, ...credentials, store, network };
   const transfer = await createTransfer(transferDeps, { listen, announce });
   lifecycle.onClose('transfer', () => transfer.close());
   const fetcher = createFetcher({ ...base, client, network, transfer, store, ban() {} }, { giveUpMs: 120_000 });
   lifecycle.onClose('fetcher', () => fetcher.close());
   serveSegments(tracker, { network });
-  serveQuota(tracker, { limit: () => quota.ownLimit() });
+  serveQuota(tracker, { limit: quota.limit });
   opened.start();
   return { peer, addresses: network.addresses(), directory, store, client, quota, transfer, fetcher };
 }

@@ -1,9 +1,7 @@
 // Tombstones and settings that must not count, whichever host relays them.
-import { join } from 'node:path';
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
-import { loadIdentity } from '@quarry/network';
-import { systemClock, systemRandom } from '@quarry/runtime';
+import { systemClock } from '@quarry/runtime';
 import { encodeSetting } from '@quarry/tracker';
 import type { RelayedTombstone, SettingChange } from '@quarry/tracker';
 import { listBans, listImages } from '../../../packages/daemon/src/control/control-api.ts';
@@ -14,11 +12,9 @@ import type { Member } from './cluster.ts';
 
 interface Signers {
   readonly hostile: Signer;
+  /** The cluster key. Tests use it to make what a seeder may have sent earlier. */
   readonly seeder: Signer;
 }
-
-/** Tests use the key of a seeder to make what the seeder may have sent earlier. */
-export const identityOf = ({ directory }: Member) => loadIdentity(join(directory, 'identity.key'), systemRandom);
 
 const impostor = ({ hostile, seeder }: Signers): Signer => ({ ...hostile, publicKey: seeder.publicKey });
 
@@ -42,10 +38,11 @@ export async function forgedSettings(signers: Signers & { readonly victim: strin
   const changes: SettingChange[] = [
     { kind: 'budget', budget: { bytesPerSecond: 1e12, reads: 1000 } },
     { kind: 'ban', peer: signers.victim as PeerId, reason: 'forged' },
-    { kind: 'lock' },
+    { kind: 'seederBudget', budget: { bytesPerSecond: 1e12, reads: 1000 } },
   ];
   const nowMs = Math.floor(systemClock.wallMs());
-  const signed = [signers.hostile, impostor(signers)].flatMap((one) => changes.map((c) => signSetting(c, nowMs, one)));
+  const issuers = [signers.hostile, signers.seeder].map(({ publicKey }) => ({ publicKey, authority: signers.hostile }));
+  const signed = issuers.flatMap((issuer) => changes.map((change) => signSetting(change, nowMs, issuer)));
   return (await Promise.all(signed)).map(encodeSetting);
 }
 

@@ -61,7 +61,7 @@ export async function startGlanceSeeder(
   return {
     id: member.id,
     directory,
-    joining: ['--bootstrap', member.address, '--trust', member.id],
+    joining: ['--bootstrap', member.address],
     member: () => member,
     async seed(id, { getsView }) {
       const { failures } = await member.client.call(seedImages, { what: [id] });

@@ -1,12 +1,11 @@
-// A compute host that was broken into. It has the cluster key, speaks all protocols, and sends whatever a test wants.
+// A compute host that was broken into. It has its certificate, speaks all protocols, and sends whatever a test wants.
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
-import { networkInterfaces } from 'node:os';
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
-import { createIdentity, createLibp2pNetwork, loadClusterKey } from '@quarry/network';
-import type { MessageStream } from '@quarry/network';
+import { certify, createIdentity, createLibp2pNetwork } from '@quarry/network';
+import type { ClusterKey, Credentials, MessageStream } from '@quarry/network';
 import { silentLogger, systemClock as clock, systemRandom as random } from '@quarry/runtime';
 import type { Channel, Member, Role } from '@quarry/tracker';
 import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
@@ -16,15 +15,14 @@ import { LENGTH_BYTES } from '../../../packages/transfer/src/records.ts';
 import { chunkRequest, SEGMENT_PROTOCOL } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';
-import type { Cluster, Member as Daemon } from './cluster.ts';
-
-/** On loopback each identity counts as a machine. So hostile identities connect from this address, if there is one. */
-export const hostileAddress: string | undefined = Object.values(networkInterfaces())
-  .flat()
-  .find((one) => one?.family === 'IPv4' && !one.internal)?.address;
+import type { Member as Daemon } from './cluster.ts';
 
 export interface HostileOptions {
-  /** What it claims to be. A node that claims to be a seeder is the first tracker after the trusted ones. */
+  /** Default: a new host that has joined as a node. */
+  readonly credentials?: Credentials;
+  /** The loopback address from which it connects. */
+  readonly address?: string;
+  /** What it claims to be. */
   readonly role?: Role;
   /** Answers the requests on its data port. By default it stays silent. */
   readonly serve?: (request: ChunkRequest, socket: Duplex) => unknown;
@@ -36,13 +34,13 @@ export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
 /** One end of a stream between a host and a tracker. It sends heartbeats. */
 export type Session = ReturnType<typeof sessionOn>;
 
-/** All identities of the machine connect from `hostileAddress`. */
-export function createHostileMachine({ keyFile }: Pick<Cluster, 'keyFile'>) {
+/** Starts hostile hosts. The cluster key only gives them the certificates that they had before the break-in. */
+export function createHostileMachine(clusterKey: ClusterKey) {
   const closers: (() => unknown)[] = [];
-  const start = (options: HostileOptions = {}) => startIdentity(keyFile, options, (close) => closers.push(close));
+  const start = (options: HostileOptions = {}) => startIdentity(clusterKey, options, (close) => closers.push(close));
   return {
     start,
-    /** A new identity with a session at the tracker of the daemon. */
+    /** A host with a session at the tracker of the daemon. */
     async join(daemon: Daemon, options?: HostileOptions) {
       const host = await start(options);
       return { ...host, ...(await host.join(daemon)) };
@@ -51,11 +49,13 @@ export function createHostileMachine({ keyFile }: Pick<Cluster, 'keyFile'>) {
   };
 }
 
-async function startIdentity(keyFile: string, options: HostileOptions, onClose: (close: () => unknown) => void) {
+async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, onClose: (close: () => unknown) => void) {
   const { role = 'node', serve = () => {}, isGoodId = () => true } = options;
-  let identity = await createIdentity(random);
+  let identity = options.credentials?.identity ?? (await createIdentity(random));
   while (!isGoodId(identity.peerId)) identity = await createIdentity(random);
-  const [peer, keys] = [identity.peerId, { identity, clusterKey: await loadClusterKey(keyFile) }];
+  const peer = identity.peerId;
+  const keys =
+    options.credentials ?? (await certify(identity, { role: 'node', name: 'hostile', zone: '' }, clusterKey));
   const listen = ['/ip4/127.0.0.1/tcp/0'];
   const network = await createLibp2pNetwork(
     { ...keys, clock, random, logger: silentLogger },
@@ -78,7 +78,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
 
   const dial = async (daemon: Daemon): Promise<PeerId> => {
     if (network.peers().includes(daemon.id as PeerId)) return daemon.id as PeerId;
-    const port = await relayTo(Number(daemon.address.split('/')[4]), onClose);
+    const port = await relayTo(Number(daemon.address.split('/')[4]), options.address ?? '127.0.0.1', onClose);
     return await network.dialAddress(`/ip4/127.0.0.1/tcp/${port}/p2p/${daemon.id}`);
   };
   const call = async (daemon: Daemon, name: string, request: Uint8Array): Promise<Uint8Array> =>
@@ -86,6 +86,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
   return {
     peer,
     identity,
+    credentials: keys,
     network,
     member,
     dial,
@@ -108,17 +109,17 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
         if (joined) members.set(joined.peer, joined);
         if (isComplete) ready.resolve();
       });
-      session.update(tracker.memberChannel, { member, wallMs: clock.wallMs(), isLeaving: false });
+      session.update(tracker.memberChannel, { member, wallMs: clock.wallMs() });
       await Promise.race([ready.promise, session.closed]);
       return { ...session, members };
     },
     /** Accepts each host that chooses this one as its tracker. `onReady` is called after the list of members. */
     beTracker(onReady: (session: Session) => void, members: readonly Member[] = []): void {
-      const description = tracker.descriptionMessage.encode({ member, tracker: member, isTrackerTrusted: true });
+      const description = tracker.descriptionMessage.encode({ member, tracker: member });
       network.handle(tracker.DESCRIBE_CALL, { maxRequestBytes: 1024 }, async () => description);
       network.handleMessages(tracker.TRACKER_PROTOCOL, tracker.streamLimits, (_, stream) => {
         const session = sessionOn(stream);
-        const none = { joined: undefined, left: undefined, hasStopped: false, isComplete: false };
+        const none = { joined: undefined, left: undefined, absent: undefined, isComplete: false };
         const notices = [member, ...members].map((joined) => ({ ...none, joined }));
         session.onUpdate(tracker.memberChannel, () => {
           session.onUpdate(tracker.memberChannel, () => {});
@@ -131,7 +132,7 @@ async function startIdentity(keyFile: string, options: HostileOptions, onClose: 
 }
 
 export function memberOf(peer: string, claims: Partial<Member> = {}): Member {
-  const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
+  const place = { host: 'hostile', zone: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
   return { peer: peer as PeerId, role: 'node', version: '0', ...place, ...claims };
 }
 
@@ -178,10 +179,10 @@ function sessionOn(stream: MessageStream) {
 }
 
 /** libp2p cannot choose its source address, so a relay does. Resolves to the port of the relay. */
-async function relayTo(port: number, onClose: (close: () => unknown) => void): Promise<number> {
+async function relayTo(port: number, localAddress: string, onClose: (close: () => unknown) => void): Promise<number> {
   const sockets = new Set<Socket>();
   const server = createServer({ noDelay: true }, (local) => {
-    const remote = connect({ host: '127.0.0.1', port, localAddress: hostileAddress ?? '127.0.0.1', noDelay: true });
+    const remote = connect({ host: '127.0.0.1', port, localAddress, noDelay: true });
     for (const [from, to] of [[local, remote] as const, [remote, local] as const]) {
       sockets.add(from.on('error', () => {}).on('close', () => to.destroy()));
       from.pipe(to);

@@ -1,4 +1,4 @@
-// Two seeders that trust each other, and keep their identities and addresses when they start again.
+// Two seeders that know each other, and keep their identities and addresses when they start again.
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { loadIdentity } from '@quarry/network';
@@ -17,14 +17,14 @@ export interface SeederPlace {
 
 const IDENTITY_FILE = 'identity.key';
 
-/** `joining` are the flags with which a node finds and trusts both. */
+/** `joining` are the flags with which a node finds both. */
 export async function createSeederPair(cluster: Cluster, flags: readonly string[] = []) {
   const describe = async (name: string) => {
     const directory = join(cluster.root, name);
     await mkdir(directory, { mode: 0o700 });
     const { peerId } = await loadIdentity(join(directory, IDENTITY_FILE), systemRandom);
     const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
-    return { name, directory, listen, joining: ['--bootstrap', `${listen}/p2p/${peerId}`, '--trust', peerId] };
+    return { name, directory, listen, joining: ['--bootstrap', `${listen}/p2p/${peerId}`] };
   };
   const first = await describe('first');
   const second = await describe('second');

@@ -1,4 +1,4 @@
-// A Glance in this process, for tests that need many daemons and no real service. It accepts any token.
+// A Glance in this process, for tests that need many daemons and no real service. It accepts any token but one.
 import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -17,6 +17,9 @@ export interface GlanceImage {
   /** Fields of the record that differ from those of a qcow2 of the project `a`. */
   readonly fields?: Readonly<Record<string, string>>;
 }
+
+/** Glance shows all images to this token, but lets it download none. */
+export const LISTING_TOKEN = 'may-only-list';
 
 export function imageOfBytes(bytes: Buffer, visibility: GlanceImage['visibility']): GlanceImage {
   const id = randomUUID();
@@ -52,6 +55,7 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     const entry = entries.get(id);
     if (!entry) return void response.writeHead(404).end();
     if (!isFile) return sendJson(response, entry.record);
+    if (request.headers['x-auth-token'] === LISTING_TOKEN) return void response.writeHead(403).end();
     // The gateway asks with this range whether the caller may read the image.
     if (request.headers.range === `bytes=${entry.bytes.length}-`) return void response.writeHead(416).end();
     entry.reads += 1;

@@ -85,7 +85,7 @@ export function DownloadsSection(): VNode {
       <QueryContent query={ended} what="recent downloads">
         {(rows) =>
           rows.length === 0 ? (
-            <p class="quiet">None. This daemon only sees other hosts that have it in their trust.publishers.</p>
+            <p class="quiet">None. Only a seeder sees those of other hosts.</p>
           ) : (
             <Table
               label="Recent downloads"

@@ -26,10 +26,9 @@ export type BytesBySource = Readonly<Record<SourceKind, number>>;
 export interface Swarm {
   /**
    * Returns records for `ref` with valid signatures, latest first. The tracker names the hosts to ask. The caller
-   * decides whether to trust the publishers.
-   * `imageBytes` and `hash` are known only to callers that may read the image in the origin. With them, private images
-   * are found too, and the key is kept for one minute for `findManifest`. Images for which a trusted seeder has signed
-   * a tombstone are not found.
+   * decides whether to trust them.
+   * With `imageBytes` and `hash`, private images are found too, if this host has their secret or a seeder sends it.
+   * Images for which a seeder has signed a tombstone are not found.
    * With `domain`, only records of that domain are requested, so peers do not learn the reference of a private image.
    */
   findRecords(
@@ -38,9 +37,11 @@ export interface Swarm {
       readonly imageBytes?: number | undefined;
       readonly hash?: ImageHash | undefined;
       readonly domain?: Domain | undefined;
+      /** From a record of the image that a seeder has signed. */
+      readonly secret?: Uint8Array | undefined;
     },
   ): Promise<readonly ImageRecord[]>;
-  /** Finds a manifest only if `findRecords` has found a trusted seeder's record of it within the last minute. */
+  /** Finds a manifest only if `findRecords` has found a seeder's record of it within the last minute. */
   findManifest(id: ManifestId, abortOptions?: AbortOptions): Promise<Manifest | undefined>;
   /**
    * A private pack needs its secret, which is in the manifest. Without the secret, peers answer that they do not know

@@ -37,6 +37,7 @@ export function sampleRecord(options: SampleRecordOptions): ImageRecord {
     manifest: manifest.id,
     publishedAtMs: options.publishedAtMs ?? 1000,
     publisher: new Uint8Array(32).fill(options.publisher ?? 1),
+    authority: new Uint8Array(32).fill(options.publisher ?? 1),
     signature: new Uint8Array(64).fill(7),
   };
 }

@@ -91,7 +91,7 @@ const SECRET =
 const IN_TEXT: readonly (readonly [RegExp, string])[] = [
   [/:\/\/[^\s/@:]+:[^\s/@]+@/g, '://[redacted]@'],
   [/\b(Bearer|Basic) [\w.~+/=-]{8,}/gi, '$1 [redacted]'],
-  [/\bquarry-cluster-key-v1:[\w-]+/g, 'quarry-cluster-key-v1:[redacted]'],
+  [/\b(quarry-(?:cluster|host)-key-v1:)[\w-]+/g, '$1[redacted]'],
   [/\bqjoin1_[\w-]+/g, 'qjoin1_[redacted]'],
   // Keystone's Fernet tokens
   [/\bgAAAA[\w=-]{8,}/g, '[redacted]'],

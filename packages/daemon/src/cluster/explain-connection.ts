@@ -18,17 +18,16 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
   const newToken =
     'Run "quarry join --show" on the seeder. Then run "quarry join --force" on this host, with the new token.';
   if (errorCode(error) === 'SWARM_OTHER_CLUSTER')
-    return { message: `the seeder at ${at} and this host have different cluster keys`, advice: newToken };
+    return { message: `the seeder at ${at} and this host belong to different clusters`, advice: newToken };
   if (errorCode(error) === 'SWARM_BAD_ADDRESS')
     return {
       message: `a different host answers at ${at}, not the expected seeder`,
-      advice: `The address belongs to another host now, or the seeder has a new identity. ${newToken}`,
+      advice: `The address belongs to another host now. ${newToken}`,
     };
   if (errorCode(error) === 'SWARM_REFUSED')
     return {
       message: `the seeder at ${at} closes all connections of this host`,
-      advice:
-        'This host may be banned, or the cluster may be locked. To find out, run "quarry ban" and "quarry status" on the seeder.',
+      advice: 'This host may be banned. To find out, run "quarry ban" on the seeder.',
     };
   const message = messageOf(error);
   if (errorCode(error) !== 'SWARM_UNREACHABLE')

@@ -5,23 +5,26 @@ import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
   addressesForNewHosts,
+  certify,
   createIdentity,
   createLibp2pNetwork,
   encodeJoinToken,
+  fingerprintOf,
   generateClusterKey,
   loadClusterKey,
-  parseClusterKey,
+  loadHostKey,
+  openCertificate,
   parsePeerId,
-  readClusterKey,
   redeemTicket,
   saveClusterKey,
+  SwarmError,
 } from '@quarry/network';
-import type { ClusterKey, Identity, JoinToken, Libp2pNetwork, NetworkDeps } from '@quarry/network';
+import type { ClusterKey, Credentials, Identity, JoinToken, Libp2pNetwork, NetworkDeps, Role } from '@quarry/network';
+import { hostKeyFileOf } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
 
-export interface OpenNetworkDeps extends Pick<NetworkDeps, 'identityRank' | 'onClone'> {
-  readonly identity: Identity;
-  readonly clusterKey: ClusterKey;
+export interface OpenNetworkDeps extends Credentials, Pick<NetworkDeps, 'onClone'> {
+  readonly clusterKey: ClusterKey | undefined;
   readonly banned: readonly { readonly peer: string }[];
   /** Whether a peer that is not banned may connect. */
   readonly admits: (peer: string) => boolean;
@@ -35,24 +38,24 @@ const GUEST_MS = 60_000;
 /** Opens the network. The lifecycle closes it, also after an error. Rejects with a coded error if it cannot listen. */
 export async function openNetwork(
   config: Config,
-  { identity, clusterKey, banned, ...base }: OpenNetworkDeps,
+  { clusterKey, banned, ...deps }: OpenNetworkDeps,
   lifecycle: Lifecycle,
 ): Promise<Libp2pNetwork> {
   const { listen, announce, bootstrap } = config.network;
-  const network = await createLibp2pNetwork(
-    { ...base, identity, clusterKey },
-    { listen, announce, bootstrap, banned: banned.map(({ peer }) => parsePeerId(peer)) },
-  );
+  const network = await createLibp2pNetwork(deps, {
+    listen,
+    announce,
+    bootstrap,
+    banned: banned.map(({ peer }) => parsePeerId(peer)),
+  });
   lifecycle.onClose('the network', () => network.close());
   // A host does not dial its own peer id, so a clone of its bootstrap peer would stay alone. A guest connects to both.
   const own = network.addresses();
-  const namesakes = bootstrap.filter(
-    (address) => address.endsWith(`/p2p/${identity.peerId}`) && !own.includes(address),
-  );
-  if (own.length > 0 && namesakes.length > 0) {
-    const { clock, random } = base;
+  const namesakes = bootstrap.filter((address) => address.endsWith(`/p2p/${network.peerId}`) && !own.includes(address));
+  if (clusterKey && own.length > 0 && namesakes.length > 0) {
+    const { clock, random } = deps;
     const guest = await createLibp2pNetwork(
-      { identity: await createIdentity(random), clusterKey, clock, random, logger: silentLogger },
+      { ...(await certifyGuest(clusterKey)), clock, random, logger: silentLogger },
       { bootstrap: [...own.slice(0, 1), ...namesakes].map((address) => address.replace(/\/p2p\/.*/, '')) },
     );
     const cancel = clock.after(GUEST_MS, () => void guest.close());
@@ -61,7 +64,12 @@ export async function openNetwork(
   return network;
 }
 
-export { createJoinTickets, parseJoinToken, readClusterKey } from '@quarry/network';
+/** Credentials for one short visit. A guest opens no session with the tracker, so it never counts as a host. */
+async function certifyGuest(clusterKey: ClusterKey): Promise<Credentials> {
+  return await certify(await createIdentity(systemRandom), { role: 'node', name: 'guest', zone: '' }, clusterKey);
+}
+
+export { createIdentity, createJoinTickets, encodeHostKey, parseJoinToken, roleOfTicket } from '@quarry/network';
 export type { JoinToken } from '@quarry/network';
 
 /** The token with which other hosts join the cluster of this seeder. */
@@ -75,63 +83,71 @@ export async function createJoinToken(config: Config, { addresses, ...token }: J
 /** A connection attempt that takes longer than this has failed. */
 const CONNECT_WITHIN_MS = 4000;
 
-/** Gets the cluster key from the seeder of a token. Rejects like `tryToConnect`, or because the token has ended. */
-export async function fetchClusterKey(
+/** What a seeder gives for a join token. */
+export type Admission = Credentials | { readonly cluster: Uint8Array; readonly clusterKey: string };
+
+/** Rejects like a dial, or with SWARM_BAD_IDENTITY if the token has ended. */
+export async function fetchAdmission(
   token: JoinToken,
+  host: { readonly identity: Identity; readonly name: string; readonly zone: string },
   options: AbortOptions & { readonly clock: Clock },
-): Promise<string> {
-  return await redeemTicket(token, { ...options, timeoutMs: CONNECT_WITHIN_MS });
+): Promise<Admission> {
+  const answer = await redeemTicket(token, host, { ...options, timeoutMs: CONNECT_WITHIN_MS });
+  const { cluster, clusterKey } = answer;
+  if (cluster && clusterKey !== undefined) return { cluster, clusterKey };
+  const certificate = cluster && answer.certificate && openCertificate(answer.certificate, cluster);
+  if (!certificate) throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder has sent no valid certificate');
+  return { identity: host.identity, certificate, cluster };
 }
 
-/**
- * Connects to a seeder like a new host does, and disconnects. If no address works, rejects with
- * the error that says most about the reason: another cluster key, then another peer id, then the rest.
- */
-export async function tryToConnect(
-  { addresses, clusterKey }: { readonly addresses: readonly string[]; readonly clusterKey: string },
-  { clock, signal }: AbortOptions & { readonly clock: Clock },
-): Promise<void> {
-  const network = await createLibp2pNetwork(
-    {
-      identity: await createIdentity(systemRandom),
-      clusterKey: parseClusterKey(clusterKey),
-      clock,
-      random: systemRandom,
-      logger: silentLogger,
-    },
-    { dialTimeoutMs: CONNECT_WITHIN_MS },
-  );
-  try {
-    await network.dialAddress(addresses, { signal });
-  } finally {
-    await network.close();
-  }
+/** The keys that a daemon would use: either `joined` or `clusterKey`, from the file `path`. */
+export interface FoundKeys {
+  readonly path: string;
+  readonly cluster: Uint8Array;
+  readonly joined?: Credentials;
+  readonly clusterKey?: ClusterKey;
 }
 
-/** Checks keys and peer ids like a daemon does, for `quarry doctor`. Never returns secrets. */
+/** Undefined if the host has joined no cluster. Rejects with SWARM_BAD_IDENTITY if a daemon would refuse the file. */
+export async function findKeys(config: Config, role: Role | undefined): Promise<FoundKeys | undefined> {
+  const joined = role === 'seeder' ? undefined : await loadHostKey(hostKeyFileOf(config));
+  if (joined) return { path: hostKeyFileOf(config), cluster: joined.cluster, joined };
+  const clusterKey = await loadClusterKey(config.network.clusterKeyFile);
+  return clusterKey && { path: config.network.clusterKeyFile, cluster: clusterKey.publicKey, clusterKey };
+}
+
+/** Checks keys like a daemon does, for `quarry doctor`. Never returns secrets. */
 export interface KeyReader {
-  /** Fingerprint of the cluster key in a file. Rejects if a daemon would refuse the file. */
-  readonly fingerprint: (path: string) => Promise<string>;
-  readonly isPeerId: (text: string) => boolean;
-  /** Connects to one of the multiaddrs of a peer with the cluster key in the file, and disconnects. Rejects if not. */
+  /** Undefined if the host has joined no cluster. Rejects if a daemon would refuse the file. */
+  readonly describe: (
+    config: Config,
+    role: Role | undefined,
+  ) => Promise<{ readonly path: string; readonly fingerprint: string; readonly hasClusterKey: boolean } | undefined>;
+  /** Connects to one of the multiaddrs of a peer, and disconnects. Rejects if it cannot. Only while no daemon runs. */
   readonly connect: (
     addresses: string[],
-    keyFile: string,
+    config: Config,
     options: AbortOptions & { readonly clock: Clock },
   ) => Promise<void>;
 }
 
 export const keyReader: KeyReader = {
-  fingerprint: async (path) => (await loadClusterKey(path)).fingerprint,
-  async connect(addresses, keyFile, options) {
-    await tryToConnect({ addresses, clusterKey: await readClusterKey(keyFile) }, options);
+  async describe(config, role) {
+    const keys = await findKeys(config, role);
+    return keys && { path: keys.path, fingerprint: fingerprintOf(keys.cluster), hasClusterKey: !keys.joined };
   },
-  isPeerId(text) {
+  async connect(addresses, config, { clock, signal }) {
+    const { joined, clusterKey } = (await findKeys(config, undefined)) ?? {};
+    const credentials = clusterKey ? await certifyGuest(clusterKey) : joined;
+    if (!credentials) throw new SwarmError('SWARM_BAD_IDENTITY', 'this host has not joined a cluster');
+    const network = await createLibp2pNetwork(
+      { ...credentials, clock, random: systemRandom, logger: silentLogger },
+      { dialTimeoutMs: CONNECT_WITHIN_MS },
+    );
     try {
-      parsePeerId(text);
-      return true;
-    } catch {
-      return false; // the parser refuses only malformed text
+      await network.dialBootstrap(addresses, { signal });
+    } finally {
+      await network.close();
     }
   },
 };

@@ -1,8 +1,8 @@
 /** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
-import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
+import type { ImageCatalog, PackStore, PeerId, Signer } from '@quarry/content';
 import { createClusterImages, type Trust } from '@quarry/download';
-import { parsePeerId, peerOfPublicKey, SwarmError } from '@quarry/network';
-import type { ClusterKey, Identity, Network } from '@quarry/network';
+import { SwarmError } from '@quarry/network';
+import type { ClusterKey, Credentials, Network } from '@quarry/network';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
@@ -33,24 +33,25 @@ import type { QuarrySwarm, SwarmHandlers } from './quarry-swarm.ts';
 import { createSeederDrain } from './seeder-drain.ts';
 import type { SwarmRates } from '../common/swarm-figures.ts';
 
-export interface SwarmDeps {
+export interface SwarmDeps extends Credentials {
   readonly config: Config;
   readonly self: Pick<Member, 'peer' | 'role' | 'host' | 'zone'>;
   readonly network: Network;
-  readonly signer: Identity;
-  readonly clusterKey: ClusterKey;
+  readonly signer: Signer;
+  /** Undefined on a node. */
+  readonly clusterKey: ClusterKey | undefined;
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
   /** Speed of this host's link, if it is known. */
   readonly linkBytesPerSecond?: number | undefined;
-  /** False for a banned peer, and for a new one while the cluster is locked. */
+  /** False for a banned peer, and for all peers if this host is a clone. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
   readonly trust: Trust;
-  /** Whether a cluster setting of this key counts: that of a trusted seeder, or of this host. */
-  readonly trustsKey: (publicKey: Uint8Array) => boolean;
+  /** Whether the whole cluster has banned the peer. */
+  readonly isExpelled: (peer: PeerId) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
   /** Whether this daemon has lacked CPU time in the last seconds. */
@@ -66,7 +67,8 @@ const UNSIGNED_WARNING_MS = 3_600_000;
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
 
 const noHandlers: OwnHandlers = {
-  mayServe: async () => true,
+  mayDownload: async () => false,
+  findOwnTokens: async () => undefined,
   onTombstoned() {},
   onSignRequest: async () => ({ state: 'refused', reason: 'its origin is not Glance', workedBytes: 0 }),
   onUpload() {},
@@ -88,10 +90,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     signal: signal ? AbortSignal.any([signal, closing.signal]) : closing.signal,
   });
   const drain = createSeederDrain({ clock, atRisk: (holders, abortOptions) => fetcher.atRisk(holders, abortOptions) });
-  const members = (): Member[] =>
-    [...client.members().values()]
-      .filter(({ peer }) => !deps.isBanned(peer))
-      .map((one) => (one.role === 'seeder' && !client.isTrustedSeeder(one.peer) ? { ...one, role: 'node' } : one));
+  const members = (): Member[] => [...client.members().values()].filter(({ peer }) => !deps.isBanned(peer));
   const holdings: QuarrySwarm['holdings'] = (packs, abortOptions) => fetcher.holdings(packs, untilClosed(abortOptions));
   const egressOf = (sentBytes: number): number => quota.originBytes() + (self.role === 'seeder' ? sentBytes : 0);
 
@@ -112,6 +111,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     listRecords: (abortOptions) => images.listRecords(abortOptions),
     publishTombstone: (key) => images.publishTombstone(key),
     hasTombstone: (image) => images.hasTombstone(image),
+    noteCaller: images.noteCaller,
     seedersFor: images.seedersFor,
     askSeeder: images.askSeeder,
     reportUpload: images.reportUpload,
@@ -126,6 +126,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, abortOptions) => parts.settings.issue(change, abortOptions),
     members,
+    absentMembers: () => [...client.roster().values()].filter(({ peer }) => !client.members().has(peer)),
     tracker: () => client.current(),
     clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
@@ -137,13 +138,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
         : { mayLeave: true, waitedMs: 0, unsafeSegments: 0, needers: [] },
     rates: parts.rates,
     setRates: parts.setRates,
+    setSignedLimit: (limit) => quota.setSignedLimit(limit),
     setPaused: (isPaused) => quota.setPaused(isPaused),
     ban: parts.ban,
     unban: (peer) => network.unban(peer),
-    disconnect(peer) {
-      network.hangUp(peer);
-      transfer.disconnect(peer);
-    },
     figures() {
       const traffic = transfer.figures();
       return {
@@ -204,7 +202,7 @@ async function openParts(
     network,
     self: describe,
     disconnectData: (peer) => transfer.disconnect(peer),
-    trusted: config.trust.publishers.map(parsePeerId),
+    isExpelled: deps.isExpelled,
     expectsPeers: config.network.bootstrap.length > 0,
   });
   lifecycle.onClose('the tracker', () => opened.close());
@@ -213,7 +211,7 @@ async function openParts(
   const quota = createQuotaClient(client, base, { role: self.role, limit: limitOf() });
   lifecycle.onClose('the limit on reads from the origin', () => quota.close());
   const isOtherZone = (peer: PeerId): boolean => (client.members().get(peer)?.zone || self.zone) !== self.zone;
-  const keys = { identity: signer, clusterKey: deps.clusterKey };
+  const keys = { identity: deps.identity, certificate: deps.certificate, cluster: deps.cluster };
   const transfer = await createTransfer(
     {
       ...base,
@@ -239,22 +237,24 @@ async function openParts(
     { giveUpMs: config.limits.giveUpMs },
   );
   lifecycle.onClose('running downloads', () => fetcher.close());
-  const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, peerOfPublicKey, ban };
+  const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, ban };
   const images = createClusterImages({ ...base, ...imageDeps, trust: deps.trust });
   lifecycle.onClose('the images of the cluster', () => images.close());
-  const trust = { signer, trustsIssuer: deps.trustsKey };
+  const issuer = deps.clusterKey && { publicKey: signer.publicKey, authority: deps.clusterKey };
+  const settingDeps = { cluster: deps.cluster, issuer, ownLimit: limitOf, saved: deps.savedSettings };
   const onSetting: OwnHandlers['onSetting'] = (setting) => handlers.onSetting(setting);
-  const settings = createSettingsClient(client, { ...trust, clock, logger, saved: deps.savedSettings, onSetting });
+  const settings = createSettingsClient(client, { ...settingDeps, clock, logger, onSetting });
   const calls = createPeerCalls({ network, client, clock });
 
   const scheduler = serveSegments(tracker, { network });
-  const granting = serveQuota(tracker, { limit: () => quota.ownLimit() });
+  const granting = serveQuota(tracker, { limit: quota.limit });
   serveImages(tracker);
-  serveSettings(tracker, trust);
+  serveSettings(tracker, deps);
   const setRates = (changed: Partial<SwarmRates>): void => {
     rates = { ...rates, ...changed };
     transfer.setRates(rates);
     quota.setLimit(limitOf());
+    settings.signLimit();
   };
   const clients = { client, quota, transfer, sources, fetcher, images, settings, calls };
   return { ...clients, opened, scheduler, granting, ban, rates: (): SwarmRates => rates, setRates };

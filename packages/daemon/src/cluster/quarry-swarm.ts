@@ -1,7 +1,15 @@
 import type { ImageReads, PeerId, Swarm } from '@quarry/content';
 import type { ClusterImages, ImageHandlers, SeederCalls } from '@quarry/download';
 import type { AbortOptions } from '@quarry/runtime';
-import type { ClusterSetting, CurrentTracker, Fetcher, Member, OpenedTracker, SettingsClient } from '@quarry/tracker';
+import type {
+  ClusterSetting,
+  CurrentTracker,
+  Fetcher,
+  Member,
+  OpenedTracker,
+  OriginLimit,
+  SettingsClient,
+} from '@quarry/tracker';
 import type { DataFinding } from './data-problems.ts';
 import type { PeerCalls, PeerHandlers } from './peer-calls.ts';
 import type { DrainOptions } from './seeder-drain.ts';
@@ -12,15 +20,17 @@ export interface QuarrySwarm
   extends Swarm,
     ImageReads,
     Omit<PeerCalls, 'handle'>,
-    Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone'>,
+    Pick<ClusterImages, 'listRecords' | 'publishTombstone' | 'hasTombstone' | 'noteCaller'>,
     Omit<SeederCalls, keyof Swarm>,
     Pick<Fetcher, 'runningStreams'> {
   /** Registers what this host does when another one calls it or reports something. Only before `start`. */
   handle(handlers: Partial<SwarmHandlers>): void;
   /** Joins the cluster and serves requests. */
   start(): Promise<void>;
-  /** The other hosts, without banned ones. A seeder that this host does not trust is listed as a node. */
+  /** The other hosts, without banned ones. */
   members(): readonly Member[];
+  /** The hosts that belong to the cluster but are not connected. Each keeps its share of the limit. */
+  absentMembers(): readonly Member[];
   /** Undefined for a few seconds at the start, and after a tracker was lost. */
   tracker(): CurrentTracker | undefined;
   /** `Member.clockAheadMs` of this host. */
@@ -42,6 +52,8 @@ export interface QuarrySwarm
   readonly issueSetting: SettingsClient['issue'];
   rates(): SwarmRates;
   setRates(rates: Partial<SwarmRates>): void;
+  /** See `QuotaClient.setSignedLimit`. */
+  setSignedLimit(limit: OriginLimit): void;
   /** Pauses reads from the origin. A seeder also stops sending, and nodes wait for it. */
   setPaused(isPaused: boolean): void;
   /** The limit on reads from the origin for the whole cluster, in bytes per second. */
@@ -52,15 +64,13 @@ export interface QuarrySwarm
   ban(peer: PeerId, reason: string): void;
   /** The caller removes the saved ban. */
   unban(peer: PeerId): void;
-  /** Closes the connections to a peer on both ports. */
-  disconnect(peer: PeerId): void;
   figures(): SwarmFigures;
   /** The three figures that are sampled every second. */
   counters(): SwarmCounters;
   /** Bytes since the start: those read from the origin, and those sent to other hosts. */
   plainCounters(): Readonly<Record<'originBytes' | 'sentBytes' | 'sentPlainBytes', number>>;
   /** For a feature that adds both halves of a service. Only before `start`. */
-  readonly services: Pick<OpenedTracker, 'tracker' | 'client'>;
+  readonly services: Pick<OpenedTracker, 'tracker' | 'client' | 'knownSeeders'>;
 }
 
 export interface SwarmHandlers extends PeerHandlers, ImageHandlers {

@@ -9,7 +9,7 @@ export interface DrainOptions {
   readonly onProgress?: ((status: LeaveStatus) => void) | undefined;
 }
 
-/** A seeder may stop when this number of other machines have each segment that is still needed. */
+/** A seeder may stop when this number of other hosts have each segment that is still needed. */
 const MIN_HOLDERS = 3;
 const ROUND_MS = 250;
 

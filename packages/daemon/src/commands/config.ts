@@ -18,8 +18,7 @@ export function addKey({ program }: Cli, context: CliContext): void {
         .terminal()
         .result(
           { file: resolve(file) },
-          () =>
-            `Wrote a new cluster key to ${resolve(file)}. All hosts need a copy that only the daemon's user can read.`,
+          () => `Wrote a new cluster key to ${resolve(file)}. Only seeders need it. Keep a backup.`,
         );
     });
 }

@@ -24,19 +24,13 @@ import { startWithGateway } from './start-with-gateway.ts';
 import { leavingLine } from './status.ts';
 
 /** Settings that `--help` lists for both daemons. */
-const daemonKeys: readonly ConfigKey[] = ['node.dataDirectory', 'network.clusterKeyFile', 'trust.publishers'];
+const daemonKeys: readonly ConfigKey[] = ['node.dataDirectory'];
 
 export function addNode({ program }: Cli, context: CliContext): void {
   const command = program
     .command('node')
     .description('Run the daemon of a compute host')
-    .addHelpText(
-      'after',
-      examples(
-        'quarry node -c /etc/quarry/quarry.toml',
-        'quarry node --bootstrap /ip4/10.0.0.5/tcp/4747/p2p/12D3KooW…',
-      ),
-    );
+    .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
   const displayed: readonly ConfigKey[] = [
     ...daemonKeys,
     'network.bootstrap',
@@ -52,23 +46,16 @@ export function addNode({ program }: Cli, context: CliContext): void {
 export async function runNode(readConfig: () => Config, context: CliContext): Promise<void> {
   const config = readConfig();
   const logger = createLog(config.log);
-  const renewed = new AbortController();
-  const restart = (): void => renewed.abort();
-  const { daemon, service } = await startService(context, config, { role: 'node', logger, restart });
-  reloadOnHangup(daemon, readConfig, logger, renewed.signal);
+  const { daemon, service } = await startService(context, config, { role: 'node', logger });
+  reloadOnHangup(daemon, readConfig, logger);
   announceReady(daemon, config, context.terminal());
   void service.ready('ready');
-  await untilAborted(AbortSignal.any([context.signal, renewed.signal]));
+  await untilAborted(context.signal);
   // Downloads and uploads in progress at the gateway may end first.
   const drainMs = config.gateway.glance !== '' || config.gateway.publicImages ? config.gateway.drainMs : 0;
   void service.stopping(drainMs);
   if (drainMs > 0) context.stopLater(drainMs);
   await daemon.close();
-  if (context.signal.aborted) return;
-  // Only systemd can pass the socket of the gateway again. It restarts a daemon that fails.
-  if (process.env.NOTIFY_SOCKET !== undefined)
-    throw new CliError('CLI_INCOMPLETE', 'this host has a new identity, and needs a restart to use it');
-  await runNode(readConfig, context);
 }
 
 export function addSeed({ program }: Cli, context: CliContext): void {
@@ -83,7 +70,14 @@ export function addSeed({ program }: Cli, context: CliContext): void {
 Every host of the cluster can read the files that you name, without a token. So Quarry refuses the
 files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml (docs/install.md).`,
     );
-  const displayed: readonly ConfigKey[] = [...daemonKeys, 'origin.kind', 'origin.path', 'origin.url', 'store.maxBytes'];
+  const displayed: readonly ConfigKey[] = [
+    ...daemonKeys,
+    'network.clusterKeyFile',
+    'origin.kind',
+    'origin.path',
+    'origin.url',
+    'store.maxBytes',
+  ];
   addConfigFlags(command, configKeys, displayed).action(async (what: string[]) => {
     const config = configOf(command);
     const paths = config.origin.kind === 'none' ? await existingPaths(what) : what;
@@ -203,7 +197,7 @@ function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal
  * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
  * usual. Call this before the daemon announces that it is ready, because SIGHUP kills a process without a handler.
  */
-function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog, ended?: AbortSignal): void {
+function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
   if (process.stderr.isTTY) return;
   const reload = async (): Promise<void> => {
     const config = readConfig();
@@ -214,7 +208,6 @@ function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger:
       logger.warn('these settings have changed and need a restart of the daemon', { settings: needRestart });
   };
   process.on('SIGHUP', () => {
-    if (ended?.aborted) return;
     reload().catch((error: unknown) => {
       logger.error('the configuration is wrong: the daemon keeps its settings', { error });
     });
@@ -236,18 +229,14 @@ async function createMissingKey({ network }: Config, logger: Logger): Promise<vo
   if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
   const { writeClusterKey } = await import('../cluster/open-network.ts');
   await writeClusterKey(network.clusterKeyFile);
-  logger.info('created the key of a new cluster', { path: network.clusterKeyFile });
+  logger.info('created the key of a new cluster. Keep a backup of it', { path: network.clusterKeyFile });
 }
 
 /**
  * Starts a daemon that outlives errors which no caller handles, because its end would break the downloads of Nova. For
  * systemd it counts as alive if it answers, whatever its disk does.
  */
-async function startService(
-  context: CliContext,
-  config: Config,
-  options: Pick<StartOptions, 'role' | 'logger' | 'restart'>,
-) {
+async function startService(context: CliContext, config: Config, options: Pick<StartOptions, 'role' | 'logger'>) {
   const { logger } = options;
   const { clock, signal } = context;
   let daemon: RunningDaemon | undefined;

@@ -29,9 +29,9 @@ export function addLimits(cli: Cli): void {
   const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
   for (const [name, about] of limitHelp) command.addOption(new SettingOption(`limits.${name}`, about));
   command
-    .option('--cluster', 'Set the limits on Glance on all hosts that trust this one, also after restarts')
+    .option('--cluster', 'On a seeder: set the limits on Glance for all hosts, also after restarts')
     .option('--reset', 'With --cluster: each host uses its configured limits again')
-    .option('--node <host>', 'Another host, which must trust this one')
+    .option('--node <host>', 'On a seeder: another host')
     .addHelpText('after', examples('quarry limits', 'quarry limits --origin-rate 300MB/s --cluster'));
   cli.run(command, async ({ send, print, flags }, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
     const change = Object.fromEntries(limitHelp.map(([name]) => [name, parseLimit(`limits.${name}`, flags())]));
@@ -74,7 +74,7 @@ export function addDrain(cli: Cli): void {
     cli.program
       .command('drain')
       .description('Prepare a host for removal: seeders copy what only it has, and lazy files are completed')
-      .option('--node <host>', 'Another host, which must trust this one')
+      .option('--node <host>', 'On a seeder: another host')
       .option('--no-wait', 'Do not wait until the seeders have copied everything'),
   ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
   cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
@@ -100,7 +100,7 @@ export function addDrain(cli: Cli): void {
   const undrain = cli.program
     .command('undrain')
     .description('Let a drained host take images again')
-    .option('--node <host>', 'Another host, which must trust this one')
+    .option('--node <host>', 'On a seeder: another host')
     .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
   cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
     terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
@@ -136,7 +136,7 @@ export function addPause(cli: Cli): void {
     const command = cli.program
       .command(name)
       .description(about)
-      .option('--node <host>', 'Another host, which must trust this one')
+      .option('--node <host>', 'On a seeder: another host')
       .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
     cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
       terminal.result(await send(call, { node }), () => done),
@@ -148,12 +148,10 @@ interface BanFlags {
   readonly reason?: string;
   readonly remove?: boolean;
   readonly cluster?: boolean;
-  readonly lock?: boolean;
-  readonly unlock?: boolean;
   readonly node?: string;
 }
 
-/** Adds `ban`, which also ends bans and locks the cluster. Without a host, it lists the banned ones. */
+/** Adds `ban`, which also ends bans. Without a host, it lists the banned ones. */
 export function addBan(cli: Cli): void {
   const command = cli.program
     .command('ban')
@@ -161,23 +159,15 @@ export function addBan(cli: Cli): void {
     .argument('[host]', 'Host name, address, peer id or a part of it')
     .description('Disconnect a host from the cluster, or list banned hosts')
     .option('--reason <text>', 'Why, for other operators')
-    .option('--remove', 'End the ban. While the cluster is locked, this also admits a new host')
-    .option('--cluster', 'On all hosts that trust this one')
-    .option('--lock', 'Admit no new hosts, so that a banned host cannot return with a new peer id')
-    .option('--unlock', 'Admit every host with the cluster key again')
-    .option('--node <host>', 'Make the change on another host, which must trust this one')
-    .addHelpText('after', examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban --lock'));
+    .option('--remove', 'End the ban')
+    .option('--cluster', 'On a seeder: expel the host from the whole cluster, and end all join tokens')
+    .option('--node <host>', 'On a seeder: make the change on another host')
+    .addHelpText(
+      'after',
+      examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban compute-7 --remove --cluster'),
+    );
   cli.run(command, async ({ send, print }, flags: BanFlags, [peer]) => {
-    const { reason = '', remove, cluster: isClusterWide, lock, unlock, node } = flags;
-    if (lock === true || unlock === true) {
-      if (peer !== undefined || lock === unlock)
-        throw new CliError('CLI_BAD_ARGUMENT', '--lock and --unlock change the whole cluster: use one, without a host');
-      const report = await send(api.lock, { isLocked: lock === true, node });
-      return await print(
-        report,
-        (displayed, names) => `The cluster is ${lock ? 'locked' : 'unlocked'}. ${clusterLine(displayed, names)}`,
-      );
-    }
+    const { reason = '', remove, cluster: isClusterWide, node } = flags;
     if (peer === undefined) return await print(await send(api.listBans), bansText);
     if (remove !== true && reason === '')
       throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
@@ -185,11 +175,9 @@ export function addBan(cli: Cli): void {
     const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
     const removed = done.wasBanned === false ? 'was not banned' : 'is no longer banned';
     const state = remove ? removed : 'is banned';
-    const others = done.others ?? [];
     await print(done, (displayed, known) =>
       [
         `${known.host(displayed.peer)} ${state}.`,
-        ...(others.length > 0 ? [`So are the other peer ids at its address: ${others.join(', ')}.`] : []),
         ...(displayed.cluster ? [clusterLine(displayed.cluster, known)] : []),
       ].join(' '),
     );
@@ -210,6 +198,6 @@ function bansText(bans: readonly BannedPeer[], names: Names): string {
 function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
   const all = taken.length + notTaken.length;
   const refused = notTaken.map((peer) => names.host(peer)).join(', ');
-  const hint = notTaken.length === 0 ? '' : ` Refused by ${refused}: add this host to their trust.publishers.`;
+  const hint = notTaken.length === 0 ? '' : ` Not confirmed by ${refused}: look at their logs.`;
   return `Applied by ${taken.length} of ${all} other hosts. Others follow when they connect.${hint}`;
 }

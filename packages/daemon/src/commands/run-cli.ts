@@ -12,6 +12,7 @@ import { showNames } from '../control/control-api.ts';
 import type { ControlCall } from '../control/control-call.ts';
 import type { ControlClient, SendCall } from '../control/control-client.ts';
 import { features } from '../features/index.ts';
+import { findConfig } from '../config/config-files.ts';
 import { loadConfig } from '../load-config.ts';
 import { version } from '../version.ts';
 import { addAudit } from './audit.ts';
@@ -144,6 +145,7 @@ function createSession(command: Command, context: CliContext): Session {
       terminal.result(result, (displayed) => toText(displayed, names));
     },
     config: () => configOf(command),
+    configIn: (file) => loadConfig({ file: findConfig(file), flags: flagsOf(command) }),
     flags: () => flagsOf(command),
     runNode: (file) => runNode(() => loadConfig({ file }), context),
   };

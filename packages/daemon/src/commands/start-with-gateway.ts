@@ -1,4 +1,4 @@
-import { codesOf, createLifecycle, isDiskFault, messageOf, systemClock } from '@quarry/runtime';
+import { codesOf, createLifecycle, isCodedError, isDiskFault, messageOf, systemClock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
@@ -17,7 +17,7 @@ const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance'
 
 /**
  * Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds.
- * A daemon must not join the cluster without its keys, bans and lock. While the disk cannot read them, or a later
+ * A daemon must not join the cluster without its keys and bans. While the disk cannot read them, or a later
  * version has written them, the gateway passes requests on to Glance, and the start is repeated.
  */
 export async function startWithGateway(
@@ -57,7 +57,7 @@ export async function startWithGateway(
         );
         return daemon;
       } catch (error) {
-        if (!gateway || !(isDiskFault(error) || codesOf(error).includes('STORE_VERSION'))) throw error;
+        if (!gateway || !isProblemOfDisk(error)) throw error;
         cancelSlow();
         report(messageOf(error));
         await context.clock.sleep(pauseMs, context);
@@ -69,6 +69,11 @@ export async function startWithGateway(
   } finally {
     await waiting.close();
   }
+}
+
+function isProblemOfDisk(error: unknown): boolean {
+  const hasDamagedKey = isCodedError(error) && error.details.isDamaged === true;
+  return hasDamagedKey || isDiskFault(error) || codesOf(error).includes('STORE_VERSION');
 }
 
 /** Answers `quarry status` with the problem. All other commands ask for the status first. */

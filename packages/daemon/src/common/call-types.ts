@@ -187,7 +187,7 @@ export interface TrackerSummary {
   readonly peer: string;
   /** Name of the host. Empty: unknown. */
   readonly host: string;
-  /** Whether a node stands in, because this host cannot reach any of the seeders in `trust.publishers`. */
+  /** Whether a node stands in, because this host cannot reach any seeder. */
   readonly isFallback: boolean;
 }
 
@@ -246,8 +246,6 @@ export interface ControlSummary {
    * null means no limit.
    */
   readonly clusterBudget: { readonly bytesPerSecond: number | null; readonly reads: number | null } | null;
-  /** Whether only hosts that were members when an operator locked the cluster may connect. Survives restarts. */
-  readonly isLocked: boolean;
 }
 
 /** Progress of a node that is being drained. */
@@ -278,7 +276,7 @@ export interface ClusterReport {
 export interface BannedPeer {
   readonly peer: string;
   readonly reason: string;
-  /** Its address when it was banned. Undefined: it was not connected. */
+  /** Its name when it was banned. Undefined: unknown. */
   readonly host?: string | undefined;
   /** Unix milliseconds. */
   readonly sinceMs: number;

@@ -15,8 +15,6 @@ type DaemonErrorCode =
   | 'DAEMON_SEED_NOT_FOUND'
   /** The file has a name that Glance, Nova or Cinder give their files. It may be private, so it is not seeded. */
   | 'DAEMON_OPENSTACK_FILE'
-  /** The seeder that has signed the image is not in `trust.publishers`. */
-  | 'DAEMON_PUBLISHER_UNTRUSTED'
   /** A request has a wrong value, such as a hash or a path. */
   | 'DAEMON_BAD_REQUEST'
   /** Another host does not show its downloads to this host. */

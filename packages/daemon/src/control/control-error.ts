@@ -15,7 +15,7 @@ export type ControlErrorCode =
   | 'CONTROL_NO_ROUTE'
   /** The request is too large. */
   | 'CONTROL_TOO_LARGE'
-  /** The console got no valid token, or a host got a command from a host that it does not trust. */
+  /** The console got no valid token, or a host got a command from a node. */
   | 'CONTROL_UNAUTHORIZED'
   /** The token of the console may read, but not change anything. */
   | 'CONTROL_ROLE_FORBIDDEN'

@@ -1,7 +1,7 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
 import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
 import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
-import type { DownloadDeps } from '@quarry/download';
+import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type IngestDeps } from '@quarry/image';
 import { errorCode, messageOf, within, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
@@ -11,6 +11,8 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly reads: ImageReads;
   /** Called when an image is asked for. */
   readonly onRequested: (image: GlanceImage) => void;
+  /** See `ClusterImages.noteCaller`. */
+  readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
   /** Deletes an image on this host, and reports the deletion to the seeders. */
   readonly forget: (image: GlanceImage) => Promise<void>;
   /** The result is aborted while the store cannot be used. */
@@ -100,6 +102,8 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         await deps.stayWithinBudget();
       }
     },
+    noteCaller: (ref, { headers }) =>
+      deps.noteCaller(ref, { authToken: headers['x-auth-token'], serviceToken: headers['x-service-token'] }),
     forget: (image) => deps.forget(image),
   };
 }

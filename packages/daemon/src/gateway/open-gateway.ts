@@ -109,6 +109,8 @@ export async function openGateway(
       images: {
         open: async (image, options) => (await whenStarted(options)).images.open(image, options),
         ingest: async (image, bytes, options) => (await whenStarted(options)).images.ingest(image, bytes, options),
+        noteCaller: (image, caller) =>
+          void partsIfStarted({}).then((parts) => parts?.images.noteCaller?.(image, caller)),
         forget: async (image) => (await whenStarted({})).images.forget(image),
         async *limit(bytes, abortOptions) {
           const parts = await partsIfStarted(abortOptions);

@@ -32,6 +32,7 @@ export function serveNova(
       {
         ...deps,
         reportUpload: swarm.reportUpload,
+        noteCaller: core.swarm.noteCaller,
         onRequested(image) {
           labels.note(image.ref, image);
           noteRequested(image.ref);

@@ -7,13 +7,11 @@ import { DaemonError } from '../common/daemon-error.ts';
 import { endFetch, readFetch, startFetch } from '../control/control-api.ts';
 import { routeOf, textOf, type ControlRoute, type WorkOptions } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import { explained } from './explained.ts';
 import { meetPeer, withMissingPeers, type OpenFetchDeps } from './open-fetch.ts';
 import { RunningFetch } from './running-fetch.ts';
 
 export interface FetchRoutesDeps extends OpenFetchDeps {
   readonly downloads: Downloads;
-  readonly peerOfKey: (publicKey: Uint8Array) => string;
   /** Returns the id of the image that the user means. */
   readonly findImage: (text: string, options: Abortable) => Promise<ImageRef>;
   readonly nameOf: (image: ImageRef) => string;
@@ -85,9 +83,7 @@ async function runRecorded(
     deps.logger.info('image downloaded', served);
     return rivals > 0 ? { ...served, rivals } : served;
   } catch (cause) {
-    const error: unknown = signal.aborted
-      ? signal.reason
-      : explained(withMissingPeers(deps, image, cause), deps.peerOfKey);
+    const error: unknown = signal.aborted ? signal.reason : withMissingPeers(deps, image, cause);
     const result = signal.aborted ? 'cancelled' : 'failed';
     download.end({ result, reason: codesOf(error)[0], message: messageOf(error) });
     throw error;

@@ -111,6 +111,8 @@ async function takeSigned(deps: OffersDeps, key: ImageKey, own: ImageRecord, { s
       await fillFromManifest(deps, { manifest, descriptors }, offered, { signal });
     }
     await catalog.putRecord(record, { signal });
+    // A seeder pins a snapshot only on a host that proves that it has the signed manifest.
+    if (manifest.id !== own.manifest) await askSeeders(deps, key, record, { signal });
     logger.info('offer signed', { image: key.ref, isSameManifest: manifest.id === own.manifest });
     return true;
   } catch (error) {

@@ -3,7 +3,14 @@
  * domain too, and records outlast a change in Glance. So the seeders decide, and hosts ask them for the whole list. A
  * name that a client sends never leaves its host.
  */
-import { decodeImageRecord, encodeImageRecord, isGlanceId, isGuestView, publicDomain } from '@quarry/content';
+import {
+  decodeImageRecord,
+  encodeImageRecord,
+  isGlanceId,
+  isGuestView,
+  isOwnRecord,
+  publicDomain,
+} from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, OriginImage, Signer } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode, messageOf, normalName, unlessAborted, within } from '@quarry/runtime';
@@ -32,7 +39,7 @@ type ListedEntry = Omit<PublicEntry, 'modifiedAtMs'> & { readonly seeder: string
 
 export interface PublicListDeps {
   readonly self: { readonly peer: string; readonly role: string };
-  readonly signer: Pick<Signer, 'publicKey'>;
+  readonly signer: Signer;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly glance: Pick<GlanceOrigin, 'listPublic'> | undefined;
   readonly seededImages: SeededImages;
@@ -161,7 +168,7 @@ async function listOwn(deps: PublicListDeps, abortOptions: Abortable): Promise<O
   const missingNames = new Set<string>();
   for (const { ref, name = ref, hash, imageBytes } of offered) {
     const records = await catalog.findRecords(ref, abortOptions);
-    const own = records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
+    const own = records.find((one) => isOwnRecord(signer, one));
     const isCurrent = !glance || (own?.imageBytes === imageBytes && own?.hash?.value === hash?.value);
     const isUsable = own?.domain === publicDomain && isCurrent && !isGuestView(ref);
     const version = isUsable && (await deps.versionOf(own, abortOptions));

@@ -7,7 +7,6 @@ import type { Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { ViewMaker } from '@quarry/seeder/views';
 import type { Watcher } from '@quarry/seeder/watch';
-import { machineOf } from '@quarry/tracker';
 import { reportDeleted } from '../cluster/report-deleted.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
@@ -67,7 +66,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       if (!glance) return;
       copies = new ShelvedCopies({
         ...parts,
-        hosts: () => nodes().map((member) => ({ peer: member.peer, zone: member.zone, machine: machineOf(member) })),
+        hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone })),
         nameOf: (image) => watched.find(image)?.name,
         isResponsible: (image) => swarm.seedersFor(image)[0] === self.peer,
         isWatching: parts.config.watch.everyMs > 0,

@@ -34,7 +34,7 @@ export async function explainNewerData(directory: string, newerStore: NewerForma
   const writer = last === '' || last === version ? 'a newer version of Quarry' : `Quarry ${last}`;
   return (
     `${writer} wrote ${newer.path} in format ${newer.found}, but Quarry ${version} only reads format ${newer.known}. ` +
-    'Nothing was changed. Install the newer version again, or use an empty data directory with the same identity.key'
+    'Nothing was changed. Install the newer version again, or use an empty data directory with the same *.key files'
   );
 }
 

@@ -4,8 +4,8 @@
  */
 import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
-import { asImage, imageRef } from '@quarry/content';
-import type { ImageRecord, ImageRef, Origin, SkippedItem } from '@quarry/content';
+import { imageRef } from '@quarry/content';
+import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
 import { createCompute } from '@quarry/image';
 import {
   authorityFileOf,
@@ -18,7 +18,7 @@ import {
 } from '@quarry/origin';
 import type { GlanceOrigin, KeystoneTokens } from '@quarry/origin';
 import { createLifecycle, messageOf, readAuthorities, systemClock, systemRandom } from '@quarry/runtime';
-import type { Abortable, Lifecycle, AbortOptions } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { SeedSource } from '@quarry/seeder/signing';
 import { DaemonError } from '../common/daemon-error.ts';
 import { ConfigError } from '../config/config.ts';
@@ -26,6 +26,8 @@ import type { Config } from '../config/config.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
 import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
+
+type TokenSource = (refused?: string) => Promise<string>;
 
 /** Undefined if no credentials are configured. */
 function openKeystone(
@@ -53,21 +55,25 @@ export function openDirectory(directory: string): Origin {
   return createDirectoryOrigin({ clock: systemClock }, { directory });
 }
 
-/** `glance` is defined if the origin has the API of Glance. */
+/** `glance` is defined if the origin has the API of Glance, and `token` if that needs one. */
 export function openOrigin(
   config: Config['origin'],
   lifecycle: Lifecycle,
-): { readonly origin: Origin | undefined; readonly glance: GlanceOrigin | undefined } {
+): {
+  readonly origin: Origin | undefined;
+  readonly glance: GlanceOrigin | undefined;
+  readonly token?: TokenSource | undefined;
+} {
   const { kind, path, url, idleTimeoutMs } = config;
   const deps = { clock: systemClock };
   const closed = <Opened extends Origin>(origin: Opened): Opened => {
     lifecycle.onClose(`the origin (${origin.kind})`, () => origin.close());
     return origin;
   };
-  const openGlance = (): GlanceOrigin => {
+  const openGlance = () => {
     const ca = authoritiesOf(config);
     const token = tokenFrom(config, openKeystone(config, ca, lifecycle));
-    return closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, ca }));
+    return { glance: closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, ca })), token };
   };
   switch (kind) {
     case 'none':
@@ -78,13 +84,13 @@ export function openOrigin(
     }
     case 'glance-store': {
       // with a URL, metadata and status come from Glance; the data is still read from the directory
-      const glance = url === '' ? undefined : openGlance();
+      const { glance, token } = url === '' ? {} : openGlance();
       const stored = createGlanceStoreOrigin({ ...deps, records: glance }, { directory: path, idleTimeoutMs });
-      return { origin: closed(stored), glance };
+      return { origin: closed(stored), glance, token };
     }
     case 'glance': {
-      const glance = openGlance();
-      return { origin: glance, glance };
+      const { glance, token } = openGlance();
+      return { origin: glance, glance, token };
     }
     case 'http':
       return { origin: closed(createHttpOrigin(deps, { url, idleTimeoutMs, env: process.env })), glance: undefined };
@@ -215,29 +221,11 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   };
 }
 
-/** Checks that Glance still has the same image. A seeder does this before it serves a private image or its view. */
-export function createGlanceCheck(
-  origin: Origin,
-): (record: ImageRecord, abortOptions: AbortOptions) => Promise<boolean> {
-  return async (record, { signal }) => {
-    const { ref, hash, imageBytes } = asImage(record);
-    try {
-      const described = await origin.describe(ref, { signal });
-      return described.hash?.value === hash?.value && described.imageBytes === imageBytes;
-    } catch {
-      return false; // deleted, deactivated, not visible with this token, or Glance does not answer
-    }
-  };
-}
-
 /**
  * The Keystone token for Glance. With credentials it comes from `keystone`; otherwise the file is read for each
  * request, so that a renewed token needs no restart. Undefined with credentials but without `keystone`.
  */
-export function tokenFrom(
-  { tokenFile }: Config['origin'],
-  keystone?: KeystoneTokens,
-): ((refused?: string) => Promise<string>) | undefined {
+export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTokens): TokenSource | undefined {
   if (keystone) return (refused) => keystone.token(refused);
   if (tokenFile === '') return undefined;
   return async () => {

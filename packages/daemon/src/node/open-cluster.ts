@@ -1,5 +1,6 @@
 import { createPressureLog, createThreadReader } from '@quarry/download/records';
-import { parsePeerId, peerOfPublicKey, publicKeyOfPeer } from '@quarry/network';
+import type { PeerId } from '@quarry/content';
+import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
 import { hostNames } from '../cluster/member-names.ts';
@@ -26,7 +27,7 @@ const MAX_NAMES = 20_000;
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
 export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
-  const { config, self, signer, operator, clock } = deps;
+  const { config, self, operator, clock } = deps;
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
   const { metrics, observe } = openMetrics({ ...deps, directory: deps.storeDirectory }, lifecycle);
@@ -39,19 +40,17 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
   const host = { linkBytesPerSecond, trouble, pressure, runningStreams: () => swarm.runningStreams() };
   const { downloads, dailyTotals } = await openDownloads({ ...deps, metrics }, host, lifecycle);
-  const publishers = config.trust.publishers.map((peer) => publicKeyOfPeer(parsePeerId(peer)));
-  // A node also signs records, but these are only offers to the seeders.
-  const trust = { publishers: self.role === 'seeder' ? [...publishers, signer.publicKey] : publishers };
-  const trustsPeer = (peer: string): boolean => config.trust.publishers.includes(peer);
-  const trustsKey = (key: Uint8Array): boolean =>
-    [signer.publicKey, ...publishers].some((known) => Buffer.compare(known, key) === 0);
+  const trust = { keys: [deps.cluster] };
+  const trustsPeer = (peer: string): boolean => swarm.services.client.isSeeder(peer as PeerId);
   const isBanned = (peer: string): boolean => operator.banned.has(peer);
-  const admits = (peer: string): boolean => !isBanned(peer) && operator.admits(peer);
-  const network = await openNetwork(
-    config,
-    { ...deps, ...handleClones(deps, lifecycle), identity: signer, banned: operator.banned.all, admits },
-    lifecycle,
-  );
+  let hasLeft = false;
+  const admits = (peer: string): boolean => !hasLeft && !isBanned(peer);
+  const leaveCluster = (): void => {
+    hasLeft = true;
+    for (const peer of network.peers()) network.hangUp(peer);
+  };
+  const onClone = handleClones(deps, leaveCluster, lifecycle);
+  const network = await openNetwork(config, { ...deps, onClone, banned: operator.banned.all, admits }, lifecycle);
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
   const growHeap = createHeapGrowth({ clock }, process);
   const swarm: QuarrySwarm = await openSwarm(
@@ -64,7 +63,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       admits,
       isBanned,
       trust,
-      trustsKey,
+      isExpelled: operator.settings.isBanned,
       savedSettings: operator.settings.all,
       observe(stream) {
         downloads.observe(stream);
@@ -84,6 +83,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const names = new Map<string, string>();
   const namesNow = (): ReadonlyMap<string, string> => {
     if (names.size > MAX_NAMES) names.clear();
+    for (const { peer, host: name } of swarm.absentMembers()) if (!names.has(peer)) names.set(peer, name);
     for (const [peer, name] of hostNames([{ ...self, addresses: network.addresses() }, ...swarm.members()]))
       names.set(peer, name);
     return names;
@@ -101,8 +101,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     onReport: (report, query, from) => memberReports.answer(report, query, from),
     onBanned(peer, reason) {
       namesNow(); // a banned host is no member any more
-      const seenAt = swarm.tracker()?.isTrusted && swarm.members().find((one) => one.peer === peer)?.seenAt;
-      operator.banned.add(peer, reason, network.hostOf(peer) ?? (seenAt || undefined));
+      operator.banned.add(peer, reason, names.get(peer));
     },
   });
   return {
@@ -121,8 +120,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     /** Lets the heap grow for some seconds. */
     growHeap,
     trust,
+    /** Whether the peer is a seeder. */
     trustsPeer,
-    trustsKey,
     peerOfKey: peerOfPublicKey,
     /** Names of all hosts by peer id, also of hosts that left or are banned. */
     hostNames: namesNow,
@@ -130,8 +129,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     trackerSummary: (): TrackerSummary | null => {
       const peer = swarm.tracker()?.peer;
       if (peer === undefined) return null;
-      const isSeeder = peer === self.peer ? self.role === 'seeder' : trustsPeer(peer);
-      return { peer, host: namesNow().get(peer) ?? '', isFallback: !isSeeder && config.trust.publishers.length > 0 };
+      const isFallback = !trustsPeer(peer) && swarm.services.knownSeeders().length > 0;
+      return { peer, host: namesNow().get(peer) ?? '', isFallback };
     },
   };
 }

@@ -1,20 +1,8 @@
-import { access, readdir, realpath, rename } from 'node:fs/promises';
-import { hostname } from 'node:os';
+import { readdir, realpath } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
-import { createIdentity, loadClusterKey, loadIdentity, SwarmError } from '@quarry/network';
-import type { Identity } from '@quarry/network';
 import { createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
-import {
-  errorCode,
-  isDiskFault,
-  isTimeout,
-  makeDirectory,
-  messageOf,
-  openFileLimit,
-  unlessAborted,
-  within,
-} from '@quarry/runtime';
+import { errorCode, isTimeout, makeDirectory, messageOf, openFileLimit, unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
 import { createDiskStore, findNewerFormat, openOptionalStore, storeDefaults, StoreError } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
@@ -25,6 +13,7 @@ import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
+import { openCredentials } from './open-credentials.ts';
 
 // The removal of Quarry reads a store that no daemon has open.
 export { readImageDirectories, readPinReasons } from '@quarry/store';
@@ -37,12 +26,9 @@ export interface Base {
   readonly random: Random;
   readonly logger: Logger;
   readonly warnings: Warnings;
-  /** Restarts the daemon, which has a new identity on its disk. Without it a clone only warns. */
-  readonly restart?: (() => void) | undefined;
 }
 
 const MIN_HANG_MS = 3000;
-const SAVE_AGAIN_MS = 5000;
 
 /** The keys and the store in the data directory, and the threads that hash and copy. */
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
@@ -50,18 +36,15 @@ export type Disk = Awaited<ReturnType<typeof openDisk>>;
 /** `isStoreOptional`: the daemon serves Nova, so it starts and continues if the disk is full or fails. */
 export async function openDisk(base: Base, { isStoreOptional = false }, lifecycle: Lifecycle) {
   const { config, role, clock, warnings } = base;
-  const { dataDirectory, zone } = config.node;
+  const { dataDirectory } = config.node;
   // A download waits for the swarm for the same time.
   const hangMs = Math.max(MIN_HANG_MS, config.gateway.stallMs / 3);
   await refuseNewerData(clock, dataDirectory, hangMs);
-  const signer = await openDirectory(dataDirectory)
-    .then(() => openIdentity(base))
-    .catch(async (error: unknown) => {
-      if (!isStoreOptional || !isDiskFault(error) || !(await isMissing(join(dataDirectory, 'identity.key'))))
-        throw error;
-      return await createUnsavedIdentity(base, lifecycle);
-    });
-  const clusterKey = await loadClusterKey(config.network.clusterKeyFile);
+  const keyOptions = { openDirectory: () => openDirectory(dataDirectory), mayBeUnsaved: isStoreOptional };
+  const credentials = await openCredentials(base, keyOptions, lifecycle);
+  const { identity, certificate } = credentials;
+  // A node also signs records, but these are only offers to the seeders.
+  const clusterKey = role === 'seeder' ? credentials.clusterKey : undefined;
   const storeDirectory = join(dataDirectory, 'store');
   const options = {
     directory: storeDirectory,
@@ -94,8 +77,10 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
   return {
-    self: { peer: signer.peerId, zone, role, host: hostname() },
-    signer,
+    ...credentials,
+    self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
+    signer: { ...identity, authority: clusterKey },
+    /** Undefined on a node. */
     clusterKey,
     storeDirectory,
     placer,
@@ -117,51 +102,6 @@ async function refuseNewerData(clock: Clock, directory: string, hangMs: number):
     (error: unknown) => (isTimeout(error) ? undefined : Promise.reject(error)),
   );
   if (message !== undefined) throw new StoreError('STORE_VERSION', message, { details: { directory } });
-}
-
-/**
- * Other hosts find and trust a seeder by its identity, so only a node replaces a damaged one.
- * A host that had an identity before gets a warning with its new id.
- */
-async function openIdentity({ config, role, random, warnings }: Base): Promise<Identity> {
-  const { dataDirectory } = config.node;
-  const path = join(dataDirectory, 'identity.key');
-  const names = await readdir(dataDirectory);
-  let lost = names.includes('store') && !names.includes('identity.key') ? `${path} was missing` : undefined;
-  const load = (): Promise<Identity> => loadIdentity(path, random);
-  const identity = await load().catch(async (error: unknown) => {
-    if (role === 'seeder' || !(error instanceof SwarmError) || error.details.isDamaged !== true) throw error;
-    await rename(path, `${path}.damaged`);
-    lost = `${path} was damaged, and was renamed to ${path}.damaged`;
-    return await load();
-  });
-  if (lost)
-    warnings.set(
-      path,
-      `${lost}. This host has the new peer id ${identity.peerId}. Replace the old one in network.bootstrap and trust.publishers of other hosts`,
-    );
-  return identity;
-}
-
-/** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
-async function createUnsavedIdentity(base: Base, lifecycle: Lifecycle): Promise<Identity> {
-  const path = join(base.config.node.dataDirectory, 'identity.key');
-  const seed = base.random.bytes(32);
-  const random = { ...base.random, bytes: () => seed.slice() };
-  const save = (): void => {
-    // The warning below is logged once, and not for each attempt.
-    if (!lifecycle.signal.aborted) loadIdentity(path, random).catch(() => base.clock.after(SAVE_AGAIN_MS, save));
-  };
-  base.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });
-  base.clock.after(SAVE_AGAIN_MS, save);
-  return await createIdentity(random);
-}
-
-function isMissing(path: string): Promise<boolean> {
-  return access(path).then(
-    () => false,
-    (error: unknown) => errorCode(error) === 'ENOENT',
-  );
 }
 
 function damageText(damage: NonNullable<DiskStore['indexDamage']>, directory: string): string {

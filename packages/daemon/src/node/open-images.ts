@@ -16,6 +16,7 @@ import type { Lifecycle, AbortOptions } from '@quarry/runtime';
 import { shareBlocks } from '@quarry/runtime/linux';
 import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
+import { createTokenCheck } from '../images/check-tokens.ts';
 import { createContentVersions } from '../images/content-versions.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
@@ -26,7 +27,7 @@ import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
-import { createGlanceCheck, openOrigin, seedSources } from './image-sources.ts';
+import { openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base, Disk } from './open-disk.ts';
 import { createPeerCheck, openSeeder } from './open-seeder.ts';
@@ -43,7 +44,7 @@ export async function openImages(
   lifecycle: Lifecycle,
 ) {
   const { config, self, swarm, logger } = deps;
-  const { origin: opened, glance } = openOrigin(config.origin, lifecycle);
+  const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images are public. */
   const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);
@@ -76,7 +77,11 @@ export async function openImages(
   const findPublic = createPublicList({ ...deps, glance, seededImages, versionOf: createContentVersions(deps) });
 
   swarm.handle({
-    mayServe: self.role === 'seeder' && origin?.kind === 'glance' ? createGlanceCheck(origin) : async () => true,
+    ...(isSeeder && glance && { mayDownload: createTokenCheck(deps, lifecycle) }),
+    async findOwnTokens() {
+      // The origin needs the same token, and reports why there is none.
+      return glance && { authToken: await token?.().catch(() => undefined) };
+    },
     onTombstoned(ref, key, publishers) {
       const isMeant = (record: ImageRecord): boolean =>
         isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);

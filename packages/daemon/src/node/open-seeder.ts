@@ -1,6 +1,7 @@
 /** Connects the parts of the package `seeder` that every seeder has: signing, guest views and `quarry seed`. */
 import { rm } from 'node:fs/promises';
 import { resolve } from 'node:path';
+import { parseAddress, peerOfAddress } from '@quarry/network';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { adoptView, createSeeding, createSigning, openRestorer } from '@quarry/seeder/signing';
 import type { RunningOriginReads } from '@quarry/seeder/signing';
@@ -32,12 +33,16 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
 
 /** See `AdoptDeps.hasPeers`. */
 export function createPeerCheck({ config, self, swarm, clock }: Base & Disk & Cluster) {
-  const others = config.trust.publishers.filter((peer) => peer !== self.peer);
   const isMember = (other: string): boolean => swarm.members().some(({ peer }) => peer === other);
+  const named = config.network.bootstrap.flatMap((address) => peerOfAddress(parseAddress(address)) ?? []);
+  const hasMetAll = (): boolean => {
+    const seeders = [...named, ...swarm.services.knownSeeders().map(({ peer }) => peer)];
+    return seeders.every((peer) => peer === self.peer || isMember(peer));
+  };
   let untilMs: number | undefined;
   return async ({ signal }: Abortable): Promise<boolean> => {
     untilMs ??= clock.now() + MEET_MS;
-    while (clock.now() < untilMs && !others.every(isMember)) await clock.sleep(POLL_MS, { signal });
+    while (clock.now() < untilMs && !hasMetAll()) await clock.sleep(POLL_MS, { signal });
     return swarm.members().length > 0;
   };
 }

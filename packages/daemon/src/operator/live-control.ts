@@ -1,5 +1,5 @@
 /**
- * Bans, the lock and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
+ * Bans and limits, which an operator changes on this host or with a setting for the whole cluster. Each change
  * is saved first and then applied, so it survives a restart.
  */
 import type { Limits } from '@quarry/summaries';
@@ -9,63 +9,54 @@ import type { LazyFiles } from '@quarry/files';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { ClusterSetting } from '@quarry/tracker';
+import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import { findMember } from '../cluster/member-names.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { limitsOf } from '../common/call-types.ts';
 import type { LimitsChange } from '../common/call-types.ts';
-import type { StateFile } from '../common/state-file.ts';
-import type { Warnings } from '../common/warnings.ts';
 import { audited } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
 import { affectedImages } from '../images/purge-images.ts';
-import { liveRoutes, othersAtSameHost } from './live-routes.ts';
+import { liveRoutes } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
-import type { BannedPeers, OperatorState, SavedState, SettingFile } from './operator-state.ts';
+import type { BannedPeers, OperatorState, SettingFile } from './operator-state.ts';
 
 /**
- * Creates the routes for changes by operators, and serves them to trusted nodes too. Call it before the swarm starts.
+ * Creates the routes for changes by operators, and serves them to seeders too. Call it before the swarm starts.
  */
 export function openLiveControl(deps: {
   readonly operator: OperatorState;
   readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string };
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly swarm: QuarrySwarm;
-  readonly network: Pick<Network, 'addresses' | 'peers'>;
+  readonly network: Pick<Network, 'addresses'>;
   readonly trustsPeer: (peer: string) => boolean;
   readonly evacuation: Evacuation;
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
   readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders' | 'listMounts'>;
-  readonly warnings: Warnings;
   readonly clock: Clock;
   readonly logger: Logger;
 }): readonly ControlRoute[] {
   const { operator, self, swarm, logger } = deps;
   const { audit, state } = operator;
-  const live = createLiveControl({
-    ...operator,
-    warnings: deps.warnings,
-    self: self.peer,
-    swarm,
-    connected: () => [...deps.network.peers(), ...swarm.figures().transfer.peers.keys()],
-    logger,
-  });
+  const live = createLiveControl({ ...operator, self: self.peer, swarm, logger });
   const findPeer = (host: string): PeerId => {
     const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
     // A banned host is no member any more.
     const names = deps.hostNames();
-    const banned = operator.banned.all.map(({ peer }) => ({
+    const banned = operator.banned.all.map(({ peer, host: name = '' }) => ({
       peer: parsePeerId(peer),
       zone: '',
-      host: names.get(peer) ?? '',
+      host: names.get(peer) ?? name,
       addresses: [],
     }));
-    return findMember(host, [...members, ...banned.filter(({ peer }) => !members.some((one) => one.peer === peer))]);
+    const known = new Map([...banned, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
+    return findMember(host, [...known.values()]);
   };
   const routes = liveRoutes({
     ...operator,
@@ -88,9 +79,11 @@ export function openLiveControl(deps: {
       };
     },
     findPeer,
+    isSeeder: deps.trustsPeer(self.peer),
     logger,
   });
   swarm.setPaused(state.value.isPaused);
+  if (operator.settings.seederBudget) swarm.setSignedLimit(operator.settings.seederBudget);
   swarm.handle({
     onSetting: (setting) => live.follow(setting),
     onMemberRequest: createMemberAnswerer({
@@ -105,21 +98,17 @@ export function openLiveControl(deps: {
 
 interface LiveControlDeps {
   readonly self: string;
-  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'ban' | 'unban' | 'members' | 'disconnect'>;
-  /** The peers that may have a connection to this host, on either port. */
-  readonly connected: () => readonly PeerId[];
-  readonly state: StateFile<SavedState>;
+  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'setSignedLimit' | 'ban' | 'unban'>;
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
   /** The configured limits. Null: none. */
   readonly configured: () => Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
-  readonly warnings: Warnings;
   readonly logger: Logger;
 }
 
 function createLiveControl(deps: LiveControlDeps) {
-  const { self, swarm, state, settings, banned, audit, logger } = deps;
+  const { self, swarm, settings, banned, audit, logger } = deps;
   const limits = (): Limits => limitsOf(swarm.rates());
   const setLimits = (change: LimitsChange): Limits => {
     const named = Object.entries(change).filter(([, value]) => value !== undefined);
@@ -140,50 +129,34 @@ function createLiveControl(deps: LiveControlDeps) {
     swarm.ban(parsePeerId(peer), reason);
     await banned.saved();
   };
-  const admit = async (admitted: readonly string[] | undefined): Promise<void> => {
-    await state.update((saved) => ({ ...saved, admitted }));
-    deps.warnings.set('lock', undefined);
-    if (admitted) for (const peer of deps.connected()) if (!admitted.includes(peer)) swarm.disconnect(peer);
-  };
   const unban = async (peer: string): Promise<boolean> => {
-    const { admitted } = state.value;
-    if (admitted && !admitted.includes(peer)) await admit([...admitted, peer]);
     const wasBanned = await banned.remove(peer);
     swarm.unban(parsePeerId(peer));
     return wasBanned;
   };
   const apply = async (setting: ClusterSetting): Promise<void> => {
-    await settings.keep(setting);
     const { change } = setting;
-    switch (change.kind) {
-      case 'budget':
-      case 'configuredBudget': {
-        const { budget } = settings;
-        const { originBytesPerSecond, originReads } = deps.configured();
-        setLimits(
-          budget
-            ? { originBytesPerSecond: budget.bytesPerSecond, originReads: budget.reads }
-            : { originBytesPerSecond, originReads },
-        );
-        return;
-      }
-      case 'ban':
-        // The banned node may receive the setting, too. All others disconnect it.
-        return change.peer === self
-          ? logger.error('an operator banned this host in the whole cluster', { reason: change.reason })
-          : await ban(change.peer, change.reason);
-      case 'unban':
-        await unban(change.peer);
-        return;
-      case 'lock': {
-        // A banned host can connect under a new peer id at the last moment.
-        const returned = new Set(othersAtSameHost(banned.all, swarm.members()).map(({ peer }) => peer));
-        const members = swarm.members().flatMap(({ peer }) => (returned.has(peer) ? [] : [peer]));
-        return await admit([self, peerOfPublicKey(setting.issuer), ...members]);
-      }
-      case 'unlock':
-        await admit(undefined);
-    }
+    // A full disk must not let a banned host stay. If that host receives the setting, it only logs it.
+    if (change.kind === 'ban' && change.peer !== self) await ban(change.peer, change.reason);
+    await settings.keep(setting);
+    if (change.kind === 'ban' && change.peer === self)
+      logger.error('an operator banned this host in the whole cluster', { reason: change.reason });
+    if (change.kind === 'unban') await unban(change.peer);
+    if (change.kind !== 'budget' && change.kind !== 'configuredBudget') return;
+    const { budget } = settings;
+    const { originBytesPerSecond, originReads } = deps.configured();
+    setLimits(
+      budget
+        ? { originBytesPerSecond: budget.bytesPerSecond, originReads: budget.reads }
+        : { originBytesPerSecond, originReads },
+    );
+  };
+  /** No operator has made this change, so the audit log leaves it out. It also applies if the disk is full. */
+  const followLimit = async (setting: ClusterSetting, limit: OriginLimit): Promise<void> => {
+    swarm.setSignedLimit(limit);
+    await settings
+      .keep(setting)
+      .catch((error: unknown) => logger.warn('cannot save the limit on reads from Glance', { error }));
   };
   return {
     limits,
@@ -193,8 +166,9 @@ function createLiveControl(deps: LiveControlDeps) {
     ban,
     /** Resolves to false if the peer was not banned. */
     unban,
-    /** Called by the swarm with a setting that a trusted host has signed. */
+    /** Called by the swarm with a setting that a seeder has signed. */
     async follow(setting: ClusterSetting): Promise<void> {
+      if (setting.change.kind === 'seederBudget') return await followLimit(setting, setting.change.budget);
       const issuer = peerOfPublicKey(setting.issuer);
       // A setting of this host is already in the log, with the operator who made it.
       if (issuer === self) return await apply(setting);

@@ -1,12 +1,10 @@
 import type { Limits } from '@quarry/summaries';
 import { parsePeerId } from '@quarry/network';
 import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
-import { machineOf } from '@quarry/tracker';
-import type { Member, SettingChange } from '@quarry/tracker';
+import type { SettingChange } from '@quarry/tracker';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import type {
   AffectedImages,
-  BannedPeer,
   ClusterReport,
   ControlSummary,
   DrainSummary,
@@ -38,7 +36,8 @@ interface LiveRoutesDeps {
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly logger: Logger;
-  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting' | 'members' | 'tracker'>;
+  readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting'>;
+  readonly isSeeder: boolean;
   /** The images with chunks that no seeder has. */
   readonly previewDrain: (options: Abortable) => Promise<AffectedImages>;
   /** See `Evacuation.round`. */
@@ -47,7 +46,7 @@ interface LiveRoutesDeps {
   readonly findPeer: (host: string) => string;
 }
 
-/** What operators change while the daemon runs. Trusted nodes may call these, too. */
+/** What operators change while the daemon runs. Seeders may call these, too. */
 export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
   const { live, swarm, state, settings, banned, drain, logger } = deps;
   const summary = (): ControlSummary => summaryOf(state.value, settings);
@@ -69,11 +68,10 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     return after;
   };
   const issue = async (change: SettingChange, options: AbortOptions): Promise<ClusterReport> => {
+    if (!deps.isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', '--cluster works only on a seeder');
     const { taken, notTaken } = await swarm.issueSetting(change, options);
     return { taken, notTaken };
   };
-  // Only a trusted tracker's word counts on where a host has connected from.
-  const located = (): readonly Member[] => (swarm.tracker()?.isTrusted ? swarm.members() : []);
   const peerOf = (args: { readonly peer?: unknown }): string => {
     const host = textOf(args, 'peer');
     return PEER_ID.test(host) ? host : deps.findPeer(host);
@@ -105,33 +103,15 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       return await drain({ signal, isAnew: false });
     }),
     routeOf(api.undrain, ({ note }) => setState({ isDraining: false }, note, 'this host takes new images again')),
-    routeOf(api.lock, async ({ args, signal, note }) => {
-      note?.({ before: summary() });
-      if (args.isLocked === false) return await issue({ kind: 'unlock' }, { signal });
-      // A host that was broken into may have connected under more than one peer id.
-      for (const { peer, reason } of othersAtSameHost(banned.all, located()))
-        await issue({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal });
-      return await issue({ kind: 'lock' }, { signal });
-    }),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
       const peer = peerOf(args);
       const reason = reasonOf(args);
       live.checkPeer(peer);
-      // A host can connect under any number of peer ids.
-      const members = located();
-      const host = members.find((member) => member.peer === peer)?.seenAt;
-      const others = othersAtSameHost([{ peer, host }], members);
-      const ban = async (one: (typeof others)[number]): Promise<ClusterReport | undefined> => {
-        if (args.isClusterWide === true)
-          return await issue({ kind: 'ban', peer: parsePeerId(one.peer), reason: one.reason }, { signal });
-        await live.ban(one.peer, one.reason);
-        return undefined;
-      };
-      // The named identity comes last, so that its report does not wait for the others.
-      await Promise.all(others.map(ban));
-      const cluster = await ban({ peer, reason });
-      return { peer, others: others.map((other) => other.peer), ...(cluster && { cluster }) };
+      if (args.isClusterWide === true)
+        return { peer, cluster: await issue({ kind: 'ban', peer: parsePeerId(peer), reason }, { signal }) };
+      await live.ban(peer, reason);
+      return { peer };
     }),
     routeOf(api.unban, async ({ args, signal, note }) => {
       const peer = peerOf(args);
@@ -176,21 +156,4 @@ function reasonOf(args: { readonly reason?: unknown }): string {
   // oxlint-disable-next-line no-control-regex -- they are what is refused
   if (Buffer.byteLength(reason) <= MAX_REASON_BYTES && !/[\u0000-\u001f\u007f]/.test(reason)) return reason;
   throw new ControlError('CONTROL_BAD_REQUEST', `"reason" must be one line of at most ${MAX_REASON_BYTES} bytes`);
-}
-
-/**
- * The members that have connected from the address of a banned peer. On loopback each process is a host of its own. A
- * trusted seeder is only banned by its name: the operator has listed it, and it may only share a NAT address. Pure.
- */
-export function othersAtSameHost(
-  banned: readonly Pick<BannedPeer, 'peer' | 'host'>[],
-  members: readonly Pick<Member, 'peer' | 'role' | 'seenAt'>[],
-): readonly { readonly peer: string; readonly reason: string }[] {
-  return members.flatMap((member) => {
-    const { peer, role } = member;
-    const known = banned.find((one) => one.host === machineOf(member) && one.peer !== peer);
-    return known && role === 'node'
-      ? [{ peer, reason: `it has the same address as the banned host ${known.peer}` }]
-      : [];
-  });
 }

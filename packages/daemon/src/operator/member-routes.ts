@@ -73,7 +73,7 @@ async function query(
   }
 }
 
-/** Answers requests of trusted nodes, and refuses others. `routes` must record what they do in the audit log. */
+/** Answers requests of seeders, and refuses others. `routes` must record what they do in the audit log. */
 export function createMemberAnswerer(deps: {
   readonly routes: readonly ControlRoute[];
   readonly trusts: (peer: string) => boolean;
@@ -91,7 +91,7 @@ export function createMemberAnswerer(deps: {
     if (!deps.trusts(peer)) {
       const error = new ControlError(
         'CONTROL_UNAUTHORIZED',
-        `this host does not accept commands from ${peer}. Run the command on a host in its trust.publishers, such as a seeder`,
+        'this host accepts commands only from seeders. Run the command on a seeder, or on this host',
       );
       // the name of its caller is not trusted either
       if (found) deps.audit.refused({ action: actionOf(found.route.path), who: { via: 'swarm', peer }, error });

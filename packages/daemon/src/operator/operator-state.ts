@@ -1,7 +1,8 @@
 import { join } from 'node:path';
+import type { PeerId } from '@quarry/content';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import { decodeSetting, encodeSetting, subjectOf } from '@quarry/tracker';
-import type { ClusterSetting } from '@quarry/tracker';
+import { decodeSetting, encodeSetting, isGenuine, subjectOf } from '@quarry/tracker';
+import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import * as v from 'valibot';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlSummary } from '../common/call-types.ts';
@@ -16,6 +17,8 @@ export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
 export async function openOperatorState(
   deps: {
     readonly config: Config;
+    /** The public half of the cluster key. */
+    readonly cluster: Uint8Array;
     readonly clock: Clock;
     readonly logger: Logger;
     readonly warnings: Warnings;
@@ -30,15 +33,11 @@ export async function openOperatorState(
   lifecycle.onClose('the audit log', () => audit.close());
   const state = await openStateFile<SavedState>(join(dataDirectory, 'operator.json'), {
     absent: { isPaused: false, isDraining: false },
-    schema: v.looseObject({
-      isPaused: v.boolean(),
-      isDraining: v.boolean(),
-      admitted: v.nullish(v.array(v.string()), () => undefined),
-    }),
-    loss: 'this host is now neither paused nor drained, and accepts every host with the cluster key',
+    schema: v.looseObject({ isPaused: v.boolean(), isDraining: v.boolean() }),
+    loss: 'this host is now neither paused nor drained',
     warnings,
   });
-  const settings = await openSettingFile(dataDirectory, warnings);
+  const settings = await openSettingFile(dataDirectory, deps.cluster, warnings);
   const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)
@@ -51,7 +50,6 @@ export async function openOperatorState(
     audit,
     state,
     settings,
-    /** Shut while reads from the origin are paused. */
     /** The configured limits, or the budget that an operator set for the whole cluster. */
     get limits(): Config['limits'] {
       if (!settings.budget) return configured;
@@ -62,14 +60,6 @@ export async function openOperatorState(
     /** Replaces the configured limits. The caller applies them. */
     configure: (limits: Config['limits']): void => void (configured = limits),
     summary: (): ControlSummary => summaryOf(state.value, settings),
-    /** Whether the peer may connect. All may, unless an operator has locked the cluster. */
-    admits(peer: string): boolean {
-      const { admitted } = state.value;
-      if (!admitted || admitted.includes(peer)) return true;
-      const remedy = `If it is a new host of yours, run "quarry ban --remove ${peer} --cluster" on a seeder`;
-      warnings.set('lock', `the cluster is locked, so ${peer} cannot connect. ${remedy}`);
-      return false;
-    },
   };
 }
 
@@ -77,12 +67,10 @@ export async function openOperatorState(
 export interface SavedState {
   readonly isPaused: boolean;
   readonly isDraining: boolean;
-  /** Peer ids of the hosts that may connect while the cluster is locked. Undefined: it is not. */
-  readonly admitted?: readonly string[] | undefined;
 }
 
-export function summaryOf({ isPaused, isDraining, admitted }: SavedState, { budget }: SettingFile): ControlSummary {
-  return { isPaused, isDraining, isLocked: admitted !== undefined, clusterBudget: budget ?? null };
+export function summaryOf({ isPaused, isDraining }: SavedState, { budget }: SettingFile): ControlSummary {
+  return { isPaused, isDraining, clusterBudget: budget ?? null };
 }
 
 export type BannedPeers = Awaited<ReturnType<typeof loadBannedPeers>>;
@@ -131,13 +119,17 @@ async function loadBannedPeers(
 
 export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
 
-/** Saves the signed cluster settings, so that after a restart this host still follows them and passes them on. */
-async function openSettingFile(directory: string, warnings: Warnings) {
+/**
+ * Saves the signed cluster settings, so that after a restart this host still follows them and passes them on. Those of
+ * another cluster do not count.
+ */
+async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
   const isSetting = v.check((signed: string) => readSetting(signed) !== undefined, 'a signed setting');
   const loss = 'this host uses its configuration until the tracker sends it the settings of the cluster again';
   const options = { absent: [], schema: v.array(v.pipe(v.string(), isSetting)), loss, warnings };
   const file = await openStateFile<readonly string[]>(join(directory, 'orders.json'), options);
-  const all = new Map(file.value.flatMap((signed) => readSetting(signed) ?? []).map((one) => [subjectOf(one), one]));
+  const saved = file.value.flatMap((signed) => readSetting(signed) ?? []).filter((one) => isGenuine(one, cluster));
+  const all = new Map(saved.map((one) => [subjectOf(one), one]));
   return {
     get all(): readonly ClusterSetting[] {
       return [...all.values()];
@@ -148,6 +140,12 @@ async function openSettingFile(directory: string, warnings: Warnings) {
       if (change?.kind !== 'budget') return undefined;
       return { bytesPerSecond: finiteOrNull(change.budget.bytesPerSecond), reads: finiteOrNull(change.budget.reads) };
     },
+    /** The limit that a seeder has signed last. Undefined: this host has never reached a seeder. */
+    get seederBudget(): OriginLimit | undefined {
+      const change = [...all.values()].find((setting) => setting.change.kind === 'seederBudget')?.change;
+      return change?.kind === 'seederBudget' ? change.budget : undefined;
+    },
+    isBanned: (peer: PeerId): boolean => all.get(subjectOf({ change: { kind: 'unban', peer } }))?.change.kind === 'ban',
     /** Replaces the earlier setting on the same subject. */
     async keep(setting: ClusterSetting): Promise<void> {
       const next = new Map(all).set(subjectOf(setting), setting);

@@ -14,11 +14,14 @@ test('members survive a restart, and whatever else the file contains is ignored'
   onTestFinished(() => rm(directory, { recursive: true }));
   const config = loadConfig({ flags: { 'node.dataDirectory': directory } });
   const lifecycle = createLifecycle();
-  const open = (until = createLifecycle()) => openMemberFile({ config, logger: silentLogger }, until);
+  const open = (until = createLifecycle(), cluster = Uint8Array.of(1)) =>
+    openMemberFile({ config, cluster, logger: silentLogger }, until);
   (await open(lifecycle)).saveMembers([member]);
   await lifecycle.close();
   expect((await open()).savedMembers).toEqual([member]);
-  for (const text of ['', '[{"pe', '\0\0', '{}', JSON.stringify([null, 5, {}, { ...member, addresses: 7 }])]) {
+  expect((await open(undefined, Uint8Array.of(2))).savedMembers).toEqual([]);
+  const members = [null, 5, {}, { ...member, addresses: 7 }];
+  for (const text of ['', '[{"pe', '\0\0', '{}', JSON.stringify({ cluster: '01', members })]) {
     await writeFile(join(directory, 'members.json'), text);
     expect((await open()).savedMembers, text).toEqual([]);
   }

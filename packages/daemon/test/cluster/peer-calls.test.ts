@@ -1,13 +1,13 @@
 import type { PeerId } from '@quarry/content';
-import { createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKey } from '@quarry/network';
+import { createIdentity, createLibp2pNetwork } from '@quarry/network';
 import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { newCredentials } from '../../../network/test/nodes.ts';
 import { reportRequest } from '../../src/cluster/peer-call-messages.ts';
 import { createPeerCalls } from '../../src/cluster/peer-calls.ts';
 import type { PeerHandlers } from '../../src/cluster/peer-calls.ts';
 
-const clusterKey = parseClusterKey(generateClusterKey(systemRandom));
 const publisher = await createIdentity(systemRandom);
 const code = (name: string) => ({ code: `SWARM_${name}` });
 
@@ -17,9 +17,9 @@ async function start(handlers: Partial<PeerHandlers>) {
   const members = new Map<PeerId, Member>();
   const add = async () => {
     const base = { clock, logger: silentLogger };
-    const identity = await createIdentity(systemRandom);
+    const credentials = await newCredentials();
     const listen = ['/ip4/127.0.0.1/tcp/0'];
-    const network = await createLibp2pNetwork({ ...base, identity, clusterKey, random: systemRandom }, { listen });
+    const network = await createLibp2pNetwork({ ...base, ...credentials, random: systemRandom }, { listen });
     onTestFinished(() => network.close());
     members.set(network.peerId, { addresses: network.addresses() } as Member);
     const client = { members: () => members };

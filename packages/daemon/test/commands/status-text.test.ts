@@ -54,7 +54,7 @@ const newNode: DaemonStatus = {
   },
   originBudget: undefined,
   limits: { uploadBytesPerSecond: null, downloadBytesPerSecond: null, originBytesPerSecond: null, originReads: null },
-  control: { isPaused: false, isDraining: false, clusterBudget: null, isLocked: false },
+  control: { isPaused: false, isDraining: false, clusterBudget: null },
   leaving: undefined,
   peers: 1,
   swarm: { members: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }], peers: [], banned: [] },

@@ -51,10 +51,10 @@ test('a command without a daemon says how to start one, and creates nothing', as
   expect(await readdir(directory)).toEqual([]);
 });
 
-test('a daemon without a cluster key says how to make one', async () => {
+test('a daemon without a certificate says how to get one', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-keyless-'));
   onTestFinished(() => rm(directory, { recursive: true }));
   const { code, err } = await run('node', '--data', directory, '--listen', '/ip4/127.0.0.1/tcp/0');
   expect(code).toBe(2);
-  expect(err).toContain('quarry key');
+  expect(err).toContain('quarry join --show');
 });

@@ -74,7 +74,7 @@ test('a banned host with a part of the image does not wait for the rest', async 
   await ingestImage({ store, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
   const known = {
     catalog,
-    trust: { publishers: [signer.publicKey] },
+    trust: { keys: [signer.publicKey] },
     swarm: { ...createFetchDeps([]).swarm, findDescriptor: (id: PackId) => store.findPack(id) },
   };
   const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true, known });

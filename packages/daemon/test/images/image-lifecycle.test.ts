@@ -35,7 +35,7 @@ test('a private image expires without requests, unless it is pinned, or this see
     {
       clock,
       catalog,
-      trust: { publishers: [] },
+      trust: { keys: [] },
       store,
       metrics: createMetrics(),
       logger: silentLogger,

@@ -36,7 +36,7 @@ function node() {
     },
     localBytes: async (): Promise<number | undefined> => {
       const pins = { imagesOf: () => new Set<ImageRef>() };
-      const deps = { store, catalog, signer, labels, pins, trust: { publishers: [] }, peerOfKey: () => 'peer' };
+      const deps = { store, catalog, signer, labels, pins, trust: { keys: [] }, peerOfKey: () => 'peer' };
       const listed = await listImages({ ...deps, listRecords: async () => [], demand: { perDay: () => 0 } }, {});
       return listed[0]?.localBytes;
     },

@@ -12,7 +12,6 @@ import { listImages } from '../../src/images/list-images.ts';
 import { withoutViewNames } from '../../src/images/openstack-files.ts';
 import { previewPurge, purgeImages } from '../../src/images/purge-images.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
-import { createGlanceCheck } from '../../src/node/image-sources.ts';
 import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
 import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
@@ -41,7 +40,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
       glance: undefined,
       isSeeded: () => false,
       hasLostRecords: () => false,
-      trust: { publishers: [] },
+      trust: { keys: [] },
       swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
     },
     { privateTtlMs: 3 * HOUR_MS },
@@ -80,7 +79,7 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
 
   test('lists, pins and purges one image', async () => {
     const host = await hostWith(parts);
-    const others = { trust: { publishers: [] }, peerOfKey: () => 'peer', listRecords: async () => [] };
+    const others = { trust: { keys: [] }, peerOfKey: () => 'peer', listRecords: async () => [] };
     expect(await listImages({ ...host, ...others }, {})).toMatchObject([
       { image: ref, imageBytes: 1000, guestViewBytes: VIEW_CHUNKS * 65_536 },
     ]);
@@ -107,16 +106,6 @@ test('deleting only the view keeps the image and its pin', async () => {
   await publish(host, 1, 'view');
   await host.images.forget(guestViewRef(ref), 'swept');
   expect([await host.left(), (await host.store.pins()).size]).toEqual([[1, 1], 1]);
-});
-
-test('a seeder serves a private view only while Glance has its image', async () => {
-  const { record } = await publish(await hostWith([]), 1, 'view');
-  const glanceWith = (image: ImageKey) =>
-    ({
-      describe: async (requested: string) => (requested === ref ? image : Promise.reject(new Error('404'))),
-    }) as unknown as Origin;
-  expect(await createGlanceCheck(glanceWith(key))(record, {})).toBe(true);
-  expect(await createGlanceCheck(glanceWith(sourceKey(2)))(record, {})).toBe(false);
 });
 
 test('no file and no upload gets the name of a view', async () => {

@@ -10,10 +10,9 @@ export function createFetchDeps(seeders: readonly TestNode[]): FetchRoutesDeps &
   return {
     ...node,
     swarm: createStoreBackedSwarm(node.store, seeders),
-    trust: { publishers: seeders.map(({ signer }) => signer.publicKey) },
+    trust: { keys: seeders.map(({ signer }) => signer.publicKey) },
     reads: { openOriginRead: async () => ({ take: async () => {}, release() {} }) },
     downloads: createDownloadTable(node),
-    peerOfKey: () => '',
     peers: () => seeders.length,
     expectsPeers: false,
     whyAlone: () => undefined,

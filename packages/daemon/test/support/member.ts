@@ -3,6 +3,6 @@ import type { Member, Role } from '@quarry/tracker';
 
 /** A member whose peer id is a readable name. */
 export function memberOf(name: string, zone = 'a', role: Role = 'node'): Member {
-  const unknown = { host: '', addresses: [], dataAddresses: [], seenAt: '', clockAheadMs: 0 };
+  const unknown = { host: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
   return { peer: name as PeerId, zone, role, version: '0.1.0', ...unknown };
 }

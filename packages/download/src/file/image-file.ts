@@ -19,7 +19,7 @@ const MAX_READS_AHEAD = 8;
 /** `link` fetches chunks again that turn out to be damaged. A disk that damages them this often is broken. */
 const MAX_LINK_ATTEMPTS = 4;
 
-/** The manifest must be signed by a trusted seeder: the file is compared with its digests, and with no hash. */
+/** The manifest must be signed by a seeder: the file is compared with its digests, and with no hash. */
 export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options: ImageFileOptions = {}): ImageFile {
   return new OpenFile({ ...deps, swarm: rememberDescriptors(deps.swarm) }, found, options);
 }

@@ -28,7 +28,7 @@ export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, op
     if (reason === undefined) return;
     reasons.push(`seeder ${name}: ${reason}`);
   }
-  const reason = reasons.join('; ') || 'no trusted seeder is connected';
+  const reason = reasons.join('; ') || 'no seeder is connected';
   throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, { canRetry: true });
 }
 

@@ -12,7 +12,7 @@ export interface BlobRequest {
   readonly topic?: string | undefined;
   /** A pack, or the name of a manifest (`manifestName`). */
   readonly id?: string | undefined;
-  /** Proves the key of the image, or the secret of the pack. */
+  /** Proves the secret of the image, or of the pack. */
   readonly proof?: Uint8Array | undefined;
   /** Another host has not answered the same request yet. */
   readonly isHedge?: boolean | undefined;

@@ -1,4 +1,4 @@
-import { imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarry/content';
+import { authorityOf, imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { unlessAborted } from '@quarry/runtime';
@@ -20,7 +20,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const closing = new AbortController();
   let handlers: ImageHandlers | undefined;
 
-  const isTrusted = (record: Pick<ImageRecord, 'publisher'>): boolean => isSignedByOneOf(trust, record);
+  const isTrusted = (record: Pick<ImageRecord, 'authority'>): boolean => isSignedByOneOf(trust, record);
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
@@ -46,9 +46,9 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     tombstones,
     recent,
     isTrusted,
-    isSeeder: isTrusted({ publisher: deps.signer.publicKey }),
+    isSeeder: isTrusted({ authority: authorityOf(deps.signer).publicKey }),
     requestFromPeer: createRequestFromPeer(deps, closing.signal),
-    seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isTrustedSeeder(peer)),
+    seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isSeeder(peer)),
     connectedFirst(peers) {
       const connected = new Set(peers.length > 1 ? network.peers() : []);
       return peers.toSorted((a, b) => Number(connected.has(b)) - Number(connected.has(a)));
@@ -70,16 +70,19 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     },
   };
 
+  const { secrets, ...seederCalls } = createSeederCalls(context, local, () => handlers, closing.signal);
+
   return {
     ...createBlobFinder(context, closing.signal),
-    ...createSeederCalls(context, () => handlers, closing.signal),
-    findRecords: createRecordFinder(context),
+    ...seederCalls,
+    findRecords: createRecordFinder(context, secrets),
+    noteCaller: secrets.noteCaller,
     listRecords: (options = {}) => listRecords(context, options),
     hasTombstone: tombstones.covers,
     figures: () => ({ announced: local.byTopic.size, tombstones: tombstones.all().length }),
     async start(given) {
       handlers = given;
-      const stops = [...serveBlobs(context, local, given), serveSeederCalls(context, given)];
+      const stops = [...serveBlobs(context, local), serveSeederCalls(context, { local, secrets }, given)];
       for (const stop of stops) closing.signal.addEventListener('abort', stop);
       await local.follow(deps.catalog, closing.signal);
     },

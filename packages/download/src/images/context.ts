@@ -15,7 +15,7 @@ export interface ImagesContext extends ClusterImagesDeps {
   readonly isTrusted: (record: ImageRecord) => boolean;
   /** Whether this host is a seeder. */
   readonly isSeeder: boolean;
-  /** The trusted seeders among the members. */
+  /** The seeders among the members. */
   readonly seeders: () => PeerId[];
   /** Puts the connected peers first, because a dial is expensive. */
   readonly connectedFirst: (peers: readonly PeerId[]) => PeerId[];

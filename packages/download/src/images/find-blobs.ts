@@ -1,6 +1,6 @@
-import { decodeManifest, decodePackDescriptor, imageSecret, isGuestView, limits } from '@quarry/content';
+import { decodeManifest, decodePackDescriptor, isGuestView, limits } from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
-import type { ImageKey, ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
+import type { ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
 import { createWaves, HEAD_START_MS } from './peer-requests.ts';
 import type { BlobRequest } from './blob-messages.ts';
@@ -10,7 +10,7 @@ import type { Search } from './recent.ts';
 import { cachedName, isPublic, manifestName } from './records.ts';
 
 const TIMEOUT_MS = 8000;
-/** A trusted seeder gets more time, because its link may be full. */
+/** A seeder gets more time, because its link may be full. */
 const SEEDER_MS = 60_000;
 /** Maximum time for which a host delays a hedge, or a request for a blob that it is still fetching. */
 export const MAX_DELAY_MS = 5000;
@@ -32,7 +32,7 @@ export interface Blob<T> {
   others?(signal: AbortSignal): AsyncIterable<readonly (PeerId | undefined)[]>;
 }
 
-/** Asks the parent, for a private image one node, then the trusted seeders, then the other hosts that have the image. */
+/** Asks the parent, for a private image one node, then the seeders, then the other hosts that have the image. */
 async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search | undefined, outer: AbortSignal) {
   const { recent, tracker, clock, connectedFirst } = context;
   if (search) recent.searches.set(search.topic, search);
@@ -40,7 +40,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
   if (known) return blob.open(known);
   let value: T | undefined;
   const timeoutMs = TIMEOUT_MS + 10 * blob.extraMs;
-  const hasSeeder = search?.hosts?.seeders.some((peer) => tracker.isTrustedSeeder(peer));
+  const hasSeeder = search?.hosts?.seeders.some((peer) => tracker.isSeeder(peer));
   await context.limited(timeoutMs + (hasSeeder ? SEEDER_MS : 0), { signal: outer }, async (signal) => {
     const waves = createWaves(clock, () => value !== undefined, { signal });
     const silent = new Set<PeerId>();
@@ -61,7 +61,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
     const parent =
       clock.now() < untilMs + PARENT_MS_PER_PACK * (search?.packs.size ?? 0) ? search?.hosts?.parent : undefined;
     const holders = [...(search?.found.values() ?? []), ...connectedFirst([...seeders, ...nodes])];
-    const isSeeder = (peer: PeerId): boolean => tracker.isTrustedSeeder(peer);
+    const isSeeder = (peer: PeerId): boolean => tracker.isSeeder(peer);
     const headStartMs = (peer: PeerId): number => {
       // In a storm the seeder is busy, but the hosts that it would be replaced with are no faster.
       if (isSeeder(peer) && search && (parent || holders.every(isSeeder))) return MAX_DELAY_MS;
@@ -86,7 +86,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
 
 /** How `requester` asks for the manifest of a record. `topic` is one of the record's topics. */
 export function manifestBlob(record: ImageRecord, topic: string, requester: PeerId): Blob<Manifest> {
-  const key = isPublic(record) ? undefined : (record as ImageKey);
+  const { secret } = record;
   // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
   const imageBytes = isGuestView(record.ref) ? Infinity : record.imageBytes;
   return {
@@ -98,7 +98,7 @@ export function manifestBlob(record: ImageRecord, topic: string, requester: Peer
     request: (peer) => ({
       topic,
       id: manifestName(record),
-      proof: key && makeImageProof(imageSecret(key), requester, peer),
+      proof: secret && makeImageProof(secret, requester, peer),
     }),
     open(bytes) {
       const manifest = decodeManifest(bytes, record.manifest);

@@ -1,4 +1,4 @@
-import { imageKeyOf, imageLocator, imageSecret, limits, makeImageProof } from '@quarry/content';
+import { imageKeyOf, imageLocator, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
 import { within } from '@quarry/network/messages';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
@@ -9,19 +9,22 @@ import { MAX_LISTED, MAX_RECORDS, recordsAnswer } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import type { Search } from './recent.ts';
 import { isPublic, latestFirst, topicOfRef, topicsOf } from './records.ts';
+import type { Secrets } from './secrets.ts';
 
-/** Timeouts in milliseconds of the whole search, of the trusted seeders, and of the last other peer. */
+/** Timeouts in milliseconds of the whole search, of the seeders, and of the last other peer. */
 const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
 const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 
-export function createRecordFinder(context: ImagesContext): Swarm['findRecords'] {
+export function createRecordFinder(context: ImagesContext, secrets: Secrets): Swarm['findRecords'] {
   const { recent, tombstones, limited } = context;
   const flights = createSingleFlight<ImageRecord[]>();
 
-  const find = (topic: string, key: ImageKey | undefined, options: AbortOptions): Promise<ImageRecord[]> => {
+  const find = (wanted: Pick<Search, 'topic' | 'key' | 'secret'>, options: AbortOptions): Promise<ImageRecord[]> => {
+    const { topic, secret } = wanted;
     const run = async (outer: AbortSignal): Promise<ImageRecord[]> => {
-      const known = recent.searches.get(topic) ?? { topic, key, found: new Map(), packs: new Map(), slow: new Set() };
+      const known = recent.searches.get(topic) ?? { ...wanted, found: new Map(), packs: new Map(), slow: new Set() };
       const search = recent.searches.set(topic, known);
+      search.secret ??= secret;
       const found = new Map<ImageRecord, PeerId>();
       const work = (signal: AbortSignal): Promise<void> => collect(context, search, { found, signal });
       search.running = limited(TIMEOUTS.search, { signal: outer }, work).then(
@@ -30,30 +33,32 @@ export function createRecordFinder(context: ImagesContext): Swarm['findRecords']
       await search.running;
       return [...found.keys()].filter((record) => !tombstones.covers(record));
     };
-    return flights.run(topic, run, options);
+    return flights.run(`${topic} ${secret !== undefined}`, run, options);
   };
 
-  return async (ref, { imageBytes, hash, domain, signal } = {}) => {
+  return async (ref, { imageBytes, hash, domain, signal, secret: given } = {}) => {
     const key = imageBytes === undefined ? undefined : imageKeyOf({ ref, imageBytes, hash });
     const isOfPublic = domain && isPublic({ domain });
     if (isOfPublic === false && (!key || tombstones.covers(key))) return [];
     const topic = key ? imageLocator(key) : topicOfRef(ref);
-    const found = await find(topic, key, { signal });
+    const secret = key && !isOfPublic ? (given ?? (await secrets.find(key, { signal }))) : undefined;
+    if (isOfPublic === false && !secret) return [];
+    const found = await find({ topic, key, secret }, { signal });
     return latestFirst(found.filter((record) => isPublic(record) === (isOfPublic ?? isPublic(record))));
   };
 }
 
-/** Fills `found` until it has a record of a trusted seeder. Other records only explain why an image cannot be used. */
+/** Fills `found` until it has a record of a seeder. Other records only explain why an image cannot be used. */
 async function collect(
   context: ImagesContext,
   search: Search,
   { found, signal }: { found: Map<ImageRecord, PeerId>; signal: AbortSignal },
 ): Promise<void> {
   const { channel, clock, tracker, tombstones, isTrusted, connectedFirst } = context;
-  const { topic, key } = search;
-  // The tracker may not trust the seeders of this host, and then it can leave them out of a long list.
+  const { topic, key, secret } = search;
+  // A node that is the tracker may call any host a seeder, or leave the seeders out of a long list.
   const seedersOf = ({ seeders, holders, hasMore }: LookupAnswer): PeerId[] => {
-    const listed = [...seeders, ...holders].filter((peer) => tracker.isTrustedSeeder(peer));
+    const listed = [...seeders, ...holders].filter((peer) => tracker.isSeeder(peer));
     return listed.length === 0 && hasMore ? context.seeders() : listed;
   };
   const suffices = (answer: LookupAnswer): boolean => seedersOf(answer).length > 0;
@@ -64,7 +69,7 @@ async function collect(
 
   const accept = async (peer: PeerId, records: readonly ImageRecord[] = []): Promise<void> => {
     const signedOf = async (own: ImageKey): Promise<readonly Uint8Array[]> => {
-      if (key || tracker.isTrustedSeeder(peer)) return key ? relayed : [];
+      if (key || tracker.isSeeder(peer)) return key ? relayed : [];
       return (await channel.lookUp({ topic: imageLocator(own), wants: 'tombstones' }, { signal })).tombstones;
     };
     for (const record of records.slice(0, MAX_RECORDS)) {
@@ -75,7 +80,7 @@ async function collect(
     }
   };
   const sendQuery = async (peer: PeerId): Promise<void> => {
-    const request = { topic, proof: key && makeImageProof(imageSecret(key), context.network.peerId, peer) };
+    const request = { topic, proof: secret && makeImageProof(secret, context.network.peerId, peer) };
     const call = { name: 'records', request, maxBytes: MAX_RECORDS * RECORD_BYTES, signal } as const;
     await accept(
       peer,

@@ -4,7 +4,7 @@ import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import type { Fetcher, TrackerClient } from '@quarry/tracker';
 import type { Trust } from '../resolving/usable-records.ts';
-import type { SignAnswer, SignRequest } from './sign-messages.ts';
+import type { GlanceTokens, SecretRequest, SignAnswer, SignRequest } from './sign-messages.ts';
 
 export interface ClusterImagesDeps {
   readonly network: Pick<Network, 'peerId' | 'peers' | 'dial' | 'call' | 'handle'>;
@@ -15,7 +15,6 @@ export interface ClusterImagesDeps {
   readonly catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords' | 'onChange'>;
   readonly signer: Signer;
   readonly trust: Trust;
-  readonly peerOfPublicKey: (publicKey: Uint8Array) => PeerId;
   /** Called for a peer that has sent wrong data. */
   readonly ban: (peer: PeerId, reason: string) => void;
   readonly clock: Clock;
@@ -23,21 +22,29 @@ export interface ClusterImagesDeps {
   readonly logger: Logger;
 }
 
+export interface SignRequester extends Abortable {
+  readonly peer: PeerId;
+  /** Whether the peer has offered a manifest that this seeder has signed. It can then read the image already. */
+  readonly hasSignedManifest: () => Promise<boolean>;
+}
+
 export interface ImageHandlers {
-  /** Whether a peer that has proved the key gets this private image. A seeder can ask Glance. An error means no. */
-  readonly mayServe: (record: ImageRecord, options: Abortable) => Promise<boolean>;
+  /** On a seeder: whether Glance lets these tokens download exactly this image now. An error means no. */
+  readonly mayDownload: (request: SecretRequest, options: Abortable) => Promise<boolean>;
+  /** The tokens of this host's own account for Glance. Undefined: it has none. Must not reject. */
+  readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
   /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */
   readonly onTombstoned: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
-  readonly onSignRequest: (request: SignRequest, from: Abortable & { readonly peer: PeerId }) => Promise<SignAnswer>;
+  readonly onSignRequest: (request: SignRequest, from: SignRequester) => Promise<SignAnswer>;
   /** A peer has called `reportUpload`. Must not throw. */
   readonly onUpload: (ref: ImageRef) => void;
-  /** A peer finds no source for a manifest that a trusted seeder has signed. Must not throw. */
+  /** A peer finds no source for a manifest that a seeder has signed. Must not throw. */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
 }
 
 /** The calls between a host and the seeders that sign its images. */
 export interface SeederCalls extends Pick<Swarm, 'awaitSignature' | 'reportNoSource'> {
-  /** The trusted seeders that are members or connected, including this host. Each image has one order on all hosts. */
+  /** The seeders that are members or connected, including this host. Each image has one order on all hosts. */
   readonly seedersFor: (ref: ImageRef) => PeerId[];
   /** Rejects like `Network.call`. */
   readonly askSeeder: (seeder: PeerId, request: SignRequest, abortOptions: AbortOptions) => Promise<SignAnswer>;
@@ -58,14 +65,16 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
   /** Reads the catalog, announces its images and serves them. The tracker's client may start before or after it. */
   start(handlers: ImageHandlers): Promise<void>;
   /**
-   * The public records of the trusted seeders, or of a few other hosts if there is none. Latest first. No guest views.
+   * The public records of the seeders, or of a few other hosts if there is none. Latest first. No guest views.
    */
   listRecords(options?: AbortOptions): Promise<readonly ImageRecord[]>;
   /**
    * Signs a tombstone for the image and one for its guest view. They are valid for a day. All hosts that have one of
-   * the two call `onTombstoned`, including this one. Only the tombstones of a trusted seeder count.
+   * the two call `onTombstoned`, including this one. Only the tombstones of a seeder count.
    */
   publishTombstone(key: ImageKey): Promise<void>;
+  /** Keeps the tokens of a caller in memory for ten minutes. A search sends them to a seeder if it needs the secret. */
+  readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
   /** Whether a known tombstone covers the record. For a key: whether the image has a tombstone. */
   hasTombstone(image: ImageRecord | ImageKey): boolean;
   /** Numbers of topics that this host announces, and of tombstones that it remembers. */

@@ -13,6 +13,8 @@ export interface Search {
   readonly topic: string;
   /** Undefined if the topic is a reference. */
   readonly key: ImageKey | undefined;
+  /** Undefined for a public image, and while no seeder has sent it. */
+  secret?: Uint8Array | undefined;
   hosts?: LookupAnswer;
   running?: Promise<unknown>;
   /** The parent gets limited time for the whole image, because it could delay each blob a little. */

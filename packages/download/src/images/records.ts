@@ -1,5 +1,5 @@
-import { digestHex, imageKeyOf, imageLocator, imageSecret, publicDomain } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
+import { digestHex, imageKeyOf, imageLocator, publicDomain } from '@quarry/content';
+import type { ImageRecord, ImageRef } from '@quarry/content';
 
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
 export const isPublic = ({ domain }: { readonly domain: string }): boolean => domain === publicDomain;
@@ -13,16 +13,18 @@ export function topicsOf(record: ImageRecord): string[] {
 
 /** The name of a manifest in requests. The id of a private manifest is never sent. */
 export function manifestName(record: ImageRecord): string {
-  if (isPublic(record)) return record.manifest;
-  return digestHex(Buffer.concat([imageSecret(record as ImageKey), Buffer.from(record.manifest)]));
+  if (!record.secret) return record.manifest;
+  return digestHex(Buffer.concat([record.secret, Buffer.from(record.manifest)]));
 }
 
 /** The name of a manifest in `Recent`. A public record cannot name a private one. */
 export const cachedName = (record: ImageRecord): string => `${record.domain} ${manifestName(record)}`;
 
-/** Keeps the latest record of each publisher and reference. */
+/** Keeps the latest record of each publisher and reference. A node can name any publisher, but no other authority. */
 export function latestFirst(records: readonly ImageRecord[]): ImageRecord[] {
   const oldestFirst = records.toSorted((a, b) => a.publishedAtMs - b.publishedAtMs);
-  const latest = new Map(oldestFirst.map((record) => [`${hexOf(record.publisher)} ${record.ref}`, record]));
+  const nameOf = ({ authority, publisher, ref }: ImageRecord): string =>
+    `${hexOf(authority)} ${hexOf(publisher)} ${ref}`;
+  const latest = new Map(oldestFirst.map((record) => [nameOf(record), record]));
   return [...latest.values()].sort((a, b) => b.publishedAtMs - a.publishedAtMs);
 }

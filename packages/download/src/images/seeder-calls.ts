@@ -1,20 +1,34 @@
 /** Both halves of the call in `sign-messages.ts`. */
-import { asImage, digestHex, imageKeyOf } from '@quarry/content';
+import {
+  asImage,
+  deriveImageSecret,
+  digestHex,
+  imageKeyOf,
+  imageLocator,
+  isImageProof,
+  makeImageProof,
+} from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
-import { createExpiringMap, unlessAborted } from '@quarry/runtime';
+import { createExpiringMap, createKeyedSemaphore, unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { awaitSignature } from './await-signature.ts';
 import type { ImagesContext } from './context.ts';
 import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
 import type { ImageHandlers, SeederCalls } from './images-port.ts';
+import type { LocalImages } from './local-images.ts';
 import { topicsOf } from './records.ts';
+import { createSecrets } from './secrets.ts';
+import type { Secrets } from './secrets.ts';
 import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, seederRequest, signAnswer } from './sign-messages.ts';
-import type { SeederRequest } from './sign-messages.ts';
+import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.ts';
 
 const CALL_NAME = 'images/seeder';
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
+/** Maximum number of simultaneous questions to Glance for one peer. */
+const MAX_TOKEN_CHECKS = 4;
+const NOTHING = new Uint8Array();
 /** Minimum time between two reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
 /** Maximum size of a manifest that a seeder requests from one host. That is more than a million extents. */
@@ -22,9 +36,10 @@ const MAX_HOST_MANIFEST_BYTES = 16 * 2 ** 20;
 
 export function createSeederCalls(
   context: ImagesContext,
+  local: LocalImages,
   ownHandlers: () => ImageHandlers | undefined,
   closing: AbortSignal,
-): SeederCalls {
+): SeederCalls & { readonly secrets: Secrets } {
   const { network, tracker, clock, logger } = context;
   const reported = createExpiringMap<string, true>(clock, { keepMs: REPORT_EVERY_MS, maxWeight: 1024 });
   closing.addEventListener('abort', reported.clear);
@@ -33,6 +48,7 @@ export function createSeederCalls(
     // A slow dial continues, so that the next request finds a connection.
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     await unlessAborted(dialled, { signal });
+    if (!tracker.isSeeder(peer)) throw new SwarmError('SWARM_REFUSED', 'the peer has no certificate of a seeder');
     return await network.call(peer, CALL_NAME, seederRequest.encode(request), {
       maxBytes: MAX_SIGN_MESSAGE_BYTES,
       signal,
@@ -41,17 +57,33 @@ export function createSeederCalls(
 
   const seedersFor = (ref: ImageRef): PeerId[] => {
     // A busy seeder loses its members after seconds, but keeps its connections. Hosts must not read the origin then.
-    const connected = network.peers().filter((peer) => tracker.isTrustedSeeder(peer));
+    const connected = network.peers().filter((peer) => tracker.isSeeder(peer));
     const seeders = new Set([...context.seeders(), ...connected, ...(context.isSeeder ? [network.peerId] : [])]);
     const rankOf = (peer: PeerId): string => digestHex(Buffer.from(`${ref} ${peer}`));
     return [...seeders].sort((a, b) => rankOf(a).localeCompare(rankOf(b), 'en'));
   };
 
+  const secrets = createSecrets(
+    context,
+    local,
+    {
+      seedersFor,
+      requestSecret: (seeder, secret, options) => call(seeder, { secret }, options),
+      findOwnTokens: async () => await ownHandlers()?.findOwnTokens(),
+    },
+    closing,
+  );
+
   const askSeeder: SeederCalls['askSeeder'] = async (seeder, request, options) => {
     const signal = options.signal ? AbortSignal.any([options.signal, closing]) : closing;
     const own = seeder === network.peerId ? ownHandlers() : undefined;
-    if (own) return await own.onSignRequest(request, { peer: seeder, signal });
-    return signAnswer.decode(await call(seeder, { sign: request }, { signal }));
+    if (own) return await own.onSignRequest(request, { peer: seeder, signal, hasSignedManifest: async () => false });
+    const ofManifest = request.offer && (await secrets.ofManifest(request.offer));
+    const proof = ofManifest && makeImageProof(ofManifest, network.peerId, seeder);
+    const answer = signAnswer.decode(await call(seeder, { sign: { ...request, proof } }, { signal }));
+    const { secret, ...rest } = answer;
+    if (secret) secrets.keep(request.key, secret);
+    return rest;
   };
 
   const logFailure = (error: unknown): void => logger.debug('a seeder did not take a report', { error });
@@ -67,6 +99,7 @@ export function createSeederCalls(
   };
 
   return {
+    secrets,
     seedersFor,
     askSeeder,
     awaitSignature(key, options) {
@@ -92,20 +125,52 @@ export function createSeederCalls(
 }
 
 /** Answers the calls of hosts. Returns the function that removes the handler. */
-export function serveSeederCalls(context: ImagesContext, handlers: ImageHandlers): () => void {
-  const { network, tombstones } = context;
+export function serveSeederCalls(
+  context: ImagesContext,
+  { local, secrets }: { readonly local: LocalImages; readonly secrets: Secrets },
+  handlers: ImageHandlers,
+): () => void {
+  const { network, tombstones, signer, logger } = context;
   const admits = createRequestLimit(context.clock, REQUEST_LIMIT);
-  return network.handle(CALL_NAME, { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
-    if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-    const { sign, upload, noSource } = seederRequest.decode(bytes);
-    if (upload !== undefined) handlers.onUpload(upload);
-    if (noSource && context.isTrusted(noSource) && !tombstones.covers(noSource)) handlers.onNoSource(noSource, peer);
-    if (!sign) return new Uint8Array();
-    const answer = await handlers.onSignRequest(sign, { peer, signal });
+  const ofPeer = createKeyedSemaphore(MAX_TOKEN_CHECKS);
+
+  const answerSecret = async (request: SecretRequest, peer: PeerId, options: Abortable): Promise<Uint8Array> => {
+    const { key } = request;
+    const check = (): Promise<boolean> => handlers.mayDownload(request, options);
+    const isAllowed = await ofPeer(peer, check, options).catch((error: unknown) => {
+      options.signal.throwIfAborted();
+      logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
+    });
+    if (!isAllowed || !context.isSeeder) return NOTHING;
+    logger.info('sent the secret of a private image for a token', { image: key.ref, peer });
+    return await deriveImageSecret(signer, key);
+  };
+
+  const provesSignedManifest = async ({ key, offer, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
+    const records = local.byTopic.get(imageLocator(key)) ?? [];
+    const signed = records.find((record) => record.manifest === offer?.manifest && context.isTrusted(record));
+    const ofManifest = signed && (await secrets.ofManifest(signed));
+    return !!proof && !!ofManifest && isImageProof(proof, ofManifest, peer, network.peerId);
+  };
+
+  const answerSign = async (sign: SignRequest, peer: PeerId, { signal }: Abortable): Promise<Uint8Array> => {
+    const hasSignedManifest = (): Promise<boolean> => provesSignedManifest(sign, peer);
+    const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedManifest });
+    const mayRead = answer.state === 'signed' && context.isSeeder && (await hasSignedManifest());
+    const secret = mayRead ? await deriveImageSecret(signer, sign.key) : undefined;
     const reason = answer.reason
       .replaceAll(/\p{Cc}/gu, ' ')
       .slice(0, MAX_REASON_LENGTH)
       .toWellFormed();
-    return signAnswer.encode({ ...answer, reason });
+    return signAnswer.encode({ ...answer, reason, secret });
+  };
+
+  return network.handle(CALL_NAME, { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
+    if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+    const { sign, secret, upload, noSource } = seederRequest.decode(bytes);
+    if (upload !== undefined) handlers.onUpload(upload);
+    if (noSource && context.isTrusted(noSource) && !tombstones.covers(noSource)) handlers.onNoSource(noSource, peer);
+    if (secret) return await answerSecret(secret, peer, { signal });
+    return sign ? await answerSign(sign, peer, { signal }) : NOTHING;
   });
 }

@@ -1,4 +1,4 @@
-import { checkPackProof, encodeManifest, encodePackDescriptor, imageKeyOf, imageSecret } from '@quarry/content';
+import { checkPackProof, encodeManifest, encodePackDescriptor } from '@quarry/content';
 import { isGuestView, isImageProof } from '@quarry/content';
 import type { ImageRecord, PackId, PeerId } from '@quarry/content';
 import { createRequestLimit } from '@quarry/network/messages';
@@ -9,7 +9,6 @@ import { blobRequest, MAX_LISTED, MAX_RECORDS, recordsAnswer } from './blob-mess
 import type { BlobRequest } from './blob-messages.ts';
 import type { ImagesContext } from './context.ts';
 import { MAX_DELAY_MS } from './find-blobs.ts';
-import type { ImageHandlers } from './images-port.ts';
 import type { LocalImages } from './local-images.ts';
 import { descriptorName } from './recent.ts';
 import { cachedName, isPublic, manifestName, topicOfRef } from './records.ts';
@@ -21,9 +20,9 @@ const NOTHING = new Uint8Array();
 const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
 
 /** Answers the calls of peers. Returns the functions that remove the handlers. */
-export function serveBlobs(context: ImagesContext, local: LocalImages, handlers: ImageHandlers): (() => void)[] {
+export function serveBlobs(context: ImagesContext, local: LocalImages): (() => void)[] {
   const { network, store, recent, clock } = context;
-  const images = createImageServer(context, local, handlers);
+  const images = createImageServer(context, local);
   const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
 
   /** Limits the requests for lists, which are expensive and rare. */
@@ -71,40 +70,29 @@ async function awaitBlob({ recent, limited }: ImagesContext, name: string, signa
   );
 }
 
-function createImageServer(context: ImagesContext, { byTopic }: LocalImages, handlers: ImageHandlers) {
-  const { network, catalog, recent, tombstones, isTrusted, limited } = context;
-  /** A request for a manifest follows the one for its record, and many hosts ask at once. */
-  const verdicts = createExpiringMap<string, Promise<unknown>>(context.clock, { keepMs: 1000, maxWeight: 1024 });
+function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
+  const { network, catalog, recent, tombstones, isTrusted } = context;
   const loads = createSingleFlight<Uint8Array | undefined>();
-  const mayServe = (record: ImageRecord): Promise<unknown> => {
-    const check = () =>
-      limited(MAX_DELAY_MS, {}, (signal) => handlers.mayServe(record, { signal })).catch((error: unknown) =>
-        context.logger.warn('refused a private image, because Glance could not be asked', { image: record.ref, error }),
-      );
-    return verdicts.get(manifestName(record)) ?? verdicts.set(manifestName(record), check());
-  };
   const signed = (all: readonly ImageRecord[]): ImageRecord[] =>
     all.filter((record) => isTrusted(record) && !tombstones.covers(record)).slice(0, MAX_RECORDS);
 
-  /** The records that the peer may have. Without the key it gets the same answer as for an unknown image. */
+  /** The records that the peer may have. Without the secret it gets the same answer as for an unknown image. */
   const records = async (
     { topic = '', proof = NOTHING, peer, signal }: Request,
     withOffers = false,
   ): Promise<ImageRecord[]> => {
     const own = byTopic.get(topic);
     const search = recent.searches.get(topic);
-    const key = (own?.[0] && imageKeyOf(own[0])) ?? search?.key;
-    const isProven = isImageProof(proof, key ? imageSecret(key) : NOTHING, peer, network.peerId);
-    if (!own && search?.running && (isProven || !key))
+    const proves = (secret: Uint8Array | undefined): boolean =>
+      isImageProof(proof, secret ?? NOTHING, peer, network.peerId) && secret !== undefined;
+    if (!own && search?.running && (!search.secret || proves(search.secret)))
       await unlessAborted(
         search.running.catch(() => {}), // the search reports its error to the download that began it
         { signal },
       );
-    const all = [...(own ?? search?.found.keys() ?? [])].filter((record) => isProven || isPublic(record));
+    const all = [...(own ?? search?.found.keys() ?? [])].filter((record) => isPublic(record) || proves(record.secret));
     // Only a seeder gets the manifest of an offer.
-    const known = withOffers && context.tracker.isTrustedSeeder(peer) ? all : signed(all);
-    const allowed = await Promise.all(known.map(async (record) => isPublic(record) || mayServe(record)));
-    return known.filter((_, at) => allowed[at]);
+    return withOffers && context.tracker.isSeeder(peer) ? all : signed(all);
   };
   const load = async (record: ImageRecord, signal: AbortSignal): Promise<Uint8Array | undefined> => {
     const manifest = await catalog.findManifest(record.manifest, { signal });

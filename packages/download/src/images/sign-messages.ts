@@ -1,11 +1,13 @@
-/** The call with which a host turns to a seeder. Only trusted seeders get it, because it contains image keys. */
-import { decodeImageKey, encodeImageKey, imageRef } from '@quarry/content';
+/** The call with which a host turns to a seeder. Only seeders get it, because it contains image keys and tokens. */
+import { decodeImageKey, encodeImageKey, imageRef, limits } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import { signedRecord } from './blob-messages.ts';
 
-export const MAX_SIGN_MESSAGE_BYTES = 4096;
+/** Keystone's PKI tokens are the largest: some 10 KiB. */
+const MAX_TOKEN_BYTES = 16_384;
+export const MAX_SIGN_MESSAGE_BYTES: number = 4096 + 2 * MAX_TOKEN_BYTES;
 /** Maximum length of a reason in characters. A character has at most 4 bytes. */
 export const MAX_REASON_LENGTH = 500;
 
@@ -19,6 +21,8 @@ export interface SignRequest {
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted';
   readonly key: ImageKey;
   readonly offer?: ImageRecord | undefined;
+  /** Proves that the host has the manifest of its offer. `askSeeder` adds it. */
+  readonly proof?: Uint8Array | undefined;
 }
 
 export interface SignAnswer {
@@ -28,6 +32,20 @@ export interface SignAnswer {
   readonly reason: string;
   /** Bytes that the seeder has read or hashed since its start, of all images. Also grows while a read must wait. */
   readonly workedBytes: number;
+  /** The secret of the image, for a host that has offered the manifest which the seeder has signed. */
+  readonly secret?: Uint8Array | undefined;
+}
+
+/** The headers `X-Auth-Token` and `X-Service-Token` of a caller. A Glance without Keystone needs neither. */
+export interface GlanceTokens {
+  readonly authToken?: string | undefined;
+  readonly serviceToken?: string | undefined;
+}
+
+/** The answer is the secret of the image, or empty unless Glance lets these tokens download it. */
+export interface SecretRequest {
+  readonly key: ImageKey;
+  readonly tokens: GlanceTokens;
 }
 
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
@@ -36,17 +54,24 @@ const signRequest = pb.message<SignRequest>('SignRequest', {
   kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
+  proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
 });
+
+const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));
+const glanceTokens = pb.message<GlanceTokens>('GlanceTokens', { authToken: [1, token], serviceToken: [2, token] });
+const secretRequest = pb.message<SecretRequest>('SecretRequest', { key: [1, key], tokens: [2, glanceTokens] });
 
 export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswer', {
   state: [1, pb.oneOf(['signed', 'working', 'refused', 'gone'])],
   reason: [2, pb.text(4 * MAX_REASON_LENGTH)],
   workedBytes: [3, pb.uint()],
+  secret: [4, pb.optional(pb.bytes(limits.digestBytes))],
 });
 
-/** The call `images/seeder`. The answer is a `SignAnswer` if the request has `sign`, and otherwise empty. */
+/** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */
 export interface SeederRequest {
   readonly sign?: SignRequest | undefined;
+  readonly secret?: SecretRequest | undefined;
   /** An image that the host is cutting, and will offer. Its size and hash are not known yet. */
   readonly upload?: ImageRef | undefined;
   /** A signed record for whose chunks the host finds no source. */
@@ -59,4 +84,5 @@ export const seederRequest: Message<SeederRequest> = pb.message<SeederRequest>('
   sign: [1, pb.optional(signRequest)],
   upload: [2, pb.optional(ref)],
   noSource: [3, pb.optional(signedRecord)],
+  secret: [4, pb.optional(secretRequest)],
 });

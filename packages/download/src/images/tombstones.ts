@@ -8,7 +8,7 @@ import { isPublic, topicsOf } from './records.ts';
 
 const MAX_TOMBSTONES = 65_536;
 
-/** The tombstones that trusted seeders have signed. Each one deletes all records of its image. */
+/** The tombstones that seeders have signed. Each one deletes all records of its image. */
 export interface Tombstones {
   /** Verifies and applies a tombstone. */
   receive(key: ImageKey, signed: Uint8Array): void;
@@ -19,7 +19,7 @@ export interface Tombstones {
 }
 
 export function createTombstones(
-  { clock, logger, peerOfPublicKey, trust }: ClusterImagesDeps,
+  { clock, logger, trust }: ClusterImagesDeps,
   local: Pick<ImageHandlers, 'onTombstoned'> & { recordsOf(locator: string): readonly ImageRecord[] },
 ): Tombstones {
   const table = new Map<string, Tombstone & { readonly locator: ImageLocator }>();
@@ -45,13 +45,12 @@ export function createTombstones(
     apply,
     receive(key, signed) {
       const tombstone = openTombstone(signed, key);
-      if (!tombstone || !isValid(tombstone) || !isTrusted(trust, { publisher: tombstone.author })) return;
+      if (!tombstone || !isValid(tombstone) || !isTrusted(trust, { authority: tombstone.author })) return;
       const locator = imageLocator(key);
       if ((table.get(locator)?.deletedAtMs ?? -1) >= tombstone.deletedAtMs) return;
       const live = local.recordsOf(locator).filter((record) => !covers(record));
       setRecent(table, locator, { ...tombstone, locator }, MAX_TOMBSTONES);
-      const peer = peerOfPublicKey(tombstone.author);
-      if (live.some(covers)) logger.info('an image was withdrawn from the cluster', { image: key.ref, peer });
+      if (live.some(covers)) logger.info('an image was withdrawn from the cluster', { image: key.ref });
       apply(local.recordsOf(locator)); // also those that an earlier tombstone could not delete
     },
     all: () => [...table.values()].filter(isValid),

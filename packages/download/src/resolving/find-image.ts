@@ -39,7 +39,7 @@ export interface FoundImage {
   readonly reason: ImageError | undefined;
 }
 
-/** A manifest, and the record with which a trusted seeder has signed it. */
+/** A manifest, and the record with which a seeder has signed it. */
 export interface FoundManifest {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
@@ -62,10 +62,10 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
     return { found: { record: certain, manifest: known }, described, rivals: 0, reason: undefined };
 
   let seen = here;
+  const secret = record && usableRecords([record], trust, { ref })[0]?.secret;
   const request = async (): Promise<FoundManifest | undefined> => {
-    // Only those who may read an image know its size and hash. Peers show a private image to no other host.
     const { imageBytes, hash, domain } = record ?? { ...expected, domain: options.domain ?? described?.domain };
-    const there = await swarm.findRecords(ref, { signal, imageBytes, hash, domain });
+    const there = await swarm.findRecords(ref, { signal, imageBytes, hash, domain, ...(secret && { secret }) });
     if (!record) seen = [...here, ...there.filter((other) => other.domain === (options.domain ?? other.domain))];
     return await findManifestOf(deps, usableRecords(seen, trust, expected), signal);
   };
@@ -137,12 +137,11 @@ function reasonFor(
     const message = `no connected host has the manifest of image ${ref}. Try again when more hosts are running`;
     return new ImageError('IMAGE_UNKNOWN_PARTS', message, { details: { ref, manifests }, cause, canRetry: true });
   }
-  const untrusted = seen.filter((record) => !isTrusted(trust, record) && isCurrent(record, expected));
-  const publishers = untrusted.map(({ publisher }) => hexOf(publisher));
-  if (publishers.length > 0) {
-    const message = `no trusted seeder has signed image ${ref}. It is signed only by ${publishers.join(', ')}`;
-    return new ImageError('IMAGE_UNTRUSTED', message, { details: { ref, publishers }, cause });
-  }
+  if (seen.some((record) => !isTrusted(trust, record) && isCurrent(record, expected)))
+    return new ImageError('IMAGE_UNTRUSTED', `no seeder of this cluster has signed image ${ref}`, {
+      details: { ref },
+      cause,
+    });
   const stale = seen.filter((record) => !isCurrent(record, { ...expected, publishedAfterMs: undefined })).length;
   const known =
     stale > 0 ? `only an earlier version of image ${ref} exists` : `no host in the cluster has image ${ref}`;

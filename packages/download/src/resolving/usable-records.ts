@@ -1,10 +1,10 @@
 import { verifyImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, ImageRef } from '@quarry/content';
 
-/** The seeders whose signature this host believes. A seeder is in its own list. */
+/** The signatures that this host believes. */
 export interface Trust {
-  /** Raw Ed25519 public keys, 32 bytes each. */
-  readonly publishers: readonly Uint8Array[];
+  /** Raw Ed25519 public keys, 32 bytes each. A daemon has the key of its cluster here. */
+  readonly keys: readonly Uint8Array[];
 }
 
 /** What the caller knows about an image. Undefined values match every record. */
@@ -17,8 +17,8 @@ export interface Expectation {
   readonly publishedAfterMs?: number | undefined;
 }
 
-export function isTrusted({ publishers }: Trust, { publisher }: Pick<ImageRecord, 'publisher'>): boolean {
-  return publishers.some((key) => Buffer.compare(key, publisher) === 0);
+export function isTrusted({ keys }: Trust, { authority }: Pick<ImageRecord, 'authority'>): boolean {
+  return keys.some((key) => Buffer.compare(key, authority) === 0);
 }
 
 /** Whether the record describes the expected image. This does not check who has signed it. */
@@ -28,7 +28,7 @@ export function isCurrent(record: ImageRecord, { ref, imageBytes, hash, publishe
   return hash === undefined || (record.hash?.algorithm === hash.algorithm && record.hash.value === hash.value);
 }
 
-/** The records that this host believes: a trusted seeder has signed them for the expected image. Latest first. */
+/** The records that this host believes: a seeder has signed them for the expected image. Latest first. */
 export function usableRecords(records: readonly ImageRecord[], trust: Trust, expected: Expectation): ImageRecord[] {
   return records
     .filter((record) => isTrusted(trust, record) && isCurrent(record, expected) && hasValidSignature(record))

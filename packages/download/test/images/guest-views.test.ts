@@ -4,7 +4,7 @@ import type { ImageKey } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { findGuestView } from '../../src/download.ts';
-import { createImageWorld, give, imageOf, recordOf } from './image-world.ts';
+import { createImageWorld, give, imageOf, recordOf, trust } from './image-world.ts';
 import type { Host, TestImage } from './image-world.ts';
 
 /** The view of an image of 1,000 bytes. Each chunk is an extent of its own, as in a sparse disk. */
@@ -27,7 +27,6 @@ async function start() {
   const [seeder, node, peer] = [await world.add('seeder'), await world.add('node'), await world.add('peer')];
   const search = (host: Host, view: ReturnType<typeof viewOf>, changed = {}) => {
     const { clock, random } = world;
-    const trust = { publishers: [seeder.signer.publicKey] };
     const deps = { ...host, swarm: host.images, clock, random, trust, logger: silentLogger };
     const image = { ...view.source, domain: view.manifest.domain, ...changed };
     return world.timed(findGuestView(deps, image, { searchMs: 0 }));

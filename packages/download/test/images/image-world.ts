@@ -42,7 +42,7 @@ export interface HostileHost extends LocalHost {
 }
 
 type Disk = Partial<Pick<Host, 'catalog' | 'store'>>;
-type Handlers = Partial<Pick<ImageHandlers, 'mayServe' | 'onSignRequest'>>;
+type Handlers = Partial<Pick<ImageHandlers, 'mayDownload' | 'findOwnTokens' | 'onSignRequest'>>;
 
 export const never = (): Promise<never> => new Promise(() => {});
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');
@@ -56,9 +56,15 @@ function signerOf(name: string): Signer {
   };
 }
 
+const clusterKey = signerOf('cluster');
+export const trust = { keys: [clusterKey.publicKey] };
+const hostSigner = (name: string): Signer => ({
+  ...signerOf(name),
+  authority: name.startsWith('seeder') ? clusterKey : undefined,
+});
+
 /** Signs like the host "seeder", also if that does not run. */
-export const seederSigner: Signer = signerOf('seeder');
-const trust = { publishers: ['seeder', 'seederA', 'seederB', 'seederC'].map((name) => signerOf(name).publicKey) };
+export const seederSigner: Signer = hostSigner('seeder');
 
 /** `content` changes the packs and the manifest, and `version` changes the hash. */
 export function imageOf(
@@ -113,18 +119,14 @@ export async function resolve({ images }: Pick<Host, 'images'>, { key, manifest:
 
 export const partsOf = ({ manifest }: TestImage) => ({ manifest: manifest.id, packs: manifest.packs });
 
-/** The hosts "seeder" and "seederA" to "seederC" are trusted seeders. */
+/** The hosts whose names begin with "seeder" are seeders. By default Glance lets each host download each image. */
 export function createImageWorld() {
   const cluster = createLocalCluster();
   const { clock, random } = cluster;
-  const names = new Map<string, PeerId>();
   const hosts = new Map<PeerId, Host>();
-  const peerOfPublicKey = (key: Uint8Array): PeerId => names.get(hex(key)) ?? ('stranger' as PeerId);
   const join = (name: string, options: HostOptions) => {
     const local = cluster.add(name, { role: name.startsWith('seeder') ? 'seeder' : 'node', ...options });
-    const signer = signerOf(name);
-    names.set(hex(signer.publicKey), local.peer);
-    return { ...local, signer };
+    return { ...local, signer: hostSigner(name) };
   };
   /** Runs the clock until the promise has settled. */
   const timed = async <T>(work: Promise<T>): Promise<{ value: T; ms: number }> => {
@@ -151,7 +153,6 @@ export function createImageWorld() {
       signer: local.signer,
       catalog,
       store,
-      peerOfPublicKey,
       clock,
       random,
       logger: silentLogger,
@@ -168,7 +169,8 @@ export function createImageWorld() {
     });
     serveImages(local.tracker);
     await images.start({
-      mayServe: options.mayServe ?? (async () => true),
+      mayDownload: options.mayDownload ?? (async () => true),
+      findOwnTokens: options.findOwnTokens ?? (async () => ({})),
       onTombstoned: (_, key, publishers) => void seen.tombstoned.push({ key, publishers }),
       onSignRequest: options.onSignRequest ?? (async () => ({ state: 'refused', reason: 'no origin', workedBytes: 0 })),
       onUpload() {},

@@ -1,7 +1,7 @@
 // Large clusters, catalogs and images. These tests take several seconds each.
 import { createManifestBuilder, domain, fixed64k, imageRef, signImageRecord } from '@quarry/content';
 import type { PackId } from '@quarry/content';
-import { createIdentity, peerOfPublicKey } from '@quarry/network';
+import { createIdentity } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { openTracker, serveImages } from '@quarry/tracker';
 import { expect, onTestFinished, test } from 'vitest';
@@ -54,13 +54,12 @@ test('300 hosts that start at once get less than 2 % of an image as metadata fro
 test('a private image with a manifest of megabytes is found and tombstoned over libp2p', async () => {
   const base = { clock: systemClock, random: systemRandom, logger: silentLogger };
   const first = await createIdentity(systemRandom);
-  const trusted = [peerOfPublicKey(first.publicKey)];
   const start = async (role: 'node' | 'seeder') => {
     const signer = role === 'seeder' ? first : await createIdentity(systemRandom);
-    const network = await startNode({}, { identity: signer });
+    const network = await startNode({}, { identity: signer, role });
     const facts = { peer: network.peerId, role, host: '', zone: '', version: '', dataAddresses: [] };
     const self = () => ({ ...facts, addresses: network.addresses() });
-    const members = { trusted, expectsPeers: role === 'node', savedMembers: [], saveMembers() {} };
+    const members = { isExpelled: () => false, expectsPeers: role === 'node', savedMembers: [], saveMembers() {} };
     const opened = openTracker({ ...base, ...members, network, self });
     const [catalog, store, tombstoned] = [createMemoryImageCatalog(), createMemoryPackStore(), [] as string[]];
     const images = createClusterImages({
@@ -70,15 +69,15 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
       catalog,
       store,
       signer,
-      peerOfPublicKey,
       ban: (peer, reason) => network.ban(peer, reason),
       fetcher: { holdings: async () => new Map() },
-      trust: { publishers: [first.publicKey] },
+      trust: { keys: [first.publicKey] },
     });
     serveImages(opened.tracker);
     const onTombstoned = (ref: string): void => void tombstoned.push(ref);
     await images.start({
-      mayServe: async () => true,
+      mayDownload: async () => true,
+      findOwnTokens: async () => ({}),
       onTombstoned,
       onSignRequest: never,
       onUpload() {},

@@ -74,7 +74,7 @@ describe('a trusted record wins over a quicker one', () => {
   test.each([10, 900, 4000])('if the seeder needs %i ms', async (ms) => {
     const world = createImageWorld();
     const secret = imageOf('snapshot', { isPrivate: true });
-    const seeder = await world.add('seeder', { mayServe: () => world.clock.sleep(ms).then(() => true) });
+    const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(ms).then(() => true) });
     const requester = await world.add('asks');
     const forger = world.addHostile('bad');
     const record = await give(seeder, secret);
@@ -86,9 +86,9 @@ describe('a trusted record wins over a quicker one', () => {
     expect(await world.run(requester.images.findRecords(secret.key.ref, secret.key))).toEqual([record]);
   });
 
-  test('if the tracker does not trust the seeder, and many hosts announce the image', async () => {
+  test('if another seeder is the tracker, and many hosts announce the image', async () => {
     const world = createImageWorld();
-    await world.add('seederA', { trusted: [] });
+    await world.add('seederA');
     const [seeder, requester] = [await world.add('seederB'), await world.add('asks')];
     const [record, forged] = [await give(seeder, image), imageOf('debian', { content: 'forged' })];
     const hostiles = world.addHostiles(30);
@@ -187,23 +187,23 @@ describe('hostile hosts that announce an image', () => {
   });
 });
 
-test('one machine cannot fill the table of the tracker, with any number of identities', async () => {
+test('one host cannot fill the table of the tracker', async () => {
   const { world, holder, find } = await setUp();
-  const [first, second, observer] = [...world.addHostiles(2, { address: '10.0.0.6' }), world.addHostile('sees')];
+  const [first, observer] = [world.addHostile('bad'), world.addHostile('sees')];
   await world.settle();
   const topicOf = (at: number): string => at.toString(16).padStart(64, '0');
   for (let at = 0; at < 65_536; at += 1024) {
-    first?.send({
+    first.send({
       announcements: Array.from({ length: 1024 }, (_, i) => ({ topic: topicOf(at + i), hasRecord: true })),
     });
   }
   await world.settle();
-  second?.send({ announcements: [{ topic: topicOf(70_000), hasRecord: true }] });
+  first.send({ announcements: [{ topic: topicOf(70_000), hasRecord: true }] });
   const record = await give(holder, image);
   await world.settle();
-  observer?.send({ lookups: [65_535, 70_000].map((id) => ({ id, topic: topicOf(id), wants: 'many' })) });
+  observer.send({ lookups: [65_535, 70_000].map((id) => ({ id, topic: topicOf(id), wants: 'many' })) });
   expect(await world.run(find())).toEqual([record]);
-  expect(observer?.notices.map(({ answer }) => answer?.holders)).toEqual([[first?.peer], []]);
+  expect(observer.notices.map(({ answer }) => answer?.holders)).toEqual([[first.peer], []]);
 });
 
 test('a host that asks the tracker too often gets empty answers, and other hosts do not', async () => {

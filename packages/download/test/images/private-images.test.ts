@@ -1,14 +1,16 @@
-import { imageLocator, imageSecret, makeImageProof, makePackProof, publicDomain } from '@quarry/content';
-import { decodeManifest, signImageRecord } from '@quarry/content';
+import { imageLocator, makeImageProof, makePackProof, publicDomain } from '@quarry/content';
+import { decodeManifest, deriveImageSecret, signImageRecord } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import { manifestName, topicOfRef } from '../../src/images/records.ts';
-import { createImageWorld, give, imageOf, never, partsOf, resolve } from './image-world.ts';
+import type { SecretRequest } from '../../src/images/sign-messages.ts';
+import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve, seederSigner } from './image-world.ts';
 
 const image = imageOf('snapshot-of-the-victim', { isPrivate: true });
 const { key, manifest } = image;
 const topic = imageLocator(key);
 const pack = image.descriptors[0] as PackDescriptor & { readonly secret: Uint8Array };
+const imageSecret = await deriveImageSecret(seederSigner, key);
 const NOTHING = new Uint8Array();
 
 async function setUp() {
@@ -40,22 +42,77 @@ describe('a private image', () => {
     expect(await world.run(requester.images.findManifest(manifest.id))).toBeUndefined();
   });
 
+  const noAccount = { findOwnTokens: async () => undefined };
+
+  test('needs a token with which Glance lets a seeder download it, and only seeders get that token', async () => {
+    const world = createImageWorld();
+    const mayDownload = async ({ tokens }: SecretRequest) => tokens.authToken === 'right-token';
+    const seeder = await world.add('seeder', { mayDownload });
+    const [holder, requester] = [await world.add('has'), await world.add('asks', noAccount)];
+    world.addHostile('bad', { claimedRole: 'seeder' });
+    await give(holder, image);
+    await world.settle();
+    const receivers = new Set<string>();
+    world.networks.onSend = (_, to, bytes) => void (Buffer.from(bytes).includes('-token') && receivers.add(to));
+    expect((await world.run(resolve(requester, image))).manifest).toBeUndefined();
+    requester.images.noteCaller(key.ref, { authToken: 'wrong-token' });
+    expect((await world.run(resolve(requester, image))).manifest).toBeUndefined();
+    requester.images.noteCaller(key.ref, { authToken: 'right-token' });
+    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
+    expect([...receivers]).toEqual([seeder.peer]);
+  });
+
   test.each([async () => false, () => Promise.reject(new Error('no Glance')), never])(
-    'is refused if Glance does not confirm it (%#)',
-    async (mayServe) => {
+    'is not found unless one of the seeders can confirm the token (%#)',
+    async (mayDownload) => {
       const world = createImageWorld();
-      const [seeder, hostile] = [await world.add('seeder', { mayServe }), world.addHostile('bad')];
-      const id = manifestName(await give(seeder, image));
-      const proof = makeImageProof(imageSecret(key), hostile.peer, seeder.peer);
-      for (const call of ['records', 'manifest']) {
-        expect(await world.run(hostile.sendQuery(seeder, call, { topic, id, proof }))).toEqual(NOTHING);
-      }
+      const [seeder, requester] = [await world.add('seeder', { mayDownload }), await world.add('asks')];
+      await give(seeder, image);
+      await world.settle();
+      expect((await world.run(resolve(requester, image))).manifest).toBeUndefined();
+      await world.add('seederA');
+      await world.settle(5000);
+      expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
     },
   );
+
+  test('is found without a token by a host that has its signed record, as from a pin', async () => {
+    const { world, record } = await setUp();
+    const pinning = await world.add('pins', noAccount);
+    await world.settle();
+    expect(await world.run(pinning.images.findRecords(key.ref, key))).toEqual([]);
+    expect(await world.run(pinning.images.findRecords(key.ref, { ...key, secret: record.secret }))).toEqual([record]);
+  });
+
+  test.each([
+    ['the signed manifest', '', true],
+    ['only the id of the signed manifest', undefined, false],
+    ['another manifest', 'other', false],
+  ] as const)('opens for a host that offers %s: %s', async (_, content, isOpened) => {
+    const world = createImageWorld();
+    const verdicts: boolean[] = [];
+    const seeder = await world.add('seeder', {
+      async onSignRequest(_request, from) {
+        verdicts.push(await from.hasSignedManifest());
+        return { state: 'signed', reason: '', workedBytes: 0 };
+      },
+    });
+    const shelver = await world.add('offers', noAccount);
+    const record = await give(seeder, image);
+    const own = imageOf(key.ref, { isPrivate: true, content: content ?? '' });
+    const offer = await recordOf(own, shelver.signer);
+    if (content !== undefined) await give(shelver, own, offer);
+    await world.settle();
+    await world.run(shelver.images.askSeeder(seeder.peer, { kind: 'offer', key, offer }, {}));
+    expect(await world.run(shelver.images.findRecords(key.ref, key))).toEqual(isOpened ? [record] : []);
+    expect(verdicts).toEqual([isOpened]);
+  });
 
   test('is never named in what the tracker or a false holder receives', async () => {
     const { world, seeder, holder, requester, curious, record } = await setUp();
     const heard: Uint8Array[] = [];
+    await world.run(resolve(requester, image)); // only this first request goes to the seeder as a seeder
+    await world.settle(61_000);
     world.networks.onSend = (_, to, bytes) => void ([seeder.peer, curious.peer].includes(to) && heard.push(bytes));
     for (const call of ['records', 'manifest', 'descriptor']) curious.answer(call, () => NOTHING);
     curious.send({ announcements: [{ topic, hasRecord: true }] });
@@ -68,13 +125,13 @@ describe('a private image', () => {
     const all = Buffer.concat(heard);
     expect(all.includes(topic, 0, 'hex')).toBe(true);
     const hidden = [key.hash.value, manifest.id, topicOfRef(key.ref)].map((text) => Buffer.from(text, 'hex'));
-    for (const secret of [...hidden, Buffer.from(key.ref), imageSecret(key), pack.secret]) {
+    for (const secret of [...hidden, Buffer.from(key.ref), imageSecret, pack.secret]) {
       expect(all.includes(Buffer.from(secret))).toBe(false);
     }
   });
 });
 
-describe('a host without the key', () => {
+describe('a host without the secret', () => {
   test.each(['holder', 'requester'] as const)(
     'gets from the %s what it gets for an unknown image, as quickly',
     async (who) => {
@@ -93,7 +150,7 @@ describe('a host without the key', () => {
         make(curious.peer, 'seeder'),
         make(server.peer, curious.peer),
       ];
-      const imageProof = (requester: string, to: string) => makeImageProof(imageSecret(key), requester, to);
+      const imageProof = (requester: string, to: string) => makeImageProof(imageSecret, requester, to);
       const packProof = (requester: string, to: string) => makePackProof(pack.secret, { requester, server: to });
       for (const proof of proofs(imageProof)) {
         for (const about of [topic, topicOfRef(key.ref), undefined]) {
@@ -129,7 +186,7 @@ describe('a host without the key', () => {
       const fields = { ...own, domain, manifest: manifest.id, publishedAtMs: 1 };
       const forged = await signImageRecord(fields, hosts[who].signer);
       await holder.catalog.putRecord(forged);
-      const proof = makeImageProof(imageSecret(own), curious.peer, holder.peer);
+      const proof = makeImageProof(forged.secret ?? NOTHING, curious.peer, holder.peer);
       const request = { topic: imageLocator(own), id: manifestName(forged), proof };
       const records = await world.run(curious.sendQuery(holder, 'records', request));
       expect(records.length > 0).toBe(who === 'seeder');

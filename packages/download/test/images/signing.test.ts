@@ -1,5 +1,5 @@
 // Offers, and the calls between hosts and seeders.
-import { imageLocator, imageRef, imageSecret, makeImageProof } from '@quarry/content';
+import { imageLocator, imageRef, makeImageProof } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { describe, expect, test } from 'vitest';
 import type { ImageHandlers } from '../../src/images/images-port.ts';
@@ -35,9 +35,9 @@ describe.each([false, true])('an offer (private: %s)', (isPrivate) => {
     expect(await world.run(node.images.listRecords())).toEqual([]);
   });
 
-  test('is not served to a node, even with the key of the image', async () => {
+  test('is not served to a node, even with the secret of the offer', async () => {
     const { world, shelver, node, curious, offer } = await setUp();
-    const proof = makeImageProof(imageSecret(image.key), curious.peer, shelver.peer);
+    const proof = makeImageProof(offer.secret ?? new Uint8Array(), curious.peer, shelver.peer);
     const request = { topic, id: manifestName(offer), proof };
     for (const call of ['records', 'manifest'])
       expect(await world.run(curious.sendQuery(shelver, call, request))).toHaveLength(0);

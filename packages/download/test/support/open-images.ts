@@ -84,7 +84,7 @@ export function originWith(bytes: Uint8Array): WatchedOrigin {
 export function manualNode(seeder: TestNode): FetchNode & { readonly swarm: ManualSwarm } {
   const node = createTestNode();
   const swarm = createManualSwarm(node.store, seeder);
-  return { ...node, peers: [seeder], trust: { publishers: [seeder.signer.publicKey] }, swarm, reads };
+  return { ...node, peers: [seeder], trust: { keys: [seeder.signer.publicKey] }, swarm, reads };
 }
 
 /** Lets everything run that waits for nothing but a turn. */

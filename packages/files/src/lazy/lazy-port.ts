@@ -3,7 +3,7 @@ import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { MountSummary } from '../protocol/mount-notes.ts';
 import type { LazyReaders } from '../protocol/reader-report.ts';
 
-/** A guest view that a trusted seeder has signed. For `quarry mount` it can also be a raw image itself. */
+/** A guest view that a seeder has signed. For `quarry mount` it can also be a raw image itself. */
 export interface GuestView {
   readonly record: ImageRecord;
   readonly manifest: Manifest;

@@ -60,8 +60,12 @@ async function findChanges(
   const image = metadata?.status === 'active' ? boundImage(metadata) : undefined;
   if (!image) return undefined;
   const { request, caller, signal } = exchange;
-  const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> =>
-    (await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options)).image;
+  const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
+    const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
+    if (allowed.image) deps.images.noteCaller?.(ref, caller);
+    return allowed.image;
+  };
+  deps.images.noteCaller?.(image.ref, caller);
   const preparation = await deps.preparedDisks?.plan(image, { caller, findAllowed, signal });
   if (preparation === 'placed') return { disk_format: 'raw' };
   // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.

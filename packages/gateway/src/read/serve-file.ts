@@ -84,6 +84,7 @@ export class FileRequest {
     if (verdict.kind === 'pass') return this.#passOn(verdict.reason);
     this.#exchange.accept();
     this.#isAllowed = true;
+    this.#deps.images.noteCaller?.(read.image.ref, this.#exchange.caller);
     return { ...read, requestId: probe.header('x-openstack-request-id') };
   }
 

@@ -53,6 +53,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         },
       });
       if (put.answer.status < 300) {
+        if (seeding && record) images.noteCaller?.(record.ref, exchange.caller);
         seeding?.accept();
         if (seeding && client.readBytes - seeding.readBytes() <= numbers.publishBytes) await published(deps, seeding);
       } else seeding?.refuse(notTaken(put.answer.status));

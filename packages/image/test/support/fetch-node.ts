@@ -5,7 +5,7 @@ import { createTestNode } from './test-node.ts';
 import type { TestNode } from './test-node.ts';
 
 export interface FetchNode extends TestNode {
-  readonly trust: { readonly publishers: readonly Uint8Array[] };
+  readonly trust: { readonly keys: readonly Uint8Array[] };
   readonly swarm: StoreBackedSwarm;
   readonly reads: ImageReads;
   readonly peers: readonly Peer[];
@@ -23,7 +23,7 @@ export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): Fe
 
 /** The same host, among these publishers and peers. */
 export function connect(node: TestNode, publishers: readonly TestNode[], peers: readonly Peer[]): FetchNode {
-  const trust = { publishers: publishers.map(({ signer }) => signer.publicKey) };
+  const trust = { keys: publishers.map(({ signer }) => signer.publicKey) };
   const swarm = createStoreBackedSwarm(node.store, peers);
   return { ...node, peers, trust, swarm, reads };
 }

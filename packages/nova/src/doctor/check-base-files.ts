@@ -15,8 +15,6 @@ interface Host {
   /** Whether unshelves get prepared disks. The base file of their snapshot is lazy if the host is fit for that. */
   readonly preparesDisks: boolean;
   readonly baseDirectory: string;
-  /** Whether this host trusts a seeder. */
-  readonly hasSeeder: boolean;
   /** Where `/proc`, `/sys` and `/etc` are. */
   readonly root?: string;
 }
@@ -27,7 +25,7 @@ export async function checkBaseFiles(
   host: Host,
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
-  const { isLazy, preparesDisks, baseDirectory, hasSeeder } = host;
+  const { isLazy, preparesDisks, baseDirectory } = host;
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
   const status = await placer.status(options).catch((error: unknown) => {
@@ -43,7 +41,6 @@ export async function checkBaseFiles(
       `Nova keeps base files in ${status.baseDirectory}, not in ${baseDirectory}`,
       'Set nova.instancesPath to instances_path of Nova. Its subdirectory_name must be "_base".',
     );
-  if (!hasSeeder) add('this host trusts no seeder', 'Only seeders make guest views. Add one to trust.publishers.');
   const directory = ownDirectoryIn(baseDirectory);
   await checkUsable(directory).catch((error: unknown) =>
     add(

@@ -101,5 +101,5 @@ async function describeLazyFile(
 async function viewOf(deps: PreparerDeps, image: GlanceImage, options: Abortable): Promise<FoundManifest> {
   const view = await awaitView(deps, image, options);
   if (view) return view;
-  throw new Error('no trusted seeder has made the guest view of its original image');
+  throw new Error('no seeder has made the guest view of its original image');
 }

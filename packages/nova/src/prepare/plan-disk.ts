@@ -67,7 +67,7 @@ export async function planDisk(
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new Error(reason);
   const view = await awaitView(deps, image, options);
-  if (!view) throw new Error('no trusted seeder has made its guest view');
+  if (!view) throw new Error('no seeder has made its guest view');
   if (view.manifest.imageBytes > maxDiskBytesOf(details)) throw new Error('its disk is larger than that of the flavor');
   return { image, view, instance, original };
 }

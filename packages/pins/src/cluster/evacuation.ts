@@ -23,7 +23,7 @@ export interface EvacuationDeps extends FollowDeps {
   readonly trust: Trust;
   /** A node need not save public packs, because Glance has them. */
   readonly isSeeder: boolean;
-  /** The other trusted seeders that are connected now. */
+  /** The other seeders that are connected now. */
   readonly seeders: () => readonly PeerId[];
   /** A tracker that is not trusted could invent what the seeders have. */
   readonly isTrackerTrusted: () => boolean;

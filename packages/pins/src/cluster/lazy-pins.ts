@@ -1,4 +1,4 @@
-/** Pins the guest view of each incomplete lazy file on the trusted seeders, and renews these pins. */
+/** Pins the guest view of each incomplete lazy file on the seeders, and renews these pins. */
 import type { ImageRecord, PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -10,7 +10,7 @@ import { findStatus } from './follow-pins.ts';
 import type { FollowDeps } from './follow-pins.ts';
 
 export interface LazyPinsDeps extends FollowDeps {
-  /** The trusted seeders that are connected now. */
+  /** The seeders that are connected now. */
   readonly seeders: () => readonly PeerId[];
   /** See `Swarm.reportNoSource`. */
   readonly reportNoSource: (record: ImageRecord) => void;

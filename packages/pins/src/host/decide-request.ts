@@ -10,7 +10,7 @@ export interface HostFacts {
   readonly isDraining: boolean;
   /** Number of pins of this owner that count for `OwnerRules.maxPins`. */
   readonly pinCount: number;
-  /** Whether the record has the valid signature of a trusted seeder. */
+  /** Whether the record has the valid signature of a seeder. */
   readonly isSigned: (record: ImageRecord) => boolean;
   readonly hasTombstone: (record: ImageRecord) => boolean;
 }
@@ -21,14 +21,14 @@ export function findObstacle({ owner, record }: WantedPin, from: Requester, host
   if (requester === 'none') return 'only a command on this host makes such a pin';
   if (requester === 'member' && !host.isSeeder) return 'only a seeder takes such a pin';
   if (requester === 'trusted' && !from.isTrusted)
-    return `this host does not trust ${from.peer} (trust.publishers). Run the command on a seeder`;
+    return 'only a seeder can request such a pin. Run the command on a seeder';
   if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
   // The seeder has this view already, so the signature and the state of the image do not matter.
   if (owner === 'lazy') return undefined;
   if (host.isDraining) return 'this host takes no new images';
   if (isGuestView(record.ref)) return 'only a lazy file pins a guest view';
   if (!from.isTrusted && record.domain === publicDomain) return 'a node need not save a public image: Glance has it';
-  if (!host.isSigned(record)) return 'no seeder that this host trusts has signed the image';
+  if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';
   if (host.hasTombstone(record)) return 'the image was deleted';
   return undefined;
 }

@@ -15,7 +15,7 @@ export interface Reservation {
   readonly needs: PinNeeds;
   /** Whether the pin counts for `Space.maxPinnedBytes`. A rehearsal does not, because it takes only free space. */
   readonly isLasting: boolean;
-  /** The machine that has requested the pin, if this host does not trust it. */
+  /** The peer that has requested the pin, if this host does not trust it. */
   readonly stranger: string | undefined;
 }
 
@@ -28,7 +28,7 @@ export interface Space {
 
 export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
 
-/** The part of `maxPinnedBytes` that one machine may take, if this host does not trust it. */
+/** The part of `maxPinnedBytes` that one peer may take, if this host does not trust it. */
 const STRANGER_SHARE = 0.25;
 
 /** Returns why the host refuses the new reservation. Undefined: it fits. Chunks that pins share count once. */

@@ -22,7 +22,7 @@ export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' 
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
-  /** Whether the peer is this host, or in `trust.publishers`. */
+  /** Whether the peer is this host, or a seeder. */
   readonly trustsPeer: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
   /** Called every hour with the pins whose image is deleted. */
@@ -111,7 +111,7 @@ export class PinService {
 
   /** Pins what this host has of an image, for an operator or a rule. @throws PinError PIN_REFUSED */
   async pinLocal(name: PinName): Promise<void> {
-    const pin = { ...name, requester: '', machine: '', untilMs: Infinity };
+    const pin = { ...name, requester: '', untilMs: Infinity };
     const known = this.#pins.get(keyOfPin(pin));
     const running = known && !known.hasEnded ? known : this.#create(pin, undefined);
     running.start(known?.settled);
@@ -167,7 +167,7 @@ export class PinService {
     // The refusals of a stranger count too, because they take memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
     const pinCount = counted.filter(
-      (other) => other.pin.owner === pin.owner && other.pin.machine === pin.machine,
+      (other) => other.pin.owner === pin.owner && other.pin.requester === pin.requester,
     ).length;
     const reason = findObstacle(wanted, from, { ...this.#deps, isDraining: isDraining(), pinCount });
     if (reason !== undefined) return refusedStatus(pin, reason);
@@ -195,10 +195,10 @@ export class PinService {
 
   async #reserve(running: RunningPin, needs: PinNeeds): Promise<void> {
     const { store, readSpace, trustsPeer } = this.#deps;
-    const { owner, requester, machine } = running.pin;
+    const { owner, requester } = running.pin;
     const space = await readSpace();
     // No await from here on: concurrent pins must not count the same free space.
-    const stranger = requester === '' || trustsPeer(requester) ? undefined : machine;
+    const stranger = requester === '' || trustsPeer(requester) ? undefined : requester;
     const added = { needs, isLasting: owner !== 'rehearsal', stranger };
     const reason = findLackOfSpace(added, this.#reservations(), space, (pack) => store.present(pack));
     if (reason !== undefined) throw refusal(reason);
@@ -306,10 +306,8 @@ export class PinService {
   }
 }
 
-function ownedBy(name: PinName, { peer, machine }: Requester): Omit<Pin, 'untilMs'> {
-  return ownerRules[name.owner].isShared
-    ? { ...name, requester: '', machine: '' }
-    : { ...name, requester: peer, machine };
+function ownedBy(name: PinName, { peer }: Requester): Omit<Pin, 'untilMs'> {
+  return ownerRules[name.owner].isShared ? { ...name, requester: '' } : { ...name, requester: peer };
 }
 
 function mayChange({ owner }: PinName, { isTrusted }: Requester): boolean {

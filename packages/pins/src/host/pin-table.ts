@@ -7,9 +7,8 @@ import { ownerRules, pinOwners } from '../pin.ts';
 import type { PinName } from '../pin.ts';
 
 export interface Pin extends PinName {
-  /** Peer id and machine of the requester. Both are empty for a shared pin. */
+  /** Peer id of the requester. Empty for a shared pin. */
   readonly requester: string;
-  readonly machine: string;
   /** Unix time of its end. Infinity: it has none. */
   readonly untilMs: number;
 }
@@ -38,7 +37,6 @@ const pinSchema = v.object({
   image: textAs<ImageRef>(),
   manifest: textAs<ManifestId>(),
   requester: v.string(),
-  machine: v.string(),
   untilMs: v.nullable(v.number(), Infinity),
 });
 

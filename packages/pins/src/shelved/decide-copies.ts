@@ -4,8 +4,6 @@ import { rankFor } from '../cluster/decide-hosts.ts';
 
 export interface CopyHost {
   readonly peer: PeerId;
-  /** The same for all identities of one machine. */
-  readonly machine: string;
   readonly zone: string;
 }
 
@@ -31,18 +29,14 @@ export interface CopyFacts {
   readonly wantedCopies: number;
 }
 
-/**
- * A host with a copy can read the snapshot. So only this many machines are candidates for each snapshot, and a host that
- * lies about its zone cannot collect all of them.
- */
+/** A host with a copy can read the snapshot. So only this many are candidates, and a small zone does not get all. */
 const MAX_CANDIDATES = 8;
 
 /** Adds at most one copy at a time, and only if a compute host can send it: no copy begins at the store. */
 export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonly remove: readonly PeerId[] } {
   const { secret, copies, wantedCopies } = facts;
   const sources = copies.filter(({ isComplete, isConnected }) => isComplete && isConnected);
-  const machines = new Set(copies.map(({ machine }) => machine));
-  if (machines.size < wantedCopies) {
+  if (copies.length < wantedCopies) {
     // An operator who wants one copy wants no other host to read the snapshot.
     const hasSource = sources.length > 0 || (facts.hasUnpinnedSource && wantedCopies > 1);
     const chosen = hasSource && !facts.mayMissCopies ? chooseHost(facts) : undefined;
@@ -50,20 +44,19 @@ export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonl
   }
   if (copies.length <= wantedCopies) return { remove: [] };
   const kept: Copy[] = [];
-  for (let left = rankFor(secret, sources, ({ machine }) => machine); kept.length < wantedCopies; ) {
+  for (let left = rankFor(secret, sources, ({ peer }) => peer); kept.length < wantedCopies; ) {
     const next = findInOtherZone(left, kept) ?? left[0];
     if (!next) return { remove: [] };
     kept.push(next);
-    left = left.filter(({ machine }) => machine !== next.machine);
+    left = left.filter((copy) => copy !== next);
   }
   const surplus = copies.filter((copy) => copy.isConnected && !kept.includes(copy));
   return { remove: surplus.map(({ peer }) => peer) };
 }
 
 function chooseHost({ secret, copies, hosts, isUnable }: CopyFacts): CopyHost | undefined {
-  const others = hosts.filter((host) => !copies.some(({ machine }) => machine === host.machine));
-  const machines = rankFor(secret, [...Map.groupBy(others, ({ machine }) => machine)], ([machine]) => machine);
-  const candidates = machines.slice(0, MAX_CANDIDATES).flatMap(([, identities]) => identities);
+  const others = hosts.filter((host) => !copies.some(({ peer }) => peer === host.peer));
+  const candidates = rankFor(secret, others, ({ peer }) => peer).slice(0, MAX_CANDIDATES);
   const willing = candidates.filter(({ peer }) => !isUnable(peer));
   return findInOtherZone(willing, copies) ?? willing[0];
 }

@@ -87,7 +87,7 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
 
 function newListing(peer: PeerId): Listing {
   return {
-    host: { peer, machine: peer, zone: '' },
+    host: { peer, zone: '' },
     isConnected: false,
     pins: new Map(),
     isAnswering: true,

@@ -80,8 +80,8 @@ export class ShelvedCopies {
   }
 
   /**
-   * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The key
-   * proves that the host may have the record.
+   * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The
+   * caller has checked that the host may have the record.
    */
   async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
     const { nameOf, wantedCopies, hosts } = this.#deps;

@@ -7,7 +7,7 @@ export function isShelvedName(name: string): boolean {
   return name.endsWith('-shelved');
 }
 
-/** The records of an image that this host has from trusted seeders. */
+/** The records of an image that this host has from seeders. */
 export async function findSigned(
   { catalog, trust }: { readonly catalog: Pick<ImageCatalog, 'findRecords'>; readonly trust: Trust },
   ref: ImageRef,

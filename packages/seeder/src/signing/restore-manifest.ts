@@ -2,7 +2,7 @@
  * An image can have two signed manifests, after a split of the cluster or the loss of a seeder. A host that reads the
  * other one finds no source, and reports that. This seeder then copies its chunks into the packs of that manifest.
  */
-import { isOfImage, publicDomain } from '@quarry/content';
+import { isOfImage, isOwnRecord, publicDomain } from '@quarry/content';
 import type { ImageRecord, Manifest, ManifestId, PackDescriptor, PackId, PeerId } from '@quarry/content';
 import { fillFromManifest, fits, type FoundManifest } from '@quarry/download';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, within } from '@quarry/runtime';
@@ -23,7 +23,7 @@ const MAX_REMEMBERED = 4096;
 const ZEROS = -1;
 
 export interface Restorer {
-  /** Handles a report. Takes only records that a trusted seeder has signed, and never throws. */
+  /** Handles a report. Takes only records that a seeder has signed, and never throws. */
   readonly onNoSource: (record: ImageRecord, peer: PeerId) => void;
   /** The other manifests that this seeder serves now. Packs that no host has asked for may be absent. */
   restored(): FoundManifest[];
@@ -98,7 +98,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
 /** This seeder's own, different manifest under the same name. Private chunks are copied only within one image. */
 async function findOwnCopy({ catalog, signer }: AdoptDeps, record: ImageRecord): Promise<Manifest | undefined> {
   const records = await catalog.findRecords(record.ref);
-  const own = records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
+  const own = records.find((one) => isOwnRecord(signer, one));
   if (!own || own.manifest === record.manifest || own.domain !== record.domain) return undefined;
   return own.domain === publicDomain || isOfImage(own)(record) ? await catalog.findManifest(own.manifest) : undefined;
 }

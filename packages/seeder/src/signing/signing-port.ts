@@ -9,7 +9,7 @@ import type { ViewMaker } from '../views/view-maker.ts';
 /**
  * Signs images. Laws:
  * - A signed manifest has the bytes of its image: this seeder has compared it with the origin's hash, or with the
- *   origin's bytes if there is no hash, or a trusted seeder has signed it for this hash.
+ *   origin's bytes if there is no hash, or a seeder has signed it for this hash.
  * - A manifest that exists is used. The seeder cuts an image only if no seeder has signed it and no offer is true.
  * - When `signImage` resolves, this seeder has all chunks.
  */

@@ -1,5 +1,5 @@
 /** Finds and deletes the records of views that this seeder has signed. */
-import { isOfImage, possibleViewRef, viewedImageKey } from '@quarry/content';
+import { isOfImage, isOwnRecord, possibleViewRef, viewedImageKey } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Signer } from '@quarry/content';
 
 export interface OwnViewsDeps {
@@ -26,6 +26,6 @@ export async function findOwn(deps: OwnViewsDeps, ref: ImageRef): Promise<ImageR
   return (await deps.catalog.findRecords(ref)).find((record) => isOwn(deps, record));
 }
 
-export function isOwn({ signer }: OwnViewsDeps, { publisher }: ImageRecord): boolean {
-  return Buffer.compare(publisher, signer.publicKey) === 0;
+export function isOwn({ signer }: OwnViewsDeps, record: ImageRecord): boolean {
+  return isOwnRecord(signer, record);
 }

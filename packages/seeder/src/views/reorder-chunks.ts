@@ -1,7 +1,7 @@
 /** The guest view of an uncompressed qcow2 file is the same chunks in another order. The file's tables give that order. */
-import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, imageSecret, isZero } from '@quarry/content';
+import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, isZero } from '@quarry/content';
 import { limits, packSalt, publicDomain, hashedPiece } from '@quarry/content';
-import type { ImageKey, Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
+import type { Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
 import { extentAtOffset } from '@quarry/image';
 import { readGuestRuns } from '@quarry/qcow2';
 import type { GuestRun } from '@quarry/qcow2';
@@ -23,15 +23,15 @@ const CHUNK_BYTES = limits.fixedChunkBytes;
 const SALT_CONTEXT = Buffer.from('quarry view salt v1\0', 'latin1');
 
 /**
- * Describes the disk in a qcow2 file that is cut every 64 KiB. `read` reads the file. The result depends only on `key`
- * and `file`, so all seeders get the same manifest.
+ * Describes the disk in a qcow2 file that is cut every 64 KiB. `read` reads the file. The result depends only on the
+ * image's `secret` and on `file`, so all seeders get the same manifest.
  * @throws Qcow2Error QCOW2_UNSUPPORTED; SeederError SEEDER_IMAGE_REFUSED; CONTENT_TOO_LARGE; the errors of `read`
  */
-export async function reorderChunks(key: ImageKey, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
+export async function reorderChunks(secret: Uint8Array, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
   const { virtualBytes, tables } = await readGuestRuns({ fileBytes: file.imageBytes, read });
   if (virtualBytes > limits.maxImageBytes) throw refusal('its disk is larger than 16 TiB');
   const builder = createManifestBuilder({ domain: file.domain, cutter: fixed64k });
-  for (const [pack, secret] of file.secrets) builder.addSecret(pack, secret);
+  for (const [pack, packSecret] of file.secrets) builder.addSecret(pack, packSecret);
   const newPacks: ReorderedChunks['newPacks'][number][] = [];
   const head = Buffer.alloc(CHUNK_BYTES);
   const addZerosUntil = (offset: number): void => {
@@ -39,7 +39,7 @@ export async function reorderChunks(key: ImageKey, file: Manifest, read: ReadRan
   };
   const addNewChunk = (bytes: Uint8Array): void => {
     if (isZero(bytes)) return builder.addZeros(bytes.length);
-    const descriptor = describeChunk(key, file, bytes);
+    const descriptor = describeChunk(secret, file, bytes);
     builder.addChunk(descriptor.id, 0, bytes.length);
     if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
     newPacks.push({ descriptor, piece: hashedPiece(descriptor, 0, bytes) });
@@ -78,10 +78,10 @@ function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to:
   }
 }
 
-/** The salt of a private pack comes from the key of the image. A host that knows this key may read the view anyway. */
-function describeChunk(key: ImageKey, { domain }: Manifest, bytes: Uint8Array): PackDescriptor {
+/** The salt of a private pack comes from the secret of the image. A host that knows it may read the view anyway. */
+function describeChunk(secret: Uint8Array, { domain }: Manifest, bytes: Uint8Array): PackDescriptor {
   const digests = digestOf(bytes);
-  const seed = digestOf(Buffer.concat([SALT_CONTEXT, imageSecret(key)]));
+  const seed = digestOf(Buffer.concat([SALT_CONTEXT, secret]));
   const salt = domain === publicDomain ? undefined : packSalt(seed, digests, []);
   return createPackDescriptor({ domain, digests, lengths: [bytes.length], salt });
 }

@@ -1,5 +1,5 @@
 /** Publishes the views that have the chunks of their image. They need no qemu-img and no room. */
-import { findFormats, fixed64k, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from '@quarry/content';
+import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
 import { ImageError, isAllPresent, publishView } from '@quarry/image';
 import type { IngestDeps } from '@quarry/image';
@@ -63,7 +63,7 @@ async function publishReordered(
   { signal }: Abortable,
 ): Promise<Manifest> {
   const { store } = deps;
-  const { manifest, newPacks, head } = await reorderChunks(key, file, read);
+  const { manifest, newPacks, head } = await reorderChunks(await deriveImageSecret(deps.signer, key), file, read);
   inspectConverted(head, rules);
   const reference = store.reference(newPacks.map(({ descriptor }) => descriptor.id));
   try {

@@ -1,5 +1,5 @@
 /** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
-import { imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
+import { imageKeyOf, isOfImage, isOwnRecord, publicDomain } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, Manifest, ManifestId, Origin, OriginImage } from '@quarry/content';
 import type { PackId, PackReference } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
@@ -100,7 +100,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
   });
   const ownRecord = async (ref: ImageRef): Promise<ImageRecord | undefined> => {
     const records = await catalog.findRecords(ref);
-    return records.find(({ publisher }) => Buffer.compare(publisher, signer.publicKey) === 0);
+    return records.find((one) => isOwnRecord(signer, one));
   };
   const keepRecord = async (record: ImageRecord, image: OriginImage | undefined): Promise<boolean> => {
     const manifest = await catalog.findManifest(record.manifest);

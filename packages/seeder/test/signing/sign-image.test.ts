@@ -24,7 +24,7 @@ async function signOn(host: Host, { ref, hash, domain }: HashedImage, bytes: Uin
 
 function addSeeder(seeder: DiskSeeder): Host {
   const other = seeder.addHost();
-  seeder.trust.publishers.push(other.signer.publicKey);
+  seeder.trust.keys.push(other.signer.publicKey);
   return other;
 }
 

@@ -11,6 +11,8 @@ import { openViewMaker } from '../../src/views/index.ts';
 import type { ViewMaker, ViewMakerDeps } from '../../src/views/index.ts';
 import { createSigner } from '../../../daemon/test/support/signer.ts';
 
+const clusterKey = createSigner();
+
 interface SeedOptions {
   readonly format?: string | undefined;
   readonly domain?: Domain;
@@ -59,7 +61,7 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
     clock,
     logger,
     directory,
-    signer: createSigner(),
+    signer: { ...createSigner(), authority: clusterKey },
     random: createSeededRandom(1),
     compute: createCompute({ maxThreads: 0 }),
     openDirectory: (path: string) => createDirectoryOrigin({ clock }, { directory: path }),

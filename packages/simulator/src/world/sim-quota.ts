@@ -14,7 +14,7 @@ export class SimQuota implements Quota {
   /** The reads of the host and the streams that a seeder sends pass this link. Undefined: bytes have no limit. */
   readonly link: Link | undefined;
   readonly #host: Host;
-  readonly #limit: QuotaNotice['limit'];
+  readonly #limit: Host['world']['limit'];
   readonly #credit: ByteCredit = createByteCredit();
   readonly #reads = new Map<ReadSlot, number>();
   #lastId = 0;

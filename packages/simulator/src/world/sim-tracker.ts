@@ -56,7 +56,7 @@ export class SimTracker implements Tracker {
     this.sessions.set(session.host, session);
     const zone = zones.length > 1 ? (zones[hosts[endpoint]?.zone ?? -1]?.name ?? '') : '';
     // Most hosts do not know the speed of their link, so the scheduler has to measure it.
-    this.scheduler.join({ peer, zone, machine: peer, isSeeder }, world.queue.nowMs);
+    this.scheduler.join({ peer, zone, isSeeder }, world.queue.nowMs);
     this.#tick();
   }
 
@@ -74,7 +74,7 @@ export class SimTracker implements Tracker {
   }
 
   updateQuota({ host: { peer, isSeeder, world } }: Session, update: QuotaUpdate): void {
-    this.#quota.update({ peer, machine: peer, isTrustedSeeder: isSeeder }, update, world.queue.nowMs);
+    this.#quota.update({ peer, role: isSeeder ? 'seeder' : 'node' }, update, world.queue.nowMs);
     this.#decideIn(DECIDE_AFTER_MS * world.wire.slowness(this.host.endpoint));
   }
 

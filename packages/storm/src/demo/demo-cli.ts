@@ -276,7 +276,7 @@ async function startCluster(
   ]);
   await seeder.report('images');
   const seederAddress = `${address(link.ports[1])}/p2p/${seeder.nodeId}`;
-  const words = ['node', `--listen=${address(0)}`, `--bootstrap=${seederAddress}`, `--trust=${seeder.nodeId}`];
+  const words = ['node', `--listen=${address(0)}`, `--bootstrap=${seederAddress}`];
   const nodes = await Promise.all(Array.from({ length: HOSTS }, (_, i) => start(`host-${i + 1}`, words)));
   await pollUntilSolved(stage, { everyMs: 50, limitMs: MEET_WITHIN_MS }, async () => {
     const statuses = await Promise.all(nodes.map(({ client }) => client.call(showStatus)));

@@ -41,10 +41,10 @@ export function stallSecondsFor({ hosts }: Storm): number | undefined {
   return hosts.length > MAX_PROMPT_HOSTS ? 4 * hosts.length : undefined;
 }
 
-/** Arguments of the daemon on a host. `publishers`: peer ids of the seeders. */
+/** Arguments of the daemon on a host. */
 export function nodeWords(
   cluster: ClusterPlan,
-  { host, publishers, ...plan }: DaemonPlan & { readonly host: number; readonly publishers: readonly string[] },
+  { host, ...plan }: DaemonPlan & { readonly host: number },
 ): readonly string[] {
   const { storm, glanceUrl } = cluster;
   const stallSeconds = stallSecondsFor(storm);
@@ -59,7 +59,6 @@ export function nodeWords(
     ['--link-rate', rateText(Math.min(upBytesPerSecond, downBytesPerSecond))],
     stallSeconds === undefined ? [] : ['--gateway-stall', '--give-up'].flatMap((flag) => [flag, `${stallSeconds}s`]),
     storm.zones.length > 1 ? ['--zone', storm.zones[zone]?.name ?? `zone ${zone}`] : [],
-    publishers.flatMap((peer) => ['--trust', peer]),
   ].flat();
 }
 

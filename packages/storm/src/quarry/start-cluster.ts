@@ -109,7 +109,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   };
   const startNode: StormCluster['startNode'] = async (host, abortOptions) => {
     const place = placeOf(network, host);
-    const known = { bootstrap: bootstrap(), publishers: seeders.map(({ nodeId }) => nodeId) };
+    const known = { bootstrap: bootstrap() };
     const node = await start(
       { name: `n${host}`, place, host },
       (at) => [...nodeWords(plan, { host, ...at, ...known }), ...(stage.nodeFlags?.(host, bundle) ?? [])],

@@ -18,7 +18,7 @@ test('a scenario without a limit on reads has that of a real host', () => {
 
 test('a node has a gateway for the storm’s Glance, and trusts the seeders', () => {
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
-  const words = nodeWords({ ...of, storm }, { ...at, host: 3, publishers: ['A', 'B'] });
+  const words = nodeWords({ ...of, storm }, { ...at, host: 3 });
   expect(words[0]).toBe('node');
   expect(pairs(words)).toEqual(
     expect.arrayContaining([
@@ -31,8 +31,6 @@ test('a node has a gateway for the storm’s Glance, and trusts the seeders', ()
       '--link-rate 20000000bit/s',
       '--origin-rate 5000000bit/s',
       '--origin-reads 8',
-      '--trust A',
-      '--trust B',
     ]),
   );
   expect(words).not.toContain('--zone');
@@ -41,7 +39,7 @@ test('a node has a gateway for the storm’s Glance, and trusts the seeders', ()
 
 test('passes the zone if there are several, and the usual limit of reads if the storm has none', () => {
   const storm = expandScenario(loadScenario('rack-aware'), { seed: 1, nodes: 40, link: 2.5e6 });
-  expect(pairs(nodeWords({ ...of, storm }, { ...at, host: 25, publishers: [] }))).toContain('--zone z1');
+  expect(pairs(nodeWords({ ...of, storm }, { ...at, host: 25 }))).toContain('--zone z1');
   const seeder = seederWords({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
   expect(seeder.slice(0, 3)).toEqual(['seed', 'a', 'b']);
   expect(pairs(seeder)).toEqual(
@@ -54,7 +52,7 @@ test('passes the zone if there are several, and the usual limit of reads if the 
 test('gateways wait longer if many hosts share the processors', () => {
   const wordsOf = (nodes: number): readonly string[] => {
     const storm = expandScenario(loadScenario('same-image'), { seed: 1, nodes, link: 2.5e6 });
-    return pairs(nodeWords({ ...of, storm }, { ...at, host: 0, publishers: [] }));
+    return pairs(nodeWords({ ...of, storm }, { ...at, host: 0 }));
   };
   expect(wordsOf(20).join()).not.toContain('--gateway-stall');
   expect(wordsOf(200)).toContain('--gateway-stall 800s');

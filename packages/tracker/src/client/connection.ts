@@ -21,39 +21,45 @@ export interface Connection {
   readonly peer: PeerId;
   /** Without this host. */
   readonly members: ReadonlyMap<PeerId, Member>;
+  /** The hosts that belonged to the cluster but were not connected when the session began. */
+  readonly absent: ReadonlyMap<PeerId, Member>;
   /** By how many milliseconds the clock of this host is ahead of the tracker's. */
   clockAheadMs(): number;
   send(part: Part, options?: { readonly isUrgent: boolean }): void;
   /** Sends heartbeats, and closes the connection if the tracker is silent. */
   tick(): void;
-  /** `isLeaving`: this host stops. */
-  close(options?: { readonly isLeaving: boolean }): void;
+  close(): void;
 }
 
 export interface ConnectionEvents {
   /** The tracker has accepted this host, and has sent all members. */
   onReady(): void;
-  /** Called after `onReady`, when `members` has changed. */
-  onMember(notice: MemberNotice): void;
+  /** Called after `onReady`, when a member has joined or changed. */
+  onJoined(member: Member): void;
   /** Called after `onReady`. An error closes the connection. */
   onPart(part: Part): void;
   onClose(): void;
 }
 
-/** `credit` bounds the time that an untrusted tracker takes of this host. */
+export interface TrackerLink {
+  readonly peer: PeerId;
+  readonly stream: MessageStream;
+  /** Bounds the time that an untrusted tracker takes of this host. */
+  readonly credit: Credit | undefined;
+  /** Returns what this host believes of a member that the tracker names. */
+  readonly verify: (member: Member) => Member;
+}
+
 export function openConnection(
   deps: { readonly self: () => Member; readonly clock: Clock; readonly logger: Logger },
-  {
-    peer,
-    stream,
-    credit,
-  }: { readonly peer: PeerId; readonly stream: MessageStream; readonly credit: Credit | undefined },
+  { peer, stream, credit, verify }: TrackerLink,
   events: ConnectionEvents,
 ): Connection {
   const { clock, logger } = deps;
   const self = deps.self().peer;
   const outbox = createOutbox(stream, clock);
   const members = new Map<PeerId, Member>();
+  const absent = new Map<PeerId, Member>();
   const urgentUpdates = createTokenBucket({ ...URGENT_UPDATES, nowMs: clock.now() });
   let isReady = false;
   let isClosed = false;
@@ -78,18 +84,17 @@ export function openConnection(
     if (waitMs > 0) clock.after(waitMs, flush);
     else queueMicrotask(flush);
   };
-  const sendHello = (isLeaving: boolean): void => {
+  const sendHello = (): void => {
     const member = deps.self();
     const text = JSON.stringify(member);
-    if (text === described && !isLeaving) return;
+    if (text === described) return;
     described = text;
-    const body = memberChannel.update.encode({ member, wallMs: clock.wallMs(), isLeaving });
+    const body = memberChannel.update.encode({ member, wallMs: clock.wallMs() });
     send({ channel: memberChannel.number, body });
   };
-  const close: Connection['close'] = (options) => {
+  const close: Connection['close'] = () => {
     if (isClosed) return;
     isClosed = true;
-    if (options?.isLeaving) sendHello(true);
     flush();
     stream.close();
     events.onClose();
@@ -98,9 +103,11 @@ export function openConnection(
     const { joined, left } = notice;
     if (joined?.peer === self) clockAheadMs = joined.clockAheadMs;
     if (joined?.peer === self || (joined && members.size >= MAX_MEMBERS)) return;
-    if (joined) members.set(joined.peer, joined);
+    if (joined) members.set(joined.peer, verify(joined));
     if (left) members.delete(left);
-    if (isReady) return events.onMember(notice);
+    if (isReady) return joined && events.onJoined(verify(joined));
+    if (notice.absent && notice.absent.peer !== self && absent.size < MAX_MEMBERS)
+      absent.set(notice.absent.peer, verify(notice.absent));
     isReady = notice.isComplete;
     if (isReady) events.onReady();
   };
@@ -116,7 +123,7 @@ export function openConnection(
         for (const part of batchMessage.decode(bytes).parts) {
           if (isClosed) return;
           if (credit?.isSpent(peer)) throw new RangeError('its messages take too much time');
-          if (credit) credit.timed(peer, () => handle(part));
+          if (credit) credit.timed([peer], () => handle(part));
           else handle(part);
         }
       } catch (error) {
@@ -126,15 +133,16 @@ export function openConnection(
     },
     onClose: () => close(),
   });
-  sendHello(false);
+  sendHello();
   return {
     peer,
     members,
+    absent,
     clockAheadMs: () => clockAheadMs,
     send,
     tick() {
       if ((silentTicks += 1) > SILENT_TICKS) return close();
-      if ((ticks += 1) % 20 === 0) sendHello(false); // the addresses of a host can change
+      if ((ticks += 1) % 20 === 0) sendHello(); // the addresses of a host can change
       outbox.tick();
     },
     close,

@@ -16,8 +16,6 @@ const MAX_CALLED = 32;
 /** The last statement of a connected host about itself and its tracker. */
 interface Neighbour {
   found: readonly Member[];
-  /** A tracker that this neighbour trusts. */
-  endorsed: PeerId | undefined;
   queryAtMs: number;
   pauseMs: number;
 }
@@ -29,19 +27,18 @@ interface Neighbour {
 export interface Discovery {
   /** Asks the hosts that are due. */
   sendQuery(members: ReadonlyMap<PeerId, Member>): void;
+  /** The hosts that neighbours have named. Their roles are not verified. */
   found(): readonly Member[];
-  /** Whether a trusted host uses this tracker and trusts it. A host that joined with a token knows only one seeder. */
-  isEndorsed(peer: PeerId): boolean;
 }
 
 export function createDiscovery(deps: {
-  readonly network: Pick<Network, 'peers' | 'call'>;
-  readonly trusted: readonly PeerId[];
+  readonly network: Pick<Network, 'peers' | 'dial' | 'call'>;
+  readonly isSeeder: (peer: PeerId) => boolean;
   readonly clock: Clock;
   readonly signal: AbortSignal;
   readonly onFound: () => void;
 }): Discovery {
-  const { network, trusted, clock, signal } = deps;
+  const { network, isSeeder, clock, signal } = deps;
   const neighbours = new Map<PeerId, Neighbour>();
   let running = 0;
 
@@ -50,9 +47,10 @@ export function createDiscovery(deps: {
     running += 1;
     try {
       const answer = await network.call(peer, DESCRIBE_CALL, new Uint8Array(), { signal, maxBytes: MAX_ANSWER_BYTES });
-      const { member, tracker, isTrackerTrusted } = descriptionMessage.decode(answer);
+      const { member, tracker } = descriptionMessage.decode(answer);
       neighbour.found = [...(tracker ? [tracker] : []), { ...member, peer }];
-      neighbour.endorsed = isTrackerTrusted && trusted.includes(peer) ? tracker?.peer : undefined;
+      // Only its certificate proves that a host is a seeder.
+      if (tracker?.role === 'seeder' && !isSeeder(tracker.peer)) dialQuietly(network, tracker, signal);
       neighbour.pauseMs = Math.min(MAX_PAUSE_MS, 2 * neighbour.pauseMs);
       deps.onFound();
     } catch {
@@ -67,23 +65,15 @@ export function createDiscovery(deps: {
       const connected = new Set(network.peers());
       for (const peer of neighbours.keys()) if (!connected.has(peer)) neighbours.delete(peer);
       for (const peer of connected) {
-        if (members.has(peer) && !trusted.includes(peer)) continue;
-        const neighbour = neighbours.get(peer) ?? {
-          found: [],
-          endorsed: undefined,
-          queryAtMs: 0,
-          pauseMs: FIRST_PAUSE_MS / 4,
-        };
+        if (members.has(peer) && !isSeeder(peer)) continue;
+        const neighbour = neighbours.get(peer) ?? { found: [], queryAtMs: 0, pauseMs: FIRST_PAUSE_MS / 4 };
         neighbours.set(peer, neighbour);
-        // A hostile tracker can list a trusted seeder that does not use it, and strangers can keep all calls waiting.
-        const mayRequest = trusted.includes(peer)
-          ? !members.has(peer) || neighbour.found.length === 0
-          : running < MAX_RUNNING;
+        // A hostile tracker can list a seeder that does not use it, and other hosts can keep all calls waiting.
+        const mayRequest = isSeeder(peer) ? !members.has(peer) || neighbour.found.length === 0 : running < MAX_RUNNING;
         if (mayRequest && clock.now() >= neighbour.queryAtMs) void describe(peer, neighbour);
       }
     },
     found: () => [...neighbours.values()].flatMap(({ found }) => found),
-    isEndorsed: (peer) => trusted.some((other) => neighbours.get(other)?.endorsed === peer),
   };
 }
 
@@ -104,10 +94,12 @@ export function createMissingCaller(deps: {
     if (clock.now() < (dueAtMs ??= clock.now() + CALL_EVERY_MS)) return;
     dueAtMs = undefined;
     waiting = (waiting.length > 0 ? waiting : [...roster.members.values()]).filter(({ peer }) => !present.has(peer));
-    for (const { peer, addresses } of waiting.splice(0, MAX_CALLED)) {
-      // A hostile member could list names whose lookups hang, and so delay those of Glance.
-      const numeric = addresses.filter((address) => address.startsWith('/ip'));
-      network.dial(peer, numeric, { signal }).catch(() => {}); // the host is down or banned
-    }
+    for (const member of waiting.splice(0, MAX_CALLED)) dialQuietly(network, member, signal);
   };
+}
+
+function dialQuietly(network: Pick<Network, 'dial'>, { peer, addresses }: Member, signal: AbortSignal): void {
+  // A hostile member could list names whose lookups hang, and so delay those of Glance.
+  const numeric = addresses.filter((address) => address.startsWith('/ip'));
+  network.dial(peer, numeric, { signal }).catch(() => {}); // the host is down or banned
 }

@@ -3,15 +3,13 @@ import type { PeerId } from '@quarry/content';
 import type { Member } from '../members/member.ts';
 
 export interface Candidate extends Pick<Member, 'peer' | 'role' | 'addresses'> {
-  readonly isTrusted: boolean;
   /** This host, while no other host uses its tracker. The others may not know it, so it goes to them. */
   readonly isUnused?: boolean;
 }
 
-/** Trusted seeders come first, then other seeders, then nodes. Each group is ordered by peer id. */
+/** Seeders come first, then nodes. Each group is ordered by peer id. */
 export function compareCandidates(a: Candidate, b: Candidate): number {
-  const group = ({ role, isTrusted, isUnused = false }: Candidate): number =>
-    role === 'node' ? 2 + Number(isUnused) : Number(!isTrusted);
+  const group = ({ role, isUnused = false }: Candidate): number => (role === 'seeder' ? 0 : 1 + Number(isUnused));
   return group(a) - group(b) || Number(a.peer > b.peer) - Number(a.peer < b.peer);
 }
 

@@ -9,7 +9,7 @@ import { createStreamPair } from '../outbox.ts';
 import type { TrackerServer } from '../server/tracker-server.ts';
 import type { Channel, ChannelListener, CurrentTracker, SendUpdate, TrackerClient } from '../service.ts';
 import { streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../stream-messages.ts';
-import type { Description, MemberNotice } from '../stream-messages.ts';
+import type { Description } from '../stream-messages.ts';
 import { openConnection } from './connection.ts';
 import type { Connection } from './connection.ts';
 import { createDiscovery, createMissingCaller } from './discovery.ts';
@@ -27,8 +27,7 @@ export interface ClientDeps {
   readonly server: TrackerServer;
   readonly roster: Roster;
   readonly self: () => Member;
-  /** `trust.publishers`. */
-  readonly trusted: readonly PeerId[];
+  readonly isExpelled: (peer: PeerId) => boolean;
   /** Whether the configuration names other hosts. */
   readonly expectsPeers: boolean;
   readonly clock: Clock;
@@ -64,7 +63,12 @@ export class Client implements TrackerClient {
     this.#own = { peer: this.self, role: 'node', addresses: [] };
     this.#credit = createCredit(deps.clock);
     this.#callMissing = createMissingCaller({ ...deps, signal: this.#closing.signal });
-    this.#discovery = createDiscovery({ ...deps, signal: this.#closing.signal, onFound: () => this.#elect() });
+    this.#discovery = createDiscovery({
+      ...deps,
+      isSeeder: (peer) => this.isSeeder(peer),
+      signal: this.#closing.signal,
+      onFound: () => this.#elect(),
+    });
   }
 
   open<Update, Notice>(channel: Channel<Update, Notice>, listener: ChannelListener<Notice>): SendUpdate<Update> {
@@ -78,24 +82,26 @@ export class Client implements TrackerClient {
   }
 
   current(): CurrentTracker | undefined {
-    const { peer, isTrusted } = this.#current?.candidate ?? {};
-    return peer && { peer, isTrusted: peer === this.self || isTrusted === true };
+    const { peer, role } = this.#current?.candidate ?? {};
+    return peer && { peer, isTrusted: peer === this.self || role === 'seeder' };
   }
 
   members(): ReadonlyMap<PeerId, Member> {
     return this.#members;
   }
 
-  isTrustedSeeder(peer: PeerId): boolean {
-    const member = this.#members.get(peer) ?? this.#deps.roster.members.get(peer);
-    return member?.role === 'seeder' && this.#deps.trusted.includes(peer);
+  roster(): ReadonlyMap<PeerId, Member> {
+    return this.#deps.roster.members;
+  }
+
+  isSeeder(peer: PeerId): boolean {
+    const known = this.#deps.network.certificateOf(peer) ?? this.#members.get(peer) ?? this.roster().get(peer);
+    return known?.role === 'seeder';
   }
 
   knownSeeders(): Member[] {
-    const known = new Map(
-      [...this.#deps.roster.members.values(), ...this.#discovery.found()].map((one) => [one.peer, one]),
-    );
-    return this.#deps.trusted.flatMap((peer) => (peer !== this.self && known.get(peer)) || []);
+    const known = new Map([...this.roster().values(), ...this.#discovery.found()].map((one) => [one.peer, one]));
+    return [...known.values()].filter(({ peer }) => peer !== this.self && this.isSeeder(peer));
   }
 
   clockAheadMs(): number {
@@ -105,7 +111,7 @@ export class Client implements TrackerClient {
   describe(): Description {
     const peer = this.#current?.candidate.peer;
     const tracker = peer && this.#members.get(peer);
-    return { member: this.#deps.self(), tracker, isTrackerTrusted: peer !== undefined && this.isTrustedSeeder(peer) };
+    return { member: this.#deps.self(), tracker };
   }
 
   start(): void {
@@ -124,57 +130,50 @@ export class Client implements TrackerClient {
     this.#closing.abort(new Error('this host stops'));
     this.#cancelTick();
     for (const stop of this.#stop) stop();
-    for (const connection of this.#connections) connection.close({ isLeaving: true });
+    for (const connection of this.#connections) connection.close();
   }
 
   #tick(): void {
     this.#cancelTick = this.#deps.clock.after(TICK_MS, () => this.#tick());
     for (const connection of this.#connections) connection.tick();
-    if (this.#admitsMembers()) this.#deps.roster.expire(this.#members);
+    this.#deps.roster.retain((peer) => !this.#deps.isExpelled(peer));
     if (this.#own.role === 'seeder' && this.current()?.peer === this.self) this.#callMissing(this.#members);
     this.#discovery.sendQuery(this.#members);
     this.#elect();
   }
 
-  /** While a cluster has lost its seeders, its member list stays as it is. A seeder divides the limit by its list. */
+  /** While a cluster has lost its seeders, its member list stays as it is. A tracker divides the limit by that list. */
   #admitsMembers(): boolean {
     const tracker = this.#current?.candidate;
-    if (tracker?.role === 'seeder' && tracker.isTrusted) return true;
-    return (
-      tracker !== undefined && !this.#knowsSeeder() && (tracker.peer === this.self || this.#deps.self().role === 'node')
-    );
+    return tracker !== undefined && (tracker.role === 'seeder' || !this.#knowsSeeder());
   }
 
   #knowsSeeder(): boolean {
-    return this.#deps.trusted.some((peer) => this.#deps.roster.members.get(peer)?.role === 'seeder');
+    return this.roster()
+      .values()
+      .some(({ role }) => role === 'seeder');
   }
 
-  #candidateOf({ peer, role, addresses }: Pick<Member, 'peer' | 'role' | 'addresses'>): Candidate {
-    const { trusted, server } = this.#deps;
-    if (peer !== this.self)
-      return { peer, role, addresses, isTrusted: trusted.includes(peer) || this.#discovery.isEndorsed(peer) };
-    // A seeder that lists no other one follows another seeder only while no host uses its own tracker.
-    const isUsed = server.sessions.size > Number(server.sessions.has(peer));
-    return { peer, role, addresses, isUnused: !isUsed, isTrusted: isUsed || trusted.some((other) => other !== peer) };
+  #roleOf(peer: PeerId): Member['role'] {
+    return this.isSeeder(peer) ? 'seeder' : 'node';
+  }
+
+  #candidateOf({ peer, addresses }: Pick<Member, 'peer' | 'addresses'>): Candidate {
+    const { sessions } = this.#deps.server;
+    const isUnused = peer === this.self && sessions.size === Number(sessions.has(peer));
+    return { peer, role: this.#roleOf(peer), addresses, isUnused };
   }
 
   #elect(): void {
     if (this.#closing.signal.aborted) return;
     const { roster, clock } = this.#deps;
     const isClosedList = this.#knowsSeeder();
-    const found = this.#discovery.found().filter((member) => !isClosedList || this.#candidateOf(member).isTrusted);
+    const found = this.#discovery.found().filter(({ peer }) => !isClosedList || this.isSeeder(peer));
     const current = this.#current && this.#candidateOf(this.#current.candidate);
     const known = new Map<PeerId, Candidate>();
-    for (const member of [...found, ...roster.members.values(), this.#own]) {
-      if (current?.role === 'seeder' && member.role === 'node') continue; // saves sorting all members
-      const before = known.get(member.peer);
-      // An open list may come from a hostile tracker, which could call a trusted seeder a node.
-      const role =
-        !isClosedList && before?.isTrusted && before.role === 'seeder' && member.peer !== this.self
-          ? 'seeder'
-          : member.role;
-      const addresses = [...(before?.addresses ?? []), ...member.addresses];
-      known.set(member.peer, this.#candidateOf({ peer: member.peer, role, addresses }));
+    for (const { peer, role, addresses } of [...found, ...roster.members.values(), this.#own]) {
+      if (current?.role === 'seeder' && role === 'node') continue; // saves sorting all members
+      known.set(peer, this.#candidateOf({ peer, addresses: [...(known.get(peer)?.addresses ?? []), ...addresses] }));
     }
     if (current) known.set(current.peer, current);
     for (const [peer, { retryAtMs }] of this.#attempts) if (retryAtMs && !known.has(peer)) this.#attempts.delete(peer);
@@ -203,13 +202,15 @@ export class Client implements TrackerClient {
     try {
       const stream = await this.#openStream(candidate);
       if (this.#closing.signal.aborted) return stream.close();
+      const isTrusted = peer === this.self || this.isSeeder(peer);
+      const verify = (member: Member): Member => (isTrusted ? member : { ...member, role: this.#roleOf(member.peer) });
       const isCurrent = (): boolean => this.#current?.connection === connection;
       const connection = openConnection(
         this.#deps,
-        { peer, stream, credit: candidate.isTrusted || peer === this.self ? undefined : this.#credit },
+        { peer, stream, verify, credit: isTrusted ? undefined : this.#credit },
         {
-          onReady: () => this.#adopt(connection, candidate),
-          onMember: (notice) => this.#noteMember(notice),
+          onReady: () => this.#adopt(connection, this.#candidateOf(candidate)),
+          onJoined: (member) => void (this.#admitsMembers() && this.#deps.roster.add(member)),
           onPart: ({ channel, body }) => this.#listeners.get(channel)?.receive(body),
           onClose: () => {
             this.#connections.delete(connection);
@@ -232,7 +233,8 @@ export class Client implements TrackerClient {
     const { network, server, clock } = this.#deps;
     if (peer === this.self) {
       const [ours, theirs] = createStreamPair();
-      server.accept(peer, '', theirs);
+      const { role, host: name, zone } = this.#deps.self();
+      server.accept(peer, { role, name, zone }, theirs);
       return ours;
     }
     const late = new AbortController();
@@ -251,14 +253,13 @@ export class Client implements TrackerClient {
 
   #adopt(connection: Connection, candidate: Candidate): void {
     const before = this.#current;
-    if (before && compareCandidates(this.#candidateOf(before.candidate), this.#candidateOf(candidate)) < 0)
-      return connection.close();
+    if (before && compareCandidates(this.#candidateOf(before.candidate), candidate) < 0) return connection.close();
     if (before) this.#lose();
     this.#current = { connection, candidate };
     this.#members = connection.members;
     before?.connection.close();
-    if (this.#admitsMembers()) for (const member of this.#members.values()) this.#deps.roster.add(member);
     const { peer, role } = candidate;
+    if (this.#admitsMembers()) this.#copyRoster(connection, role);
     const isFallback = role === 'node' && this.#knowsSeeder();
     const fields = { peer, host: peer === this.self ? 'this host' : this.#members.get(peer)?.host };
     if (isFallback) this.#deps.logger.warn('no seeder can be reached, so a node is the tracker', fields);
@@ -274,10 +275,11 @@ export class Client implements TrackerClient {
     for (const listener of this.#listeners.values()) listener.onDisconnect?.();
   }
 
-  #noteMember({ joined, left, hasStopped }: MemberNotice): void {
-    if (!this.#admitsMembers()) return;
-    const { roster, trusted } = this.#deps;
-    if (joined) roster.add(joined);
-    if (left && hasStopped && !trusted.includes(left)) roster.remove(left);
+  /** A node takes the list of a seeder as it is. A seeder keeps its own entries, because it may know more hosts. */
+  #copyRoster({ members, absent }: Connection, trackerRole: Member['role']): void {
+    const { roster } = this.#deps;
+    if (trackerRole === 'seeder' && this.#own.role === 'node')
+      roster.retain((peer) => members.has(peer) || absent.has(peer));
+    for (const member of [...absent.values(), ...members.values()]) roster.add(member);
   }
 }

@@ -30,7 +30,7 @@ export interface Lookup {
 
 export interface LookupAnswer {
   readonly id: number;
-  /** The trusted seeders that have the image. */
+  /** The seeders that have the image. */
   readonly seeders: readonly PeerId[];
   /** Other hosts that have announced the image. */
   readonly holders: readonly PeerId[];

@@ -6,8 +6,8 @@ import { createRequesterTrees, createTombstoneTable } from './image-tables.ts';
 import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
 import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
 
-/** Every machine may announce `guaranteed` topics. More than that needs room within `total`, or a trusted seeder. */
-const TOPICS = { guaranteed: 1024, perMachine: 65_536, total: 2 ** 19 } as const;
+/** Every host may announce `guaranteed` topics. More than that needs room within `total`, or a seeder. */
+const TOPICS = { guaranteed: 1024, perHost: 65_536, total: 2 ** 19 } as const;
 /** Number of holders in the answer to a lookup of `few`. */
 const FEW = 4;
 
@@ -22,33 +22,27 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
   const holders = new Map<string, Set<PeerId>>();
   const tombstones = createTombstoneTable();
   const trees = createRequesterTrees(sessions);
-  const counts = new Map<string, number>();
   let total = 0;
 
   const notify = (peer: PeerId, locator: string, all: readonly Uint8Array[]): void => {
     const relayed = all.map((signed) => ({ locator: locator as ImageLocator, signed }));
     if (all.length > 0) context.send(peer, { tombstones: relayed, answer: undefined });
   };
-  const count = (machine: string, change: number): void => {
-    total += change;
-    if (counts.set(machine, (counts.get(machine) ?? 0) + change).get(machine) === 0) counts.delete(machine);
-  };
-  const announce = (session: Session, topics: Set<string>, { topic, hasRecord }: Announcement): void => {
-    const { peer, machine, isTrustedSeeder } = session;
-    if (topics.delete(topic)) count(machine, -1);
+  const announce = ({ peer, role }: Session, topics: Set<string>, { topic, hasRecord }: Announcement): void => {
+    if (topics.delete(topic)) total -= 1;
     if (holders.get(topic)?.delete(peer) && holders.get(topic)?.size === 0) holders.delete(topic);
     if (!hasRecord) return;
     notify(peer, topic, tombstones.find(topic));
-    const most = isTrustedSeeder || total < TOPICS.total ? TOPICS.perMachine : TOPICS.guaranteed;
-    if ((isTrustedSeeder ? topics.size : (counts.get(machine) ?? 0)) >= most) return;
+    const most = role === 'seeder' || total < TOPICS.total ? TOPICS.perHost : TOPICS.guaranteed;
+    if (topics.size >= most) return;
     topics.add(topic);
-    count(machine, 1);
+    total += 1;
     holders.set(topic, (holders.get(topic) ?? new Set<PeerId>()).add(peer));
   };
   const answer = (requester: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {
     const known = isAllowed && (wants === 'few' || wants === 'many') ? holders.get(topic) : undefined;
     const others = [...(known ?? [])].filter((peer) => peer !== requester.peer);
-    const kindOf = (peer: PeerId) => (sessions.get(peer)?.isTrustedSeeder ? 'seeders' : 'nodes');
+    const kindOf = (peer: PeerId) => (sessions.get(peer)?.role === 'seeder' ? 'seeders' : 'nodes');
     const { seeders = [], nodes = [] } = Object.groupBy(others, kindOf);
     const size = wants === 'many' ? MAX_ANSWERED : FEW;
     const sample = (peers: PeerId[], most = size): PeerId[] => shuffled(peers, context.random).slice(0, most);
@@ -72,7 +66,7 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     update(session, update) {
       const host = hosts.get(session.peer);
       if (!host) return;
-      const affords = (cost: number): boolean => session.isTrustedSeeder || host.budget.tryTake(clock.now(), cost);
+      const affords = (cost: number): boolean => session.role === 'seeder' || host.budget.tryTake(clock.now(), cost);
       for (const { locator, signed } of update.tombstones) {
         if (!tombstones.add(session, { locator, signed }, clock.now())) continue;
         // Each holder verifies the signature.

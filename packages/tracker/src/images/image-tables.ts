@@ -4,13 +4,13 @@ import type { Session } from '../service.ts';
 import { MAX_ANSWERED } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
 
-/** A sender that exceeds one of its limits loses its own oldest tombstone. `total` does not limit trusted seeders. */
-const TOMBSTONES = { perImage: 4, perMachine: 2048, perSeeder: 65_536, total: 2 ** 18 } as const;
+/** A sender that exceeds one of its limits loses its own oldest tombstone. `total` does not limit seeders. */
+const TOMBSTONES = { perImage: 4, perNode: 2048, perSeeder: 65_536, total: 2 ** 18 } as const;
 
 interface TombstoneTable {
   /** Returns whether the tombstone is new. */
   add(sender: Session, tombstone: RelayedTombstone, nowMs: number): boolean;
-  /** The tombstones from trusted seeders come first, then the oldest. */
+  /** The tombstones from seeders come first, then the oldest. */
   find(locator: string): readonly Uint8Array[];
   expire(nowMs: number): void;
 }
@@ -28,15 +28,15 @@ export function createTombstoneTable(): TombstoneTable {
     if (bySender.get(entry.sender)?.delete(entry) && !bySender.get(entry.sender)?.size) bySender.delete(entry.sender);
   };
   return {
-    add({ peer, machine, isTrustedSeeder: isTrusted }, { locator, signed }, nowMs) {
-      const sender = isTrusted ? peer : machine;
+    add({ peer: sender, role }, { locator, signed }, nowMs) {
+      const isTrusted = role === 'seeder';
       const hex = Buffer.from(signed).toString('hex');
       const known = [...(byLocator.get(locator) ?? [])];
       const own = known.filter((entry) => entry.sender === sender);
       if (own.some((entry) => entry.hex === hex)) return false;
       if (own.length >= TOMBSTONES.perImage) drop(own[0]);
       const sent = bySender.get(sender) ?? new Set();
-      if (sent.size >= (isTrusted ? TOMBSTONES.perSeeder : TOMBSTONES.perMachine)) drop(sent.values().next().value);
+      if (sent.size >= (isTrusted ? TOMBSTONES.perSeeder : TOMBSTONES.perNode)) drop(sent.values().next().value);
       if (!isTrusted && entries.size >= TOMBSTONES.total) return true;
       const entry = { locator, sender, isTrusted, hex, untilMs: nowMs + TOMBSTONE_MS };
       entries.add(entry);
@@ -68,12 +68,11 @@ interface RequesterTrees {
 }
 
 export function createRequesterTrees(sessions: ReadonlyMap<PeerId, Session>): RequesterTrees {
-  /** `open` has the requesters that can take more children, with the number of their children. One for each machine. */
+  /** `open` has the requesters that can take more children, with the number of their children. */
   type Tree = {
     untilMs: number;
     parents: Map<PeerId, PeerId | undefined>;
     open: Map<PeerId, number>;
-    machines: Set<string>;
   };
   const trees = new Map<string, Tree>();
   const lastParents = new WeakMap<Session, PeerId>();
@@ -83,9 +82,8 @@ export function createRequesterTrees(sessions: ReadonlyMap<PeerId, Session>): Re
         untilMs: nowMs + TREES.ms,
         parents: new Map(),
         open: new Map(),
-        machines: new Set(),
       };
-      const { parents, open, machines } = tree;
+      const { parents, open } = tree;
       if (trees.size < TREES.max) trees.set(topic, tree);
       if (parents.has(requester.peer)) return parents.get(requester.peer);
       // The requester is already connected to its last parent.
@@ -99,9 +97,7 @@ export function createRequesterTrees(sessions: ReadonlyMap<PeerId, Session>): Re
         if (open.get(parent) === TREES.children) open.delete(parent);
       }
       parents.set(requester.peer, parent);
-      if (requester.role === 'node' && requester.addresses.length > 0 && !machines.has(requester.machine))
-        open.set(requester.peer, 0);
-      machines.add(requester.machine);
+      if (requester.role === 'node' && requester.addresses.length > 0) open.set(requester.peer, 0);
       return parent;
     },
     requesters: (topic) => trees.get(topic)?.parents.keys() ?? [],

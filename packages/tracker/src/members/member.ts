@@ -1,8 +1,8 @@
 import type { PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
-import type { Message } from '@quarry/network/messages';
+import type { Message, Role } from '@quarry/network/messages';
 
-export type Role = 'node' | 'seeder';
+export type { Role };
 
 /** Why data does not move to or from a host as it should. The order is part of the protocol. */
 export const dataProblems = [
@@ -14,10 +14,9 @@ export const dataProblems = [
 ] as const;
 export type DataProblem = (typeof dataProblems)[number];
 
-/** A host of the cluster, as it describes itself. Only `peer` and `seenAt` are verified. */
+/** A host, as it describes itself. The tracker takes `peer`, `role`, `host` and `zone` from its certificate. */
 export interface Member {
   readonly peer: PeerId;
-  /** A seeder that `trust.publishers` does not list has no more rights than a node. */
   readonly role: Role;
   /** Name of the host, for people. Empty: unknown. */
   readonly host: string;
@@ -28,8 +27,6 @@ export interface Member {
   readonly addresses: readonly string[];
   /** See `Transfer.addresses`. */
   readonly dataAddresses: readonly string[];
-  /** The IP address from which the host has connected to the tracker. Empty for the tracker itself. */
-  readonly seenAt: string;
   /** By how many milliseconds the host's clock is ahead of the tracker's. */
   readonly clockAheadMs: number;
   /** The result of the host's last probes, for operators. */
@@ -65,7 +62,6 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   version: [5, pb.text(64)],
   addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
-  seenAt: [8, pb.text(255)],
   clockAheadMs: [9, { ...signed, proto: 'sint64' }],
   dataProblem: [12, dataProblem],
 });

@@ -3,38 +3,34 @@ import type { TrackerClient } from '../service.ts';
 import { isSameLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
 
-/** Chooses between this host's limit and that of a trusted tracker. */
+/** Chooses between this host's limit and the one that a seeder has signed. */
 export interface LimitChoice {
-  /** The limit that applies now. */
+  /** The limit that applies now. A tracker on this host grants it. */
   current(): OriginLimit;
-  /** See `QuotaClient.ownLimit`. */
-  readonly own: () => OriginLimit;
-  set(limit: OriginLimit): void;
-  /** Handles the limit in a notice. */
-  learn(limit: OriginLimit): void;
-  /** The number of hosts that share the limit. An untrusted tracker could invent members, or hide them. */
-  members(): number;
+  /** While no seeder is the tracker, a changed limit wins over the signed one. */
+  setOwn(limit: OriginLimit): void;
+  setSigned(limit: OriginLimit): void;
 }
 
 export function createLimitChoice(client: TrackerClient, role: Role, configured: OriginLimit): LimitChoice {
   let own = configured;
-  let learned: OriginLimit | undefined;
-  let trustedMembers = 0;
+  let signed: OriginLimit | undefined;
+  let isOverridden = false;
   const isOwnTracker = (): boolean => client.current()?.peer === client.self;
   const isSeederTracker = (): boolean => client.current()?.isTrusted === true && !isOwnTracker();
   return {
-    current: () => (role === 'seeder' && isOwnTracker() ? own : (learned ?? own)),
-    own: () => (role === 'seeder' ? own : (learned ?? own)),
-    set(limit) {
-      if (!isSameLimit(limit, own) && !isSeederTracker()) learned = undefined;
+    current() {
+      if (isSeederTracker()) isOverridden = false;
+      const usesOwn = isOverridden || (role === 'seeder' && isOwnTracker());
+      return usesOwn ? own : (signed ?? own);
+    },
+    setOwn(limit) {
+      isOverridden ||= !isSameLimit(limit, own);
       own = limit;
     },
-    learn(limit) {
-      if (isSeederTracker()) learned = limit;
-    },
-    members() {
-      if (isSeederTracker()) trustedMembers = client.members().size;
-      return 1 + (trustedMembers || client.members().size);
+    setSigned(limit) {
+      signed = limit;
+      isOverridden = false;
     },
   };
 }

@@ -16,9 +16,12 @@ import type { QuotaStatus } from './quota-state.ts';
 export interface QuotaClient extends Pick<ImageReads, 'openOriginRead'> {
   /** For `createTransfer`. It never limits a node. */
   readonly sendQuota: SendQuota;
-  /** The limit that this host's tracker grants: its own. A node prefers the last one of a trusted seeder. */
-  readonly ownLimit: () => OriginLimit;
+  /** The limit that applies now. A tracker on this host grants it. */
+  readonly limit: () => OriginLimit;
+  /** Replaces the configured limit. */
   setLimit(limit: OriginLimit): void;
+  /** Follows the limit that the seeder which is the tracker has signed. */
+  setSignedLimit(limit: OriginLimit): void;
   /** While the host is paused, its reads from the origin wait, and a seeder sends only urgent chunks. */
   setPaused(isPaused: boolean): void;
   /** Bytes that this host has read from the origin since its start, with or without a limit. */
@@ -98,9 +101,13 @@ export function createQuotaClient(
         return () => void listeners.delete(listener);
       },
     },
-    ownLimit: limits.own,
+    limit: () => limits.current(),
     setLimit(limit) {
-      limits.set(limit);
+      limits.setOwn(limit);
+      requests.refresh();
+    },
+    setSignedLimit(limit) {
+      limits.setSigned(limit);
       requests.refresh();
     },
     setPaused(isPaused) {

@@ -28,7 +28,6 @@ export interface QuotaUpdate {
 }
 
 export interface QuotaNotice {
-  readonly limit: OriginLimit;
   /** The host may take this many more bytes. */
   readonly bytes: number;
   /** All reads of the host that have a slot. The others must wait. */
@@ -46,7 +45,6 @@ export const quotaChannel: Channel<QuotaUpdate, QuotaNotice> = {
     reads: [3, pb.repeated(read, MAX_READS)],
   }),
   notice: pb.message<QuotaNotice>('QuotaNotice', {
-    limit: [1, pb.message<OriginLimit>('QuotaLimit', { bytesPerSecond: [1, pb.limit], reads: [2, pb.limit] })],
     bytes: [2, pb.uint(2 ** 32)],
     slots: [3, pb.repeated(pb.message<{ readonly id: number }>('QuotaSlot', { id }), MAX_READS)],
   }),

@@ -57,7 +57,8 @@ export function createQuotaRequests(
   let starving = 0;
   let lacksSlot = false;
   const isFallback = (): boolean => atMs < fallbackUntilMs;
-  const ownSlots = (): number => Math.floor(limits.current().reads / limits.members());
+  const hostCount = (): number => 1 + client.roster().size;
+  const ownSlots = (): number => Math.floor(limits.current().reads / hostCount());
 
   const advance = (): void => {
     starvedMs = client.current()?.isTrusted ? 0 : Math.max(0, starvedMs + starving * (clock.now() - atMs));
@@ -68,7 +69,7 @@ export function createQuotaRequests(
       deps.logger.warn('no tracker lets this host read from Glance. It uses its own share of the limit for 5 minutes');
     }
     const { bytesPerSecond } = limits.current();
-    if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? limits.members() : 1));
+    if (bytesPerSecond < Infinity) credit.advance(atMs, bytesPerSecond / (isFallback() ? hostCount() : 1));
   };
   /** A guest waits for an urgent chunk, so a pause does not hold that back. */
   const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
@@ -124,10 +125,9 @@ export function createQuotaRequests(
       reported = '';
       refresh();
     },
-    onNotice({ limit, bytes, slots }) {
-      limits.learn(limit);
+    onNotice({ bytes, slots }) {
       advance();
-      const grantedMs = (1000 * credit.add(bytes, true) * limits.members()) / limits.current().bytesPerSecond;
+      const grantedMs = (1000 * credit.add(bytes, true) * hostCount()) / limits.current().bytesPerSecond;
       if (!lacksSlot) starvedMs -= grantedMs / MIN_PART;
       const ids = new Set(slots.slice(0, limits.current().reads).map(({ id }) => id));
       for (const read of demand.reads) read.hasSlot = ids.has(read.id);

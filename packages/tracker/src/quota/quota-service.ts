@@ -1,6 +1,6 @@
 import { createAlarm } from '@quarry/runtime';
 import type { Tracker, TrackerService } from '../service.ts';
-import { isLimit, isSameLimit, quotaChannel } from './quota-messages.ts';
+import { quotaChannel } from './quota-messages.ts';
 import type { OriginLimit, QuotaUpdate } from './quota-messages.ts';
 import { createQuotaTable } from './quota-table.ts';
 
@@ -9,25 +9,19 @@ export interface QuotaService {
   status(): { readonly hosts: number; readonly reads: number; readonly share: number };
 }
 
-/** `limit` returns the limit that this tracker grants: pass `QuotaClient.ownLimit`. */
+/** `limit` returns the limit that this tracker grants: pass `QuotaClient.limit`. */
 export function serveQuota(tracker: Tracker, options: { readonly limit: () => OriginLimit }): QuotaService {
   return tracker.serve(quotaChannel, (context): TrackerService<QuotaUpdate> & QuotaService => {
     const { clock, sessions } = context;
     const table = createQuotaTable();
     const alarm = createAlarm(clock, () => tick(clock.now()));
-    let limit: OriginLimit = { bytesPerSecond: Infinity, reads: Infinity };
     const tick = (nowMs: number): void => {
-      if (!isSameLimit(limit, options.limit())) for (const peer of sessions.keys()) table.notify(peer);
-      limit = options.limit();
-      const state = { nowMs, limit, share: context.share(), isSettling: context.isSettling() };
+      const state = { nowMs, limit: options.limit(), share: context.share(), isSettling: context.isSettling() };
       const { notices, wakeAtMs } = table.decide({ ...state, isAlone: sessions.size === 1 });
       for (const [peer, notice] of notices) context.send(peer, notice);
       alarm.set(wakeAtMs);
     };
     return {
-      join({ peer }) {
-        if (isLimit(limit)) table.notify(peer);
-      },
       update: (session, update) => table.update(session, update, clock.now()),
       leave: ({ peer }) => table.leave(peer),
       tick,

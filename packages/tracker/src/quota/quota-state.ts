@@ -12,7 +12,7 @@ export interface QuotaState {
 }
 
 export interface QuotaStatus {
-  /** The limit that applies: that of a trusted tracker, or else this host's own. */
+  /** The limit that applies: the one that a seeder has signed, or else this host's own. */
   readonly limit: OriginLimit;
   /** The tracker that grants. Undefined: there is none, or this host uses its own share. */
   readonly grantor: PeerId | undefined;

@@ -6,10 +6,8 @@ import type { QuotaState } from './quota-state.ts';
 import { createReadSlots } from './read-slots.ts';
 
 export interface QuotaTable {
-  update(host: Pick<Session, 'peer' | 'machine' | 'isTrustedSeeder'>, update: QuotaUpdate, nowMs: number): void;
+  update(host: Pick<Session, 'peer' | 'role'>, update: QuotaUpdate, nowMs: number): void;
   leave(peer: PeerId): void;
-  /** The next decision includes a notice for this host, so that it learns the limit. */
-  notify(peer: PeerId): void;
   /** Call it after updates, every 250 ms, and at `wakeAtMs`. */
   decide(state: QuotaState): { readonly notices: Map<PeerId, QuotaNotice>; readonly wakeAtMs: number | undefined };
   /** The number of hosts that wait for bytes or have reads, and the number of slots in use. */
@@ -28,7 +26,7 @@ const MAX_WANTED_BYTES = 2 ** 30;
 
 interface Host {
   readonly peer: PeerId;
-  /** The machine, or `SENDERS`. All hosts of one group have one turn together. */
+  /** The peer id, or `SENDERS`. All hosts of one group have one turn together. */
   group: string;
   grantedBytes: number;
   wantedBytes: number;
@@ -41,7 +39,7 @@ const SENDERS = '';
 export function createQuotaTable(): QuotaTable {
   const hosts = new Map<PeerId, Host>();
   const waiting = new Set<Host>();
-  /** The virtual time of the next turn of each group. It outlives the hosts, so a new identity gains nothing. */
+  /** The virtual time of the next turn of each group. It outlives the hosts, so a new session gains nothing. */
   const turns = new Map<string, number>();
   const slots = createReadSlots();
   /** The hosts that get a notice, with their new bytes. */
@@ -53,8 +51,8 @@ export function createQuotaTable(): QuotaTable {
   const grantBytes = (nowMs: number, bytesPerMs: number): number | undefined => {
     const addedBytes = bytesPerMs === Infinity ? Infinity : (nowMs - (bucket?.atMs ?? nowMs)) * bytesPerMs;
     bucket = { bytes: Math.min((bucket?.bytes ?? 0) + addedBytes, Math.max(2, BURST_MS * bytesPerMs)), atMs: nowMs };
-    const machines = new Set([...waiting].map((host) => host.group).filter((group) => group !== SENDERS)).size;
-    const grantMs = Math.min(GRANT_MS, ROUND_MS / Math.max(1, machines));
+    const readers = new Set([...waiting].map((host) => host.group).filter((group) => group !== SENDERS)).size;
+    const grantMs = Math.min(GRANT_MS, ROUND_MS / Math.max(1, readers));
     const maxBytes = bytesPerMs === Infinity ? Infinity : Math.min(MAX_GRANT_BYTES, Math.ceil(grantMs * bytesPerMs));
     while (waiting.size > 0) {
       const host =
@@ -64,8 +62,8 @@ export function createQuotaTable(): QuotaTable {
       if (bytes > bucket.bytes) return nowMs + Math.max(MIN_WAIT_MS, (bytes - bucket.bytes) / bytesPerMs);
       bucket.bytes -= bytes;
       virtualTime = turnOf(host);
-      // The senders weigh as much as all machines that read.
-      turns.set(host.group, virtualTime + (host.group === SENDERS ? bytes / Math.max(1, machines) : bytes));
+      // The senders weigh as much as all hosts that read.
+      turns.set(host.group, virtualTime + (host.group === SENDERS ? bytes / Math.max(1, readers) : bytes));
       host.grantedBytes += bytes;
       host.wantedBytes -= bytes;
       due.set(host.peer, (due.get(host.peer) ?? 0) + bytes);
@@ -77,30 +75,28 @@ export function createQuotaTable(): QuotaTable {
   };
 
   return {
-    update({ peer, machine, isTrustedSeeder }, { totalBytes, isSending, reads }, nowMs) {
-      const isNew = !hosts.has(peer);
-      const host = hosts.get(peer) ?? { peer, group: machine, grantedBytes: 0, wantedBytes: 0, hasReads: false };
+    update({ peer, role }, { totalBytes, isSending, reads }, nowMs) {
+      const host = hosts.get(peer) ?? { peer, group: peer, grantedBytes: 0, wantedBytes: 0, hasReads: false };
       hosts.set(peer, host);
-      host.group = isSending && isTrustedSeeder ? SENDERS : machine;
+      host.group = isSending && role === 'seeder' ? SENDERS : peer;
       host.wantedBytes = Math.min(MAX_WANTED_BYTES, totalBytes - host.grantedBytes);
       host.hasReads = reads.length > 0;
       if (host.wantedBytes > 0) waiting.add(host);
       else waiting.delete(host);
-      if (slots.update({ peer, machine }, reads, nowMs) || isNew) due.set(peer, 0);
+      if (slots.update(peer, reads, nowMs)) due.set(peer, 0);
     },
-    notify: (peer) => void due.set(peer, 0),
     leave(peer) {
       waiting.delete(hosts.get(peer) as Host);
       hosts.delete(peer);
       due.delete(peer);
-      slots.update({ peer, machine: '' }, [], 0);
+      slots.update(peer, [], 0);
     },
     decide(state) {
       const { limit } = state;
       for (const peer of slots.decide(state)) due.set(peer, 0);
       const wakeAtMs = grantBytes(state.nowMs, (limit.bytesPerSecond * Math.max(1e-9, state.share)) / 1000);
       if (turns.size > 2 * hosts.size + 16) for (const [group, at] of turns) if (at <= virtualTime) turns.delete(group);
-      const notices = new Map([...due].map(([peer, bytes]) => [peer, { limit, bytes, slots: slots.of(peer) }]));
+      const notices = new Map([...due].map(([peer, bytes]) => [peer, { bytes, slots: slots.of(peer) }]));
       due.clear();
       return { notices, wakeAtMs };
     },

@@ -5,7 +5,7 @@ import type { QuotaState } from './quota-state.ts';
 
 export interface ReadSlots {
   /** Replaces the reads of a host. Returns whether one of them is new. */
-  update(host: Pick<Read, 'peer' | 'machine'>, reads: QuotaUpdate['reads'], nowMs: number): boolean;
+  update(peer: PeerId, reads: QuotaUpdate['reads'], nowMs: number): boolean;
   /** Returns the hosts whose slots have changed. */
   decide(state: QuotaState): Set<PeerId>;
   of(peer: PeerId): { readonly id: number }[];
@@ -14,14 +14,13 @@ export interface ReadSlots {
 
 interface Read {
   readonly peer: PeerId;
-  readonly machine: string;
   /** The host says that an earlier tracker gave the read a slot. */
   readonly hadSlot: boolean;
   /** When the read got its slot, or began to wait. */
   sinceMs: number;
 }
 
-/** A read that has waited this long takes a slot from a machine that has at least two more than its own. */
+/** A read that has waited this long takes a slot from a host that has at least two more than its own. */
 const UNFAIR_MS = 5000;
 /** A read that has waited this long takes the only slot. */
 const ONLY_SLOT_MS = 600_000;
@@ -38,13 +37,13 @@ export function createReadSlots(): ReadSlots {
 
   const decide = ({ nowMs, limit, share, isSettling, isAlone }: QuotaState): Set<PeerId> => {
     const changed = new Set<PeerId>();
-    const counts = new Map<string, number>();
-    const countOf = (read: Read): number => counts.get(read.machine) ?? 0;
-    for (const read of running) counts.set(read.machine, countOf(read) + 1);
+    const counts = new Map<PeerId, number>();
+    const countOf = (read: Read): number => counts.get(read.peer) ?? 0;
+    for (const read of running) counts.set(read.peer, countOf(read) + 1);
     const move = (read: Read, to: Set<Read>): void => {
       (to === running ? waiting : running).delete(read);
       to.add(read);
-      counts.set(read.machine, countOf(read) + (to === running ? 1 : -1));
+      counts.set(read.peer, countOf(read) + (to === running ? 1 : -1));
       read.sinceMs = nowMs;
       changed.add(read.peer);
     };
@@ -75,11 +74,10 @@ export function createReadSlots(): ReadSlots {
   };
 
   return {
-    update({ peer, machine }, reads, nowMs) {
+    update(peer, reads, nowMs) {
       const before = byHost.get(peer) ?? new Map<number, Read>();
       const after = new Map<number, Read>();
-      for (const { id, hasSlot } of reads)
-        after.set(id, before.get(id) ?? { peer, machine, hadSlot: hasSlot, sinceMs: nowMs });
+      for (const { id, hasSlot } of reads) after.set(id, before.get(id) ?? { peer, hadSlot: hasSlot, sinceMs: nowMs });
       for (const [id, read] of before) if (!after.has(id) && !running.delete(read)) waiting.delete(read);
       const added = [...after].filter(([id]) => !before.has(id));
       for (const [, read] of added) waiting.add(read);

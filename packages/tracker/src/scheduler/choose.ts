@@ -213,7 +213,7 @@ export function lastHolder(need: Need): Host | undefined {
 export function isUnavailable(need: Need, nowMs: number): boolean {
   const { all, streams, seeders } = need.segment;
   if (need.hasOrigin || poolFor(need) !== undefined || hasSeeder(need) || isComing(need)) return false;
-  const isRetried = ({ account }: Host): boolean => (need.host.avoided.get(account) ?? Infinity) <= nowMs + 1000;
+  const isRetried = ({ peer }: Host): boolean => (need.host.avoided.get(peer) ?? Infinity) <= nowMs + 1000;
   const mayBring = (other: Need): boolean => isGood(other.host) && trusts(need, other.host);
   if ([...all.sources, ...seeders].some(isRetried) || lastHolder(need) !== undefined) return false;
   if (streams.values().some(({ isWhole, need: other }) => isWhole && trusts(need, other.host))) return false;

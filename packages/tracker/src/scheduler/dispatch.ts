@@ -42,7 +42,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
 
   function nextSource(need: Need): Host | undefined {
     if (need.urgentPosition !== undefined) return urgentSource(need, origin);
-    const isUsable = (node: Host): boolean => !need.host.avoided.has(node.account) && canFeed(node, need);
+    const isUsable = (node: Host): boolean => !need.host.avoided.has(node.peer) && canFeed(node, need);
     return (
       otherSource(need) ?? (need.segment.all.sources.values().some(isUsable) ? undefined : firstSource(need, origin))
     );

@@ -61,12 +61,12 @@ function isAwaited(stream: Stream, source: Host): boolean {
   return host.sending.values().some(({ need }) => need.segment === segment);
 }
 
-/** The highest speed at which the source sends to another machine, in bytes per second. */
+/** The highest speed at which the source sends to another host, in bytes per second. */
 function bestOtherRate({ need: { host } }: Stream, { sending, lastSent }: Host, nowMs: number): number {
-  const others = [...sending].filter(({ need }) => need.host.machine !== host.machine);
+  const others = [...sending].filter(({ need }) => need.host !== host);
   const rates = others.map(({ lag, total }) => rateOf(lag.ms > 0 ? lag : total));
   // A much faster reader may have finished already.
   // Scenario: "is compared with a reader that has finished".
-  if (lastSent && lastSent.machine !== host.machine && nowMs - lastSent.atMs < STALL.ms) rates.push(lastSent.rate);
+  if (lastSent && lastSent.reader !== host.peer && nowMs - lastSent.atMs < STALL.ms) rates.push(lastSent.rate);
   return Math.max(0, ...rates);
 }

@@ -12,10 +12,7 @@ export const URGENT_STREAMS = 8;
 export class Host {
   readonly peer: PeerId;
   readonly zone: string;
-  readonly machine: string;
   readonly isRoot: boolean;
-  /** The name under which the host is blamed. All nodes of one machine share it. */
-  readonly account: string;
   joinedAtMs = 0;
   /** See `bitOf`. */
   readonly holdings: Map<PackId, bigint> = new Map();
@@ -34,11 +31,11 @@ export class Host {
   slots: number = STREAMS;
   /** Pools that have taken this host out of `open` because it was busy. */
   readonly parkedIn: Set<Pool> = new Set();
-  /** Accounts that have failed this host, and until when it does not read from them. */
+  /** Peers that have failed this host, and until when it does not read from them. */
   readonly avoided: Map<string, number> = new Map();
   /** Peers that have let an urgent stream of this host stall, and until when they come last for such streams. */
   readonly stalledPeers: Map<string, number> = new Map();
-  /** Machines that this host has failed, and until when that counts. */
+  /** Peers that this host has failed, and until when that counts. */
   readonly complaints: Map<string, number> = new Map();
   /** A leaf receives slowly, so it passes a segment on only when it has all of it. 0: the host is no leaf. */
   leafUntilMs = 0;
@@ -46,7 +43,7 @@ export class Host {
   /** Bytes that seeders have sent instead of this node, for comparison. */
   probedBytes = 0;
   /** The last complete stream of a root. */
-  lastSent: { readonly machine: string; readonly rate: number; readonly atMs: number } | undefined;
+  lastSent: { readonly reader: PeerId; readonly rate: number; readonly atMs: number } | undefined;
   /** The host's speed is not compared with that of a seeder before this time. */
   nextProbeAtMs: number = -Infinity;
   /** Bytes since the last measurement, and smoothed bytes per second: now, and at best. */
@@ -65,12 +62,10 @@ export class Host {
   busyMs = 0;
   starvedMs = 0;
 
-  constructor({ peer, zone, machine, isSeeder }: ScheduledHost) {
+  constructor({ peer, zone, isSeeder }: ScheduledHost) {
     this.peer = peer;
     this.zone = zone;
-    this.machine = machine;
     this.isRoot = isSeeder;
-    this.account = isSeeder ? `root ${peer}` : machine;
   }
 
   get usedSlots(): number {
@@ -215,7 +210,7 @@ export interface Choice {
 }
 
 export const isFree = (host: Host): boolean => host.usedSlots < host.slots;
-export const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.account);
+export const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.peer);
 
 /** A holding has 64 bits for each kind. A segment is `SEEN` if it is whole and this tracker saw its stream end. */
 export const WHOLE = 0;

@@ -19,8 +19,8 @@ import { replaceStalled } from './urgent-stalls.ts';
 
 /** A host that does not name a stream for this long does not run it. */
 const SILENT_MS = 5000;
-/** The cluster is overloaded for `lastsMs` if most readers, and at least `minMachines`, report late. */
-const OVERLOAD = { minMachines: 4, lastsMs: 15_000, timeoutMs: 30_000 };
+/** The cluster is overloaded for `lastsMs` if most readers, and at least `minReaders`, report late. */
+const OVERLOAD = { minReaders: 4, lastsMs: 15_000, timeoutMs: 30_000 };
 /** A node has sent a segment well if it has reached this part of the usual speed of a stream. */
 const GOOD_FACTOR = 0.75;
 /** Downloads in the background keep a hopeless source for this time. Their own host is often the cause. */
@@ -138,7 +138,7 @@ export class Monitor {
     if (source === undefined) return;
     const rate = rateOf(total);
     if (source.isRoot) {
-      source.lastSent = { machine: need.host.machine, rate, atMs: nowMs };
+      source.lastSent = { reader: need.host.peer, rate, atMs: nowMs };
     } else if (rate >= GOOD_FACTOR * usualRate) {
       // Scenario: "accuses its sources".
       source.complaints.clear();
@@ -214,11 +214,7 @@ function areMostSourcesSlow(hosts: readonly Host[]): boolean {
 }
 
 function areMostReadersLate(hosts: readonly Host[]): boolean {
-  const readers = new Set<string>();
-  const late = new Set<string>();
-  for (const { machine, receiving } of hosts) {
-    if (receiving.size > 0) readers.add(machine);
-    if (receiving.values().some(({ silentMs }) => silentMs >= LATE_MS)) late.add(machine);
-  }
-  return late.size >= OVERLOAD.minMachines && late.size > readers.size / 2;
+  const readers = hosts.filter(({ receiving }) => receiving.size > 0);
+  const late = readers.filter(({ receiving }) => receiving.values().some(({ silentMs }) => silentMs >= LATE_MS));
+  return late.length >= OVERLOAD.minReaders && late.length > readers.length / 2;
 }

@@ -4,13 +4,13 @@ import type { StreamTable } from './stream-table.ts';
 
 /** For how long a reader avoids a source, and a complaint counts. */
 export const AVOID_MS = 30_000;
-/** Each further offence of a machine doubles this time, up to 16 times. */
+/** Each further offence of a host doubles this time, up to 16 times. */
 const SET_ASIDE_MS = 15_000;
 const MAX_AVOIDED = 64;
 
 /** Which sources a host avoids, and which sources all hosts avoid. All of it expires. */
 export class Reputation {
-  /** By machine, so that a new connection or identity does not help. An entry outlasts its time to count offences. */
+  /** By peer id, so that a new session does not help. An entry outlasts its time to count offences. */
   readonly offenders: Map<string, { reason: string; untilMs: number; offences: number }> = new Map();
   readonly #table: StreamTable;
 
@@ -20,26 +20,24 @@ export class Reputation {
 
   avoid(source: Host, reader: Host, untilMs: number): void {
     if (reader.avoided.size >= MAX_AVOIDED) for (const old of reader.avoided.keys().take(1)) reader.avoided.delete(old);
-    reader.avoided.set(source.account, untilMs);
-    for (const stream of source.isRoot ? [] : reader.receiving)
-      if (stream.source?.account === source.account) this.#table.break(stream);
+    reader.avoided.set(source.peer, untilMs);
+    for (const stream of source.isRoot ? [] : reader.receiving) if (stream.source === source) this.#table.break(stream);
   }
 
-  /** Sets the source aside if two machines complain. A host that fails with many sources is the cause itself. */
+  /** Sets the source aside if two hosts complain. A host that fails with many sources is the cause itself. */
   complain(source: Host, reader: Host, reason: string, nowMs: number): void {
-    const unconfirmed = [...reader.avoided.keys()].filter((account) => !this.offenders.has(account));
+    const unconfirmed = [...reader.avoided.keys()].filter((peer) => !this.offenders.has(peer));
     if (source.isRoot || source.isSetAside || reader.isSetAside || unconfirmed.length > STREAMS) return;
-    const offences = this.offenders.get(source.machine)?.offences ?? 0;
-    if (source.complaints.set(reader.machine, nowMs + AVOID_MS).size < 2) return;
+    const offences = this.offenders.get(source.peer)?.offences ?? 0;
+    if (source.complaints.set(reader.peer, nowMs + AVOID_MS).size < 2) return;
     const untilMs = nowMs + SET_ASIDE_MS * 2 ** Math.min(offences, 4);
-    this.offenders.set(source.machine, { reason, untilMs, offences: offences + 1 });
+    this.offenders.set(source.peer, { reason, untilMs, offences: offences + 1 });
     source.complaints.clear();
     this.apply(source, nowMs);
   }
 
   expire(nowMs: number): void {
-    for (const [machine, { untilMs }] of this.offenders)
-      if (untilMs + 4 * AVOID_MS < nowMs) this.offenders.delete(machine);
+    for (const [peer, { untilMs }] of this.offenders) if (untilMs + 4 * AVOID_MS < nowMs) this.offenders.delete(peer);
     for (const host of this.#table.hosts.values()) {
       for (const expiries of [host.avoided, host.stalledPeers, host.complaints])
         for (const [key, untilMs] of expiries) if (untilMs <= nowMs) expiries.delete(key);
@@ -47,9 +45,9 @@ export class Reputation {
     }
   }
 
-  /** Sets the host aside, or ends that, as the entry of its machine demands. */
+  /** Sets the host aside, or ends that, as its entry demands. */
   apply(host: Host, nowMs: number): void {
-    const isSetAside = !host.isRoot && (this.offenders.get(host.machine)?.untilMs ?? -Infinity) > nowMs;
+    const isSetAside = !host.isRoot && (this.offenders.get(host.peer)?.untilMs ?? -Infinity) > nowMs;
     if (isSetAside === host.isSetAside) return;
     host.isSetAside = isSetAside;
     if (isSetAside) for (const stream of host.sending) this.#table.break(stream);

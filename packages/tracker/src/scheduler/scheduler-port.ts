@@ -5,9 +5,7 @@ export interface ScheduledHost {
   readonly peer: PeerId;
   /** Empty: unknown. */
   readonly zone: string;
-  /** See `Session.machine`. Complaints of one machine count once. */
-  readonly machine: string;
-  /** A trusted seeder. It sends over the link of the image store. */
+  /** A seeder. It sends over the link of the image store. */
   readonly isSeeder: boolean;
 }
 
@@ -34,7 +32,7 @@ export interface Scheduler {
   /** The segments of a pack that each host has reported. */
   holdings(pack: PackId): Iterable<readonly [PeerId, PackHolding]>;
   /**
-   * The segments that hosts need and this seeder has, but that fewer than `minHolders` other machines have whole. Only
+   * The segments that hosts need and this seeder has, but that fewer than `minHolders` other hosts have whole. Only
    * nodes count whose streams this tracker has seen to end well, and that it has not set aside.
    */
   atRisk(seeder: PeerId, minHolders: number): { readonly segments: number; readonly needers: readonly PeerId[] };

@@ -120,7 +120,7 @@ export function createScheduler(table: StreamTable = new StreamTable()): Schedul
       }
       const setAside = [...hosts.values()]
         .filter((host) => host.isSetAside)
-        .map(({ peer, machine }) => ({ peer, reason: reputation.offenders.get(machine)?.reason ?? '' }));
+        .map(({ peer }) => ({ peer, reason: reputation.offenders.get(peer)?.reason ?? '' }));
       return { streams, waitingSegments, ...counts, setAside };
     },
   };
@@ -136,7 +136,7 @@ function assignmentOf({ need, from, isWhole, isFromPart }: Stream): Assignment {
 function isSpreading({ segment, host }: Need, nowMs: number): boolean {
   const { pack, seeders, all, fromRoot } = segment;
   if (nowMs - pack.advancedAtMs < 2 * SPREADING_MS) return true;
-  const hasSeeder = seeders.values().some(({ account }) => !host.avoided.has(account));
+  const hasSeeder = seeders.values().some(({ peer }) => !host.avoided.has(peer));
   return hasSeeder && (all.sources.size === 0 || fromRoot !== undefined);
 }
 
@@ -147,7 +147,7 @@ function atRisk(hosts: Host[], seeder: Host | undefined, minHolders: number): Re
     if (!risks.has(pack)) {
       const holders = hosts.filter((host) => host !== seeder && !host.isSetAside && host.holdings.has(pack));
       const having = (index: number): Host[] => holders.filter((h) => holds(h, pack, index, h.isRoot ? WHOLE : SEEN));
-      const rare = allSegments.filter((index) => new Set(having(index).map((h) => h.machine)).size < minHolders);
+      const rare = allSegments.filter((index) => having(index).length < minHolders);
       risks.set(pack, { rare: new Set(rare), needed: new Set() });
     }
     const risk = risks.get(pack);

@@ -44,7 +44,7 @@ export class SeederProbes {
     if (node === undefined || nowMs < Math.max(this.#nextAtMs, node.nextProbeAtMs)) return;
     if (host.busyMs < PROBE_AFTER_MS || segment.rootStreams > 0 || need.permille > MAX_PERMILLE) return;
     // A relay is only as fast as its own source.
-    if (parent && parent.source?.machine !== node.machine) return;
+    if (parent && parent.source !== node) return;
     // The reader's speed already includes that of a seeder, so a second stream cannot be much faster.
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
     // After a pause, the current speed of a download in the background is near zero.

@@ -1,7 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
-import { createCredit } from '../credit.ts';
 import { createScheduler } from './scheduler.ts';
 import type { Session, Tracker, TrackerContext } from '../service.ts';
 import { TICK_MS } from '../stream-messages.ts';
@@ -42,16 +41,15 @@ export function serveSegments(
     atRiskAnswer.encode(scheduler.atRisk(peer, atRiskQuery.decode(bytes).minHolders));
 
   return tracker.serve(segmentChannel, (context: TrackerContext<SegmentNotice>) => {
-    const { clock } = context;
-    const credit = createCredit(clock);
+    const { clock, credit } = context;
     const handle = (name: string, answer: Answerer, mayRequest: (session: Session) => boolean): void =>
       void network.handle(name, { maxRequestBytes: MAX_QUERY_BYTES }, async (request) => {
         const session = context.sessions.get(request.peer);
         if (!session || !mayRequest(session))
           throw new SwarmError('SWARM_REFUSED', 'the tracker does not answer this host');
-        const mustWait = (): boolean => !session.isTrustedSeeder && credit.isSpent(session.machine);
+        const mustWait = (): boolean => session.role !== 'seeder' && credit.isLow(session.peer);
         while (context.isSettling() || mustWait()) await clock.sleep(TICK_MS, request);
-        return credit.timed(session.machine, () => answer(request));
+        return credit.timed(session.role === 'seeder' ? [] : [session.peer], () => answer(request));
       });
     const send = (notices: ReadonlyMap<PeerId, SegmentNotice>, isPaced = false): void => {
       for (const [peer, notice] of notices) context.send(peer, notice, { isPaced });
@@ -59,8 +57,7 @@ export function serveSegments(
     handle(HOLDINGS_CALL, holdings, () => true);
     handle(AT_RISK_CALL, atRisk, ({ role }) => role === 'seeder');
     return {
-      join: ({ peer, zone, machine, isTrustedSeeder }: Session) =>
-        scheduler.join({ peer, zone, machine, isSeeder: isTrustedSeeder }, clock.now()),
+      join: ({ peer, zone, role }: Session) => scheduler.join({ peer, zone, isSeeder: role === 'seeder' }, clock.now()),
       update({ peer }: Session, update: SegmentUpdate) {
         scheduler.update(peer, update, clock.now());
         const wasWrongGuess = update.ended.some(({ outcome }) => outcome === 'absent');

@@ -47,13 +47,7 @@ export function setRootSlots({ hosts, roots, origin }: StreamTable): void {
     if (queue.length > 0) sharedBytes.push(bytes);
   }
   const slots = Math.max(MIN_ROOT_SLOTS, Math.ceil((STREAMS * (ownBytes + 1)) / median(sharedBytes)));
-  for (const root of roots) {
-    root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
-    // A machine with many identities takes no more slots than one host.
-    const inSlots = root.sending.values().filter(({ isUrgent }) => !isUrgent);
-    for (const streams of Map.groupBy(inSlots, ({ need }) => need.host.machine).values())
-      root.slots += Math.max(0, streams.length - STREAMS);
-  }
+  for (const root of roots) root.slots = Math.min(slots, root === origin ? MAX_ORIGIN_SLOTS : MAX_SEEDER_SLOTS);
 }
 
 export function rateOf({ ms, bytes }: { readonly ms: number; readonly bytes: number }): number {

@@ -21,7 +21,7 @@ const MAX_IDLE_SEGMENTS = 256;
 /** Hosts, their holdings and needs, and the streams between them. It keeps the indexes right and decides nothing. */
 export class StreamTable {
   readonly hosts: Map<PeerId, Host> = new Map();
-  readonly origin: Host = new Host({ peer: '' as PeerId, zone: '', machine: '', isSeeder: true });
+  readonly origin: Host = new Host({ peer: '' as PeerId, zone: '', isSeeder: true });
   readonly roots: Set<Host> = new Set([this.origin]);
   readonly packs: Map<PackId, Pack> = new Map();
   /** Hosts that have a free slot and found no source, longest waiting first. */

@@ -18,7 +18,7 @@ import { firstGate, mayRun, nextGate } from './priority-gate.ts';
 const NO_LACK: SegmentLack = { unstored: [], urgent: [], normal: [], readAhead: [], background: [] };
 
 interface PlannerDeps {
-  readonly client: Pick<TrackerClient, 'isTrustedSeeder'>;
+  readonly client: Pick<TrackerClient, 'isSeeder'>;
   readonly store: Pick<PackStore, 'present'>;
   readonly clock: Clock;
 }
@@ -94,7 +94,7 @@ export class Planner {
     const chunks = takesAll ? chunksIn(minus(fullChunkSet(descriptor.chunkCount), present), segment) : requested;
     const plan = { assignment, descriptor, chunks, urgent, isInMemory };
     if (from === undefined) return { ...plan, source: 'origin' };
-    return { ...plan, source: client.isTrustedSeeder(from) ? 'seeder' : 'peer' };
+    return { ...plan, source: client.isSeeder(from) ? 'seeder' : 'peer' };
   }
 
   /** The segments that have a stream, and those that need one. */

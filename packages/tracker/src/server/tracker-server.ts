@@ -2,10 +2,11 @@
 import type { PeerId } from '@quarry/content';
 import type { MessageStream } from '@quarry/network';
 import { isBadMessage } from '@quarry/network/messages';
+import type { CertifiedFacts } from '@quarry/network/messages';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { createCredit } from '../credit.ts';
 import type { Member } from '../members/member.ts';
-import { machineOf, MAX_MEMBERS, MAX_MEMBERS_PER_MACHINE, shareOf } from '../members/roster.ts';
+import { MAX_MEMBERS, shareOf } from '../members/roster.ts';
 import { createOutbox } from '../outbox.ts';
 import type { Outbox } from '../outbox.ts';
 import type { Channel, Session, Tracker, TrackerContext, TrackerService } from '../service.ts';
@@ -20,13 +21,12 @@ const SETTLE_MS = 3000;
 const SILENT_TICKS = 40;
 /** A host that is silent for three seconds may already use another tracker, so it does not count for the share. */
 const SHARING_TICKS = 12;
-/** A change of a member goes to all hosts, so it costs as much as this many bytes. */
+/** A change of a member costs as much as this many bytes, and its copies for all hosts in addition. */
 const HELLO_COST = 2 ** 18;
 
 export interface TrackerServerDeps {
   readonly self: PeerId;
   readonly roster: ReadonlyMap<PeerId, Member>;
-  readonly isTrustedSeeder: (member: Member) => boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -35,14 +35,13 @@ export interface TrackerServerDeps {
 export interface TrackerServer extends Tracker {
   readonly sessions: ReadonlyMap<PeerId, Session>;
   /** Begins a session. It replaces an earlier one of the same peer. */
-  accept(peer: PeerId, seenAt: string, stream: MessageStream): void;
+  accept(peer: PeerId, certificate: CertifiedFacts, stream: MessageStream): void;
   close(): void;
 }
 
 interface Link {
   readonly peer: PeerId;
-  readonly seenAt: string;
-  readonly machine: string;
+  readonly certificate: CertifiedFacts;
   readonly stream: MessageStream;
   readonly outbox: Outbox;
   /** The notice that this host has joined. Undefined before its hello. */
@@ -65,6 +64,10 @@ export class Server implements TrackerServer {
   readonly #unflushed = new Set<Link>();
   /** Changes of members since the last tick. They precede every other notice, which may name a new member. */
   #changes: Part[] = [];
+  /** The nodes whose updates the next decision handles. They pay for its time. */
+  readonly #undecided = new Set<PeerId>();
+  /** The node whose message the tracker handles now. It pays for all that the tracker sends meanwhile. */
+  #payer: PeerId | undefined;
   #share: number | undefined;
   #settledAtMs = 0;
   #cancelTick: (() => void) | undefined;
@@ -81,8 +84,8 @@ export class Server implements TrackerServer {
     create: (context: TrackerContext<Notice>) => Service,
   ): Service {
     const { self, roster, clock, random, logger } = this.#deps;
-    const isHeard = ({ peer }: Session): boolean => (this.#links.get(peer)?.silentTicks ?? 0) <= SHARING_TICKS;
-    const share = (): number => (this.#share ??= shareOf(this.sessions.values().filter(isHeard), roster, self));
+    const isHeard = (peer: PeerId): boolean => (this.#links.get(peer)?.silentTicks ?? 0) <= SHARING_TICKS;
+    const share = (): number => (this.#share ??= shareOf([...this.sessions.keys()].filter(isHeard), roster, self));
     const service = create({
       self,
       clock,
@@ -90,6 +93,7 @@ export class Server implements TrackerServer {
       logger,
       share,
       sessions: this.sessions,
+      credit: this.#credit,
       send: (peer, notice, options) =>
         this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }, options?.isPaced),
       isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
@@ -103,18 +107,16 @@ export class Server implements TrackerServer {
     return service;
   }
 
-  accept(peer: PeerId, seenAt: string, stream: MessageStream): void {
+  accept(peer: PeerId, certificate: CertifiedFacts, stream: MessageStream): void {
     const earlier = this.#links.get(peer);
     if (earlier) this.#end(earlier);
-    const machine = machineOf({ peer, seenAt });
     const outbox = createOutbox(stream, this.#deps.clock);
-    const link: Link = { peer, seenAt, machine, stream, outbox, joined: undefined, changesSent: 0, silentTicks: 0 };
+    const link: Link = { peer, certificate, stream, outbox, joined: undefined, changesSent: 0, silentTicks: 0 };
     stream.listen({ onMessage: (bytes) => this.#receive(link, bytes), onClose: () => this.#end(link) });
-    const siblings = [...this.#links.values()].filter((other) => other.machine === machine).length;
     const isFull = this.#links.size >= MAX_MEMBERS && peer !== this.#deps.self;
-    if (this.#isClosed || isFull || siblings >= MAX_MEMBERS_PER_MACHINE) return stream.close();
+    if (this.#isClosed || isFull) return stream.close();
     // A host begins with all of its state. Attempts that fail halfway would use up the credit as fast as it returns.
-    if (this.#credit.isLow(machine)) return stream.close();
+    if (this.#credit.isLow(peer)) return stream.close();
     this.#links.set(peer, link);
     this.#cancelTick ??= this.#deps.clock.after(TICK_MS, () => this.#tick());
   }
@@ -126,21 +128,32 @@ export class Server implements TrackerServer {
     this.#cancelDecide?.();
   }
 
+  /** A seeder has the cluster key, and this host would connect again at once, so neither pays. */
+  #pays({ peer, certificate }: Link): boolean {
+    return certificate.role === 'node' && peer !== this.#deps.self;
+  }
+
+  /** Charges a node for the time of the work, and for the notices that it causes. */
+  #workFor(link: Link, work: () => void): void {
+    if (!this.#pays(link) || this.#payer !== undefined) return work();
+    this.#payer = link.peer;
+    this.#undecided.add(link.peer);
+    try {
+      this.#credit.timed([link.peer], work);
+    } finally {
+      this.#payer = undefined;
+    }
+  }
+
   #receive(link: Link, bytes: Uint8Array): void {
     if (this.#links.get(link.peer) !== link) return;
     link.silentTicks = 0;
     try {
-      // This host would connect again at once, in microtasks, so nothing else would ever run.
-      const isOwn = link.peer === this.#deps.self;
-      if (!isOwn && !this.#credit.take(link.machine, bytes.length)) return this.#end(link);
+      if (this.#pays(link) && !this.#credit.take(link.peer, bytes.length)) return this.#end(link);
       for (const { channel, body } of batchMessage.decode(bytes).parts) {
         if (this.#links.get(link.peer) !== link) return;
-        if (this.#credit.isSpent(link.machine)) return this.#end(link);
-        const session = this.sessions.get(link.peer);
-        const receive = () => session && this.#services.get(channel)?.receive(session, body);
-        if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
-        else if (isOwn || session?.isTrustedSeeder) receive();
-        else this.#credit.timed(link.machine, receive);
+        if (this.#credit.isSpent(link.peer)) return this.#end(link);
+        this.#workFor(link, () => this.#handle(link, { channel, body }));
         this.#decideSoon();
       }
     } catch (error) {
@@ -150,27 +163,35 @@ export class Server implements TrackerServer {
     }
   }
 
-  #hello(link: Link, { member: claimed, wallMs, isLeaving }: Hello): void {
-    const { self, clock, isTrustedSeeder } = this.#deps;
-    const { peer, seenAt, machine } = link;
-    if (isLeaving || (peer !== self && !this.#credit.take(machine, HELLO_COST))) return this.#end(link, isLeaving);
+  #handle(link: Link, { channel, body }: Part): void {
+    const session = this.sessions.get(link.peer);
+    if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
+    else if (session) this.#services.get(channel)?.receive(session, body);
+  }
+
+  #hello(link: Link, { member: claimed, wallMs }: Hello): void {
+    const { self, roster, clock } = this.#deps;
+    const { peer } = link;
+    const { role, name: host, zone } = link.certificate;
+    if (this.#pays(link) && !this.#credit.take(peer, HELLO_COST)) return this.#end(link);
     const known = this.sessions.get(peer);
     const clockAheadMs = Math.min(wallMs - clock.wallMs(), 2 ** 48);
-    const member: Member = { ...claimed, peer, seenAt, clockAheadMs, role: known?.role ?? claimed.role };
-    const session = Object.assign(known ?? {}, member, { machine, isTrustedSeeder: isTrustedSeeder(member) });
+    const member: Member = { ...claimed, peer, role, host, zone, clockAheadMs };
+    const session = Object.assign(known ?? {}, member);
     link.joined = memberPart({ joined: member });
-    this.#changes.push(link.joined);
+    this.#addChange(link.joined);
     if (known) return;
     if (this.sessions.size === 0 || peer === self) this.#settledAtMs = clock.now() + SETTLE_MS;
     this.sessions.set(peer, session);
     this.#share = undefined;
     link.changesSent = this.#changes.length;
-    for (const { joined } of this.#links.values()) if (joined) link.outbox.add(joined);
+    for (const { joined } of this.#links.values()) if (joined) this.#add(link, joined);
+    for (const absent of roster.values()) if (!this.sessions.has(absent.peer)) this.#add(link, memberPart({ absent }));
     this.#send(peer, memberPart({ isComplete: true }));
     for (const service of this.#services.values()) service.join?.(session);
   }
 
-  #end(link: Link, hasStopped = false): void {
+  #end(link: Link): void {
     if (this.#links.get(link.peer) !== link) return;
     this.#links.delete(link.peer);
     link.stream.close();
@@ -178,8 +199,10 @@ export class Server implements TrackerServer {
     if (!session) return;
     this.sessions.delete(link.peer);
     this.#share = undefined;
-    this.#changes.push(memberPart({ left: link.peer, hasStopped }));
-    for (const service of this.#services.values()) service.leave?.(session);
+    this.#workFor(link, () => {
+      this.#addChange(memberPart({ left: link.peer }));
+      for (const service of this.#services.values()) service.leave?.(session);
+    });
     this.#decideSoon();
   }
 
@@ -187,10 +210,21 @@ export class Server implements TrackerServer {
     const link = this.#links.get(peer);
     if (!link?.joined || this.#isClosed) return;
     this.#addChanges(link);
-    link.outbox.add(part);
-    if (isPaced && this.#credit.isLow(link.machine)) return;
+    this.#add(link, part);
+    if (isPaced && this.#credit.isLow(link.peer)) return;
     if (this.#unflushed.size === 0) queueMicrotask(() => this.#flush());
     this.#unflushed.add(link);
+  }
+
+  #add(link: Link, part: Part): void {
+    if (this.#payer) this.#credit.chargeBytes(this.#payer, part.body.length);
+    link.outbox.add(part);
+  }
+
+  /** Each host gets a copy of the change. */
+  #addChange(change: Part): void {
+    if (this.#payer) this.#credit.chargeBytes(this.#payer, change.body.length * this.sessions.size);
+    this.#changes.push(change);
   }
 
   #addChanges(link: Link): void {
@@ -204,12 +238,17 @@ export class Server implements TrackerServer {
   }
 
   #decideSoon(): void {
-    if (!this.#isClosed) this.#cancelDecide ??= this.#deps.clock.after(DECIDE_AFTER_MS, () => this.#decide());
+    if (!this.#isClosed) this.#cancelDecide ??= this.#deps.clock.after(DECIDE_AFTER_MS, () => this.#decideForSenders());
+  }
+
+  #decideForSenders(): void {
+    this.#credit.timed([...this.#undecided], () => this.#decide());
   }
 
   #decide(): void {
     this.#cancelDecide?.();
     this.#cancelDecide = undefined;
+    this.#undecided.clear();
     for (const service of this.#services.values()) service.tick?.(this.#deps.clock.now());
   }
 
@@ -230,6 +269,6 @@ export class Server implements TrackerServer {
 }
 
 function memberPart(notice: Partial<MemberNotice>): Part {
-  const none = { joined: undefined, left: undefined, hasStopped: false, isComplete: false };
+  const none = { joined: undefined, left: undefined, absent: undefined, isComplete: false };
   return { channel: memberChannel.number, body: memberChannel.notice.encode({ ...none, ...notice }) };
 }

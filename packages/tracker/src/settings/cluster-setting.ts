@@ -3,16 +3,21 @@ import { ByteReader, ByteWriter, isSignedBy } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
 import type { OriginLimit } from '../quota/quota-messages.ts';
 
-/** What an operator changes for the whole cluster. */
+/** What a seeder changes for the whole cluster. */
 export type SettingChange =
   /** Overrides the limit on reads from the origin in the configuration of all members. */
   | { readonly kind: 'budget'; readonly budget: OriginLimit }
   | { readonly kind: 'configuredBudget' }
   | { readonly kind: 'ban'; readonly peer: PeerId; readonly reason: string }
   | { readonly kind: 'unban'; readonly peer: PeerId }
-  /** Only the current members may connect, and those that are unbanned later. */
-  | { readonly kind: 'lock' }
-  | { readonly kind: 'unlock' };
+  /** The limit of the seeder that is the tracker. It applies to all hosts, also while no seeder runs. */
+  | { readonly kind: 'seederBudget'; readonly budget: OriginLimit };
+
+/** A seeder: its identity, and the cluster key with which it signs. */
+export interface Issuer {
+  readonly publicKey: Uint8Array;
+  readonly authority: Signer;
+}
 
 export interface ClusterSetting {
   readonly change: SettingChange;
@@ -20,19 +25,20 @@ export interface ClusterSetting {
   readonly issuedAtMs: number;
   /** The raw Ed25519 key of the issuer, 32 bytes. */
   readonly issuer: Uint8Array;
+  /** Made with the cluster key. */
   readonly signature: Uint8Array;
 }
 
-/** Maximum number of subjects: the budget, the lock, and each peer that was ever banned in the whole cluster. */
+/** Maximum number of subjects: the two budgets, and each peer that was ever banned in the whole cluster. */
 export const MAX_SETTINGS = 1024;
 const CONTEXT = Buffer.from('quarry order\n');
-const VERSION = 1;
-const KINDS: readonly SettingChange['kind'][] = ['budget', 'configuredBudget', 'ban', 'unban', 'lock', 'unlock'];
+const VERSION = 2;
+const KINDS: readonly SettingChange['kind'][] = ['budget', 'configuredBudget', 'ban', 'unban', 'seederBudget'];
 
 /** Only the latest setting counts for each subject. */
 export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
   if ('peer' in change) return `peer ${change.peer}`;
-  return change.kind === 'lock' || change.kind === 'unlock' ? 'lock' : 'budget';
+  return change.kind === 'seederBudget' ? 'seederBudget' : 'budget';
 }
 
 /** Whether the table has room for the setting and no later one. At the same time the signature decides. */
@@ -43,14 +49,14 @@ export function isNewIn(table: ReadonlyMap<string, ClusterSetting>, setting: Clu
 }
 
 /** Rejects a change that other hosts could not decode. */
-export async function signSetting(change: SettingChange, issuedAtMs: number, signer: Signer): Promise<ClusterSetting> {
-  const statement = encodeStatement({ change, issuedAtMs, issuer: signer.publicKey });
-  return decodeSetting(Buffer.concat([statement, await signer.sign(Buffer.concat([CONTEXT, statement]))]));
+export async function signSetting(change: SettingChange, issuedAtMs: number, issuer: Issuer): Promise<ClusterSetting> {
+  const statement = encodeStatement({ change, issuedAtMs, issuer: issuer.publicKey });
+  return decodeSetting(Buffer.concat([statement, await issuer.authority.sign(Buffer.concat([CONTEXT, statement]))]));
 }
 
-/** Verifies the signature. The caller decides whether to trust the issuer. */
-export function isGenuine(setting: ClusterSetting): boolean {
-  return isSignedBy(setting.issuer, Buffer.concat([CONTEXT, encodeStatement(setting)]), setting.signature);
+/** Whether the cluster key has signed the setting. `cluster` is its public half. */
+export function isGenuine(setting: ClusterSetting, cluster: Uint8Array): boolean {
+  return isSignedBy(cluster, Buffer.concat([CONTEXT, encodeStatement(setting)]), setting.signature);
 }
 
 export function encodeSetting(setting: ClusterSetting): Uint8Array {
@@ -63,7 +69,7 @@ function encodeStatement({ change, issuedAtMs, issuer }: Omit<ClusterSetting, 's
   writer.u8(KINDS.indexOf(change.kind));
   writer.varint(issuedAtMs);
   writer.raw(issuer);
-  if (change.kind === 'budget')
+  if ('budget' in change)
     for (const limit of [change.budget.bytesPerSecond, change.budget.reads])
       writer.varint(limit >= Number.MAX_SAFE_INTEGER ? 0 : Math.max(1, Math.floor(limit)));
   if ('peer' in change) writer.text(change.peer);
@@ -90,7 +96,8 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
     if (isPrintable && text.length >= minBytes && Buffer.byteLength(text) <= maxBytes) return text;
     throw reader.malformed(`has a text that is not one line of ${minBytes} to ${maxBytes} bytes`);
   };
-  if (kind === 'budget') return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };
+  if (kind === 'budget' || kind === 'seederBudget')
+    return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };
   if (kind === 'ban') return { kind, peer: line(1, 128) as PeerId, reason: line(0, 255) };
   return kind === 'unban' ? { kind, peer: line(1, 128) as PeerId } : { kind };
 }

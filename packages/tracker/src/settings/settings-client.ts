@@ -2,24 +2,32 @@ import type { PeerId } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { createSemaphore, unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
+import { isSameLimit } from '../quota/quota-messages.ts';
+import type { OriginLimit } from '../quota/quota-messages.ts';
 import type { TrackerClient } from '../service.ts';
 import { encodeSetting, isGenuine, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
-import type { ClusterSetting, SettingChange } from './cluster-setting.ts';
+import type { ClusterSetting, Issuer, SettingChange } from './cluster-setting.ts';
 import { settingsChannel, settingsOf } from './settings-messages.ts';
-import { isTrusted } from './settings-service.ts';
-import type { SettingsTrust } from './settings-service.ts';
 
 export interface SettingsClient {
-  /** Signs a change, follows it, and sends it to all members. Rejects if this host cannot follow it. */
+  /** Signs a change, follows it, and sends it to all members. Rejects on a node, or if this host cannot follow it. */
   issue(change: SettingChange, options?: AbortOptions): Promise<IssueReport>;
+  /** Call it when `ownLimit` has changed. */
+  signLimit(): void;
 }
 
-export interface SettingsClientDeps extends SettingsTrust {
+export interface SettingsClientDeps {
+  /** The public half of the cluster key. */
+  readonly cluster: Uint8Array;
+  /** Undefined on a node. */
+  readonly issuer: Issuer | undefined;
+  /** The seeder that is the tracker signs this limit for all hosts. */
+  readonly ownLimit: () => OriginLimit;
   readonly clock: Clock;
   readonly logger: Logger;
   /** Settings of earlier runs. The client sends them to each tracker, but does not follow them again. */
   readonly saved: readonly ClusterSetting[];
-  /** Saves a setting and then follows it, one at a time. If it rejects, it is called again after the next connect. */
+  /** Saves a setting and follows it, one at a time. If it rejects, it is called again after the next connect. */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
 }
 
@@ -27,42 +35,63 @@ export interface IssueReport {
   readonly setting: ClusterSetting;
   /** Members that have confirmed the setting, as the tracker reports. */
   readonly taken: readonly PeerId[];
-  /** Members that do not trust this host, could not follow the setting, or did not answer in time. */
+  /** Members that could not follow the setting, or did not answer in time. */
   readonly notTaken: readonly PeerId[];
 }
 
 const CONFIRM_TIMEOUT_MS = 3000;
 
 export function createSettingsClient(client: TrackerClient, deps: SettingsClientDeps): SettingsClient {
-  const { clock, logger } = deps;
+  const { issuer, clock, logger } = deps;
   const followed = new Map<string, ClusterSetting>();
   for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
   /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
   let received: Map<string, ClusterSetting> | undefined;
   const confirmListeners = new Set<(peer: PeerId, setting: ClusterSetting) => void>();
   const lock = createSemaphore(1);
-  const follow = (setting: ClusterSetting): Promise<boolean> =>
-    lock.run(async () => {
-      if (!isNewIn(followed, setting)) return false;
-      await deps.onSetting(setting);
-      followed.set(subjectOf(setting), setting);
-      return true;
-    });
+  /** Needs the lock. Resolves to whether the setting was new. */
+  const follow = async (setting: ClusterSetting): Promise<boolean> => {
+    if (!isNewIn(followed, setting)) return false;
+    await deps.onSetting(setting);
+    followed.set(subjectOf(setting), setting);
+    return true;
+  };
+  const sign = (change: SettingChange): Promise<ClusterSetting> => {
+    if (!issuer) throw new SwarmError('SWARM_REFUSED', 'only a seeder can change the whole cluster');
+    const afterMs = followed.get(subjectOf({ change }))?.issuedAtMs ?? 0;
+    return signSetting(change, Math.max(Math.floor(clock.wallMs()), afterMs + 1), issuer);
+  };
+  const signLimit = (): void => {
+    if (!issuer || client.current()?.peer !== client.self) return;
+    const signIfChanged = async (): Promise<void> => {
+      const setting = await sign({ kind: 'seederBudget', budget: deps.ownLimit() });
+      if (hasSameLimit(setting, followed.get(subjectOf(setting)))) return;
+      if (await follow(setting)) send({ kind: 'known', settings: [encodeSetting(setting)] });
+    };
+    lock.run(signIfChanged).catch((error: unknown) => logger.error('cannot send the limit to other hosts', { error }));
+  };
   const receive = (setting: ClusterSetting, needsConfirmation: boolean): void => {
-    if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting) || !isTrusted(deps, setting)) return;
-    if (!isGenuine(setting)) {
+    if (!received || !isNewIn(received, setting) || !isNewIn(followed, setting)) return;
+    if (!isGenuine(setting, deps.cluster)) {
       received = undefined;
       return logger.warn('the tracker has sent a forged cluster setting', { tracker: client.current()?.peer });
     }
     received.set(subjectOf(setting), setting);
-    follow(setting).then(
-      (isNew) => isNew && needsConfirmation && send({ kind: 'confirmed', settings: [encodeSetting(setting)] }),
-      (error: unknown) => logger.error('cannot apply a cluster setting', { subject: subjectOf(setting), error }),
-    );
+    const accept = async (): Promise<void> => {
+      if (!(await follow(setting))) return;
+      if (needsConfirmation) send({ kind: 'confirmed', settings: [encodeSetting(setting)] });
+      if (setting.change.kind === 'seederBudget') signLimit();
+    };
+    lock
+      .run(accept)
+      .catch((error: unknown) =>
+        logger.error('cannot apply a cluster setting', { subject: subjectOf(setting), error }),
+      );
   };
   const send = client.open(settingsChannel, {
     onConnect() {
       received = new Map();
+      signLimit();
       // Waits for settings that are being saved, because their tracker may be gone.
       void lock.run(async () => {
         if (followed.size > 0) send({ kind: 'known', settings: [...followed.values()].map(encodeSetting) });
@@ -76,13 +105,13 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     },
   });
   return {
+    signLimit,
     async issue(change, { signal } = {}) {
       signal?.throwIfAborted();
-      const afterMs = followed.get(subjectOf({ change }))?.issuedAtMs ?? 0;
-      const setting = await signSetting(change, Math.max(Math.floor(clock.wallMs()), afterMs + 1), deps.signer);
+      const setting = await sign(change);
       // A banned peer is disconnected before it could answer.
       const peers = [...client.members().keys()].filter((peer) => change.kind !== 'ban' || peer !== change.peer);
-      if (!(await follow(setting)))
+      if (!(await lock.run(() => follow(setting))))
         throw new SwarmError('SWARM_REFUSED', 'the same setting was changed at the same time, or there are too many');
       const missing = new Set(peers);
       const done = Promise.withResolvers<void>();
@@ -102,4 +131,9 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
     },
   };
+}
+
+/** Compares the limits as they were encoded, because that rounds them. */
+function hasSameLimit({ change }: ClusterSetting, other: ClusterSetting | undefined): boolean {
+  return 'budget' in change && !!other && 'budget' in other.change && isSameLimit(change.budget, other.change.budget);
 }

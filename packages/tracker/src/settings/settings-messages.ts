@@ -27,14 +27,13 @@ export const settingsChannel: Channel<SettingsMessage, SettingsMessage> = {
   notice: message,
 };
 
-/** The oldest first, because an unban after a lock admits a host. Skips settings of later versions. */
+/** Skips settings of later versions. */
 export function settingsOf({ settings }: SettingsMessage): ClusterSetting[] {
-  const decoded = settings.flatMap((bytes) => {
+  return settings.flatMap((bytes) => {
     try {
       return [decodeSetting(bytes)];
     } catch {
       return []; // a later version has written it
     }
   });
-  return decoded.toSorted((a, b) => a.issuedAtMs - b.issuedAtMs);
 }

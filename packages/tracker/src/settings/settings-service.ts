@@ -1,22 +1,12 @@
-import type { PeerId, Signer } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import type { Tracker } from '../service.ts';
 import { encodeSetting, isGenuine, isNewIn, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
 import { settingsChannel, settingsOf } from './settings-messages.ts';
 
-/** A host accepts the settings that it has signed itself, and those of the keys in `trust.publishers`. */
-export interface SettingsTrust {
-  readonly signer: Signer;
-  readonly trustsIssuer: (publicKey: Uint8Array) => boolean;
-}
-
-export function isTrusted({ signer, trustsIssuer }: SettingsTrust, { issuer }: ClusterSetting): boolean {
-  return Buffer.compare(issuer, signer.publicKey) === 0 || trustsIssuer(issuer);
-}
-
 /** Keeps the latest setting on each subject and sends it to all members. Passes confirmations on to the issuer. */
-export function serveSettings(tracker: Tracker, trust: SettingsTrust): void {
+export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8Array }): void {
   const table = new Map<string, ClusterSetting>();
   /** By subject. Each host can confirm once. */
   const reports = new Map<string, { readonly to: PeerId; readonly missing: Set<PeerId> }>();
@@ -32,9 +22,10 @@ export function serveSettings(tracker: Tracker, trust: SettingsTrust): void {
         if (kind === 'confirmed') {
           const report = table.get(subject)?.issuedAtMs === setting.issuedAtMs ? reports.get(subject) : undefined;
           if (report?.missing.delete(peer)) context.send(report.to, { kind, settings, peer });
-        } else if (isNewIn(table, setting) && isTrusted(trust, setting)) {
+        } else if (isNewIn(table, setting)) {
           // The error ends the session, so a host cannot make the tracker verify one forged signature after another.
-          if (!isGenuine(setting)) throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has a wrong signature');
+          if (!isGenuine(setting, deps.cluster))
+            throw new SwarmError('SWARM_BAD_MESSAGE', 'a cluster setting has a wrong signature');
           table.set(subject, setting);
           const others = [...context.sessions.keys()].filter((other) => other !== peer);
           reports.set(subject, { to: peer, missing: new Set(kind === 'issued' ? others : []) });

@@ -14,7 +14,7 @@ async function startCluster(limit: OriginLimit, names = ['S1', 'S2', 'Na', 'Nb',
     const role = name.startsWith('S') ? 'seeder' : 'node';
     const host = cluster.add(name, { role });
     const quota = createQuotaClient(host.client, { clock, logger: silentLogger }, { role, limit });
-    serveQuota(host.tracker, { limit: quota.ownLimit });
+    serveQuota(host.tracker, { limit: quota.limit });
     return { host, quota };
   });
   for (const { host } of hosts) host.start();

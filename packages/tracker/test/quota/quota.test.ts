@@ -1,6 +1,7 @@
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import type { Role } from '../../src/members/member.ts';
 import { createQuotaClient } from '../../src/quota/quota-client.ts';
 import type { QuotaClient } from '../../src/quota/quota-client.ts';
 import { MAX_READS, quotaChannel } from '../../src/quota/quota-messages.ts';
@@ -15,17 +16,16 @@ const none: OriginLimit = { bytesPerSecond: Infinity, reads: Infinity };
 const rate = (bytesPerSecond: number): OriginLimit => ({ ...none, bytesPerSecond });
 const { signal } = new AbortController();
 
-function addHost(world: WiredHosts, limit: OriginLimit, isTrustedSeeder = false): Host {
-  const host = world.add({ isTrustedSeeder });
-  const role = isTrustedSeeder ? 'seeder' : 'node';
+function addHost(world: WiredHosts, limit: OriginLimit, role: Role = 'node'): Host {
+  const host = world.add({ role });
   const quota = createQuotaClient(host.client, { clock: world.clock, logger: silentLogger }, { role, limit });
-  serveQuota(host.tracker, { limit: quota.ownLimit });
+  serveQuota(host.tracker, { limit: quota.limit });
   return { ...host, quota };
 }
 
 /** A trusted seeder and nodes that have settled on its tracker. */
 async function startCluster(limit: OriginLimit, count: number, world = createWiredHosts()) {
-  const seeder = addHost(world, limit, true);
+  const seeder = addHost(world, limit, 'seeder');
   const nodes = Array.from({ length: count }, () => addHost(world, limit));
   for (const host of [seeder, ...nodes]) host.use(seeder);
   await world.clock.advance(3000);
@@ -205,15 +205,13 @@ describe('the limit on reads', () => {
 });
 
 describe('a hostile host', () => {
-  /** Four identities of one machine request everything, and say that they are seeders with running reads. */
+  /** A node requests everything, and says that it is a seeder with running reads. */
   function attack(world: WiredHosts, seeder: Host): void {
-    for (let identity = 0; identity < 4; identity += 1) {
-      const host = world.add({ machine: 'hostile' });
-      const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
-      const send = host.client.open(quotaChannel, { onNotice: () => {} });
-      host.use(seeder);
-      send({ totalBytes: Number.MAX_SAFE_INTEGER, isSending: true, reads });
-    }
+    const host = world.add();
+    const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
+    const send = host.client.open(quotaChannel, { onNotice: () => {} });
+    host.use(seeder);
+    send({ totalBytes: Number.MAX_SAFE_INTEGER, isSending: true, reads });
   }
 
   test.each([2, 3, 16])('gets one share of the bytes, and cannot keep all of %i slots', async (slots) => {
@@ -254,7 +252,7 @@ describe('an untrusted tracker', () => {
   const slots = Array.from({ length: 20 }, (_, id) => ({ id }));
 
   test('cannot raise the limit of a host', async () => {
-    const { clock, node } = underTracker({ bytesPerSecond: MB, reads: 2 }, { limit: none, bytes: 2 ** 32, slots });
+    const { clock, node } = underTracker({ bytesPerSecond: MB, reads: 2 }, { bytes: 2 ** 32, slots });
     const reads = [0, 1, 2, 3].map(() => read(node, 10_000));
     await clock.advance(5000);
     expect(sum(reads)).toBeGreaterThan(4 * MB);
@@ -264,9 +262,9 @@ describe('an untrusted tracker', () => {
 
   test.each([
     ['never answers', undefined],
-    ['grants no slot', { limit: none, bytes: MB, slots: [] }],
-    ['grants no byte', { limit: none, bytes: 0, slots }],
-    ['grants a trickle', { limit: none, bytes: 1000, slots }],
+    ['grants no slot', { bytes: MB, slots: [] }],
+    ['grants no byte', { bytes: 0, slots }],
+    ['grants a trickle', { bytes: 1000, slots }],
   ])('that %s costs ten seconds, and then the host uses its own share', async (_, notice) => {
     const { clock, node } = underTracker({ bytesPerSecond: 4 * MB, reads: 4 }, notice);
     const reading = read(node, 10_000);
@@ -297,7 +295,7 @@ describe('settings', () => {
     expect(seeder.quota.sendQuota.isLimited()).toBe(false);
   });
 
-  test('the limit of a trusted tracker reaches running reads, outlives the tracker, and can be lifted', async () => {
+  test('the signed limit reaches running reads, outlives the tracker, and can be lifted', async () => {
     const { clock, seeder, node } = await startCluster(none, 1);
     const reading = read(node, 100_000, () => clock.sleep(10));
     const changes: boolean[] = [];
@@ -308,12 +306,16 @@ describe('settings', () => {
       await clock.advance(4000);
       return (reading.bytes - before) / 4 / MB;
     };
-    seeder.quota.setLimit(rate(MB));
+    const sign = (limit: OriginLimit): void => {
+      seeder.quota.setLimit(limit);
+      node.quota.setSignedLimit(limit);
+    };
+    sign(rate(MB));
     expect(await measure()).toBeCloseTo(1, 1);
     node.use(node);
     expect(await measure()).toBeCloseTo(0.5, 1);
     node.use(seeder);
-    seeder.quota.setLimit(none);
+    sign(none);
     expect(await measure()).toBeCloseTo(10, 0);
     expect(changes).toEqual([true, false]);
   });

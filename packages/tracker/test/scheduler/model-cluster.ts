@@ -25,7 +25,6 @@ const byPack = (numbers: Iterable<number>): [PackId, number[]][] =>
 export interface HostOptions {
   readonly isSeeder?: boolean;
   readonly zone?: string;
-  readonly machine?: string;
   readonly has?: readonly number[];
   readonly needs?: readonly number[];
   readonly hasOrigin?: boolean;
@@ -101,9 +100,9 @@ export class ModelCluster {
   }
 
   connect(host: ModelHost): void {
-    const { peer, zone = '', machine = peer, isSeeder = false, hasOrigin = false, isBackground } = host;
+    const { peer, zone = '', isSeeder = false, hasOrigin = false, isBackground } = host;
     const { segmentBytes } = this;
-    this.scheduler.join({ peer, zone, machine, isSeeder }, this.nowMs);
+    this.scheduler.join({ peer, zone, isSeeder }, this.nowMs);
     const whole = host.bytes.keys().filter((n) => host.bytes.get(n) === segmentBytes);
     this.#send(host, {
       holdings: byPack(whole).map(([pack, segments]) => ({ pack, whole: segments, partial: [] })),

@@ -232,12 +232,6 @@ describe('a slow source', () => {
     expect(copies()).toBe(0);
   });
 
-  it.each([3, 16])('with %i identities on one machine is replaced by the seeder', (count) => {
-    const slow = range(count).map(() => ({ has: image, up: 4e6 / count, machine: 'one' }));
-    const { cluster, hosts } = storm(1, slow);
-    expect(cluster.run(hosts)).toBeLessThan(BOUND_MS + 10_000);
-  });
-
   it.each([1, 3, 6].flatMap((slow) => [1, 5].map((readers) => ({ slow, readers }))))(
     'costs at most 12 s, or four times the time, with $slow slow hosts and $readers readers',
     ({ slow, readers }) => {
@@ -292,7 +286,7 @@ describe('a liar', () => {
     'accuses its sources': { needs: image, lie: accuse },
   };
 
-  describe.each([1, 3])('with %i identities on machines of their own', (count) => {
+  describe.each([1, 3])('with %i certificates', (count) => {
     it.each(Object.keys(liars))('that %s delays others by at most about ten seconds', (kind) => {
       const { cluster, hosts } = storm(
         10,
@@ -317,17 +311,6 @@ describe('a liar', () => {
     expect(cluster.run(cluster.addMany(4, () => ({ needs: image })))).toBeLessThan(2.2 * BOUND_MS);
   });
 
-  it('with many identities on one machine cannot take all streams of the seeder', () => {
-    const cluster = new ModelCluster();
-    cluster.add({ isSeeder: true, has: range(2000) });
-    // Needs that several hosts share make the scheduler give the seeder few streams.
-    for (const at of range(8))
-      cluster.add({ needs: [...range(3, 1000 + 3 * at), ...range(180, 9008)], down: 0, machine: 'one' });
-    cluster.run([cluster.add({ needs: [8000] })], 1000);
-    // Their 24 streams still get their share of the link.
-    expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(10 * BOUND_MS);
-  });
-
   it('cannot keep the only holder busy by reading slowly', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: image });
@@ -335,7 +318,7 @@ describe('a liar', () => {
     expect(cluster.run([cluster.add({ needs: image })])).toBeLessThan(5 * BOUND_MS + 3000);
   });
 
-  it('cannot take the only holder away from others by accusing it from two machines', () => {
+  it('cannot take the only holder away from others by accusing it from two hosts', () => {
     const cluster = new ModelCluster();
     cluster.add({ has: image });
     cluster.addMany(2, () => ({ needs: image, lie: accuse }));

@@ -19,7 +19,7 @@ function setUp() {
   const scheduler = createScheduler(table);
   let nowMs = 0;
   function send(name: string, lists: Partial<SegmentUpdate>): void {
-    const host = { peer: peer(name), zone: '', machine: name, isSeeder: name.startsWith('seeder') };
+    const host = { peer: peer(name), zone: '', isSeeder: name.startsWith('seeder') };
     if (!table.hosts.has(host.peer)) scheduler.join(host, nowMs);
     scheduler.update(host.peer, { ...emptyUpdate, ...lists }, nowMs);
   }
@@ -195,7 +195,7 @@ it('has one host take all of a segment only if many hosts need parts of it', () 
   expect([wholeStreams(2), wholeStreams(10)]).toEqual([0, 1]);
 });
 
-it('sets a source aside when two machines have received wrong bytes, but never a seeder', () => {
+it('sets a source aside when two hosts have received wrong bytes, but never a seeder', () => {
   for (const source of ['liar', 'seeder']) {
     const { scheduler, send, decide, hold, end } = setUp();
     hold(source, [0]);
@@ -210,7 +210,7 @@ it('sets a source aside when two machines have received wrong bytes, but never a
   }
 });
 
-it('counts a segment as at risk until it has seen streams bring it to enough machines', () => {
+it('counts a segment as at risk until it has seen streams bring it to enough hosts', () => {
   const { scheduler, send, decide, hold, end } = setUp();
   hold('seeder', [0]);
   send('a', { needs: [needOf([0, 1])] });

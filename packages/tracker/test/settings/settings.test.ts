@@ -24,34 +24,46 @@ function signerOf(name: string): Signer {
   };
 }
 
-/** The seeders are S and T. All hosts trust both. */
-const seederKeys = ['S', 'T'].map((name) => signerOf(name).publicKey);
+/** The seeders are S and T. */
+const clusterKey = signerOf('cluster');
+const issuerOf = (name: string, authority = clusterKey) => ({ publicKey: signerOf(name).publicKey, authority });
 const signed = (change: SettingChange, atMs: number): Promise<ClusterSetting> =>
-  signSetting(change, atMs, signerOf('S'));
+  signSetting(change, atMs, issuerOf('S'));
+const unlimited = { bytesPerSecond: Infinity, reads: Infinity };
 
 function createWorld() {
   const cluster = createLocalCluster();
   const { clock } = cluster;
-  /** Each check of an issuer is followed by at most one check of a signature. */
+  /** The number of signatures that each host has verified. */
   const checks = new Map<string, number>();
   const create = (name: string) => {
-    const host = cluster.add(name, { role: name === 'S' || name === 'T' ? 'seeder' : 'node' });
-    const trustsIssuer = (key: Uint8Array): boolean => {
+    const isSeeder = name === 'S' || name === 'T';
+    const host = cluster.add(name, { role: isSeeder ? 'seeder' : 'node' });
+    const countedKey = (): Uint8Array => {
       checks.set(name, (checks.get(name) ?? 0) + 1);
-      return seederKeys.some((trusted) => Buffer.compare(trusted, key) === 0);
+      return clusterKey.publicKey;
     };
-    return { host, trust: { signer: signerOf(name), trustsIssuer } };
+    const counted = <Deps extends object>(deps: Deps) =>
+      Object.defineProperty(deps, 'cluster', { get: countedKey }) as Deps & { readonly cluster: Uint8Array };
+    return { host, counted, issuer: isSeeder ? issuerOf(name) : undefined };
   };
   return {
     clock,
     checks,
     add: (name: string, chosen: Partial<SettingsClientDeps> = {}) => {
-      const { host, trust } = create(name);
+      const { host, counted, issuer } = create(name);
       const followed: SettingChange[] = [];
-      const onSetting = async ({ change }: ClusterSetting): Promise<void> => void followed.push(change);
-      serveSettings(host.tracker, trust);
-      const deps = { ...trust, clock, logger: silentLogger, saved: [], onSetting, ...chosen };
-      const settings = createSettingsClient(host.client, deps);
+      /** The limits that seeders have signed for themselves. They are not in `followed`. */
+      const limits: number[] = [];
+      const onSetting = async (setting: ClusterSetting): Promise<void> => {
+        const { change } = setting;
+        if (change.kind === 'seederBudget') return void limits.push(change.budget.bytesPerSecond);
+        await chosen.onSetting?.(setting);
+        followed.push(change);
+      };
+      serveSettings(host.tracker, counted({}));
+      const deps = { issuer, ownLimit: () => unlimited, clock, logger: silentLogger, saved: [], ...chosen, onSetting };
+      const settings = createSettingsClient(host.client, counted(deps));
       host.start();
       const issue = async (change: SettingChange, withinMs = 3000) => {
         const report = settings.issue(change);
@@ -59,7 +71,7 @@ function createWorld() {
         await clock.advance(withinMs);
         return await Promise.race([report, Promise.reject(new Error('no report in time'))]);
       };
-      return { ...host, followed, issue };
+      return { ...host, followed, limits, issue, signLimit: () => settings.signLimit() };
     },
     /** A host that sends anything. As a tracker it sends what `onJoin` sends. */
     addHostile: (name: string, onJoin?: (send: (settings: readonly Uint8Array[]) => void) => void) => {
@@ -88,14 +100,13 @@ describe('the signed form of a setting', () => {
     { kind: 'configuredBudget' },
     ban('x'),
     { kind: 'unban', peer: 'x' as PeerId },
-    { kind: 'lock' },
-    { kind: 'unlock' },
+    { kind: 'seederBudget', budget: { bytesPerSecond: 5, reads: 2 } },
   ];
 
   test('does not change, because hosts save it', async () => {
     const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
     expect(createHash('sha256').update(Buffer.concat(encoded)).digest('hex')).toBe(
-      '335bb51ca3e3720ed120752bd0f98967e4fb2ec95ec3a0e138b33eebb40f0980',
+      'c41c8a71a0746414498f64638f20df267b3eea1d92ff1aea20db5c6eaeae99bd',
     );
     expect(encoded.map((bytes) => decodeSetting(bytes).change)).toEqual(changes);
   });
@@ -104,7 +115,7 @@ describe('the signed form of a setting', () => {
     const bytes = encodeSetting(await signed(ban('x'), 1.75e12));
     const isAccepted = (candidate: Uint8Array): boolean => {
       try {
-        return isGenuine(decodeSetting(candidate));
+        return isGenuine(decodeSetting(candidate), clusterKey.publicKey);
       } catch {
         return false;
       }
@@ -144,21 +155,19 @@ describe('a setting', () => {
     for (const { followed } of [seeder, second, a, b]) expect(followed).toEqual([budget(3e6), ban('a')]);
   });
 
-  test('of a node is followed by that node alone', async () => {
-    const { seeder, a, b } = await start();
-    const { taken, notTaken } = await a.issue(budget(1));
-    expect([taken, notTaken.toSorted()]).toEqual([[], ['S', 'b']]);
-    expect([a.followed, seeder.followed, b.followed]).toEqual([[budget(1)], [], []]);
+  test('cannot come from a node', async () => {
+    const { a } = await start();
+    await expect(a.issue(budget(1))).rejects.toThrow('only a seeder');
   });
 
-  test('reaches a host that comes later, in the order of its time, even through a tracker that has lost it', async () => {
+  test('reaches a host that comes later, even through a tracker that has lost it', async () => {
     const { add, clock, seeder, a } = await start();
-    for (const change of [ban('x'), { kind: 'lock' }, { kind: 'unban', peer: 'x' }] as SettingChange[])
+    for (const change of [ban('x'), ban('y'), { kind: 'unban', peer: 'x' }] as SettingChange[])
       await seeder.issue(change);
     seeder.kill();
     const [restarted, late] = [add('S'), add('c')];
     await clock.advance(10_000);
-    for (const { followed } of [restarted, late]) expect(followed.map(({ kind }) => kind)).toEqual(['lock', 'unban']);
+    for (const { followed } of [restarted, late]) expect(followed.map(({ kind }) => kind)).toEqual(['unban', 'ban']);
     expect(a.followed).toHaveLength(3);
   });
 
@@ -197,9 +206,53 @@ describe('a setting', () => {
   });
 });
 
+describe('the limit of the seeder that is the tracker', () => {
+  const ownLimitOf = (bytesPerSecond: () => number) => ({
+    ownLimit: () => ({ bytesPerSecond: bytesPerSecond(), reads: 1 }),
+  });
+
+  test('is signed once for each change, and reaches a host that was away, also without a seeder', async () => {
+    const { add, clock } = createWorld();
+    let rate = 1000.5;
+    const [seeder, a, away] = [
+      add(
+        'S',
+        ownLimitOf(() => rate),
+      ),
+      add('a'),
+      add('b'),
+    ];
+    await clock.advance(5000);
+    away.kill();
+    rate = 2000;
+    for (let i = 0; i < 3; i += 1) seeder.signLimit();
+    await clock.advance(1000);
+    seeder.kill();
+    const returned = add('b');
+    await clock.advance(15_000);
+    expect([a.limits, returned.limits]).toEqual([[1000, 2000], [2000]]);
+  });
+
+  test('wins over that of another seeder, even if the clock of that one was ahead', async () => {
+    const { add, clock } = createWorld();
+    const ahead = await signed({ kind: 'seederBudget', budget: { bytesPerSecond: 7, reads: 1 } }, 9e15);
+    const hosts = [
+      add(
+        'S',
+        ownLimitOf(() => 5),
+      ),
+      add('T', { ...ownLimitOf(() => 7), saved: [ahead] }),
+      add('a'),
+    ];
+    await clock.advance(10_000);
+    expect(hosts.map(({ limits }) => limits.at(-1))).toEqual([5, 5, 5]);
+    expect(hosts.flatMap(({ limits }) => limits).length).toBeLessThan(12);
+  });
+});
+
 describe('a hostile', () => {
   const forgeries = async (): Promise<Uint8Array[]> => {
-    const genuine = await signSetting(budget(3e6), 9e12, signerOf('T'));
+    const genuine = await signSetting(budget(3e6), 9e12, issuerOf('T'));
     return Array.from({ length: 100 }, (_, i) => encodeSetting({ ...genuine, change: budget(i + 1) }));
   };
 
@@ -209,7 +262,7 @@ describe('a hostile', () => {
     await clock.advance(5000);
     await seeder.issue(budget(3e6));
     checks.clear();
-    send({ kind: 'issued', settings: [encodeSetting(await signed(budget(8e6), 1)), Uint8Array.of(2, 0)] });
+    send({ kind: 'issued', settings: [encodeSetting(await signed(budget(8e6), 1)), Uint8Array.of(3, 0)] });
     const settings = await forgeries();
     for (let i = 0; i < 5; i += 1) send({ kind: 'issued', settings });
     await clock.advance(500);
@@ -233,13 +286,13 @@ describe('a hostile', () => {
     const { add, addHostile, checks, clock } = createWorld();
     const [old, own, forged] = [
       await signed(budget(8), 1),
-      await signSetting(ban('x'), 5, signerOf('h')),
+      await signSetting(ban('x'), 5, issuerOf('h', signerOf('h'))),
       await forgeries(),
     ];
     addHostile('S', (send) => [[old, own].map(encodeSetting), forged, forged].forEach((part) => send(part)));
     const node = add('a', { saved: [await signed(budget(3), 2)] });
     await clock.advance(5000);
-    expect([node.followed, checks.get('a')]).toEqual([[], 2]);
+    expect([node.followed, checks.get('a')]).toEqual([[], 1]);
   });
 
   test('tracker cannot make a host try to save the same setting again and again', async () => {

@@ -11,10 +11,9 @@ import type { MemoryNetworks } from './memory-network.ts';
 export interface HostOptions {
   readonly role?: Role;
   readonly zone?: string;
-  /** The IP address that the tracker sees. Default: loopback, so each host is a machine of its own. */
-  readonly address?: string;
-  /** Default: all seeders that were added before this host starts. Also the default of `bootstrap`. */
-  readonly trusted?: readonly PeerId[];
+  /** The role that the host claims. Default: that of its certificate. */
+  readonly claimedRole?: Role;
+  /** Default: all seeders, also those that are added later. */
   readonly bootstrap?: readonly PeerId[];
   /** By how much each timer of the host is late, as on a host whose processors are busy. Default: 0. */
   readonly lateMs?: () => number;
@@ -33,6 +32,8 @@ export interface LocalCluster {
   readonly clock: VirtualClock;
   readonly random: Random;
   readonly networks: MemoryNetworks;
+  /** The hosts that all others treat as banned in the whole cluster. */
+  readonly expelled: Set<string>;
   /**
    * Add services to the result, and call its `start`. A name must be valid base58: no 0, O, I or l. Among hosts of one
    * role, the lowest name is the tracker. A host that is added again has the member list that it has saved.
@@ -53,17 +54,18 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
   const random = createSeededRandom(1);
   const networks = createMemoryNetworks(clock);
   const seeders: PeerId[] = [];
+  const expelled = new Set<string>();
   const saved = new Map<PeerId, readonly Member[]>();
   const add: LocalCluster['add'] = (name, options = {}) => {
-    const { role = 'node', zone = '', address, trusted = seeders, bootstrap = trusted } = options;
+    const { role = 'node', zone = '', claimedRole = role, bootstrap = seeders } = options;
     const peer = name as PeerId;
-    const network = networks.add(peer, address);
+    const network = networks.add(peer, { role, name: name.slice(-16), zone });
     if (role === 'seeder' && !seeders.includes(peer)) seeders.push(peer);
     const facts = { version: '0', dataAddresses: [] };
     const opened = openTracker({
       network,
-      self: () => ({ peer, role, host: name.slice(-16), zone, addresses: network.addresses(), ...facts }),
-      trusted,
+      self: () => ({ peer, role: claimedRole, host: name.slice(-16), zone, addresses: network.addresses(), ...facts }),
+      isExpelled: (other) => expelled.has(other),
       expectsPeers: bootstrap.some((other) => other !== peer),
       savedMembers: saved.get(peer) ?? [],
       saveMembers: (members) => saved.set(peer, members),
@@ -97,5 +99,5 @@ export function createLocalCluster(clock: VirtualClock = createVirtualClock()): 
       },
     };
   };
-  return { clock, random, networks, add };
+  return { clock, random, networks, expelled, add };
 }

@@ -1,6 +1,6 @@
 // The Network port in memory, with a latency on a virtual clock. Hosts can be killed, silenced and separated.
 import type { PeerId } from '@quarry/content';
-import type { CallHandler, MessageStream, Network, PeerEvents } from '@quarry/network';
+import type { CallHandler, CertifiedFacts, MessageStream, Network, PeerEvents } from '@quarry/network';
 import { SwarmError } from '@quarry/network/messages';
 import type { Clock } from '@quarry/runtime';
 
@@ -10,6 +10,9 @@ const STALL_MS = 10_000;
 interface Host {
   readonly peer: PeerId;
   readonly address: string;
+  readonly certificate: CertifiedFacts;
+  /** The certificates that other hosts have shown. */
+  readonly certificates: Map<PeerId, CertifiedFacts>;
   readonly peers: Set<PeerId>;
   readonly banned: Set<PeerId>;
   readonly listeners: Set<PeerEvents>;
@@ -19,8 +22,7 @@ interface Host {
 }
 
 export interface MemoryNetworks {
-  /** `address`: the IP address that other hosts see. */
-  add(peer: PeerId, address?: string): Network;
+  add(peer: PeerId, certificate?: CertifiedFacts): Network;
   /** All data between hosts for which this returns true gets lost, without a sign. */
   isCut: (a: PeerId, b: PeerId) => boolean;
   /** Called with everything that a host sends. */
@@ -88,12 +90,15 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     addresses: () => [`/ip4/${host.address}/tcp/4747`],
     peers: () => [...host.peers],
     listen: (events) => (host.listeners.add(events), () => void host.listeners.delete(events)),
+    certificateOf: (peer) => (peer === host.peer ? host.certificate : host.certificates.get(peer)),
     hostOf: (peer) => (host.peers.has(peer) ? hosts.get(peer)?.address : undefined),
     async dial(peer, _, { signal } = {}) {
       if (peer === host.peer || host.peers.has(peer)) return;
       const other = await travel(host, peer, signal);
       if (host.peers.has(peer)) return;
       networks.dials += 1;
+      host.certificates.set(peer, other.certificate);
+      other.certificates.set(host.peer, host.certificate);
       host.peers.add(peer);
       other.peers.add(host.peer);
       for (const events of other.listeners) events.peerConnected?.(host.peer);
@@ -137,9 +142,10 @@ export function createMemoryNetworks(clock: Clock): MemoryNetworks {
     },
   });
   const networks: MemoryNetworks = {
-    add(peer, address = '127.0.0.1') {
+    add(peer, certificate = { role: 'node', name: peer, zone: '' }) {
+      const maps = { certificates: new Map(), calls: new Map(), protocols: new Map() };
       const sets = { peers: new Set<PeerId>(), banned: new Set<PeerId>(), listeners: new Set<PeerEvents>() };
-      const host: Host = { peer, address, ...sets, calls: new Map(), protocols: new Map(), streams: new Set() };
+      const host: Host = { peer, address: '127.0.0.1', certificate, ...sets, ...maps, streams: new Set() };
       hosts.set(peer, host);
       return networkOf(host);
     },

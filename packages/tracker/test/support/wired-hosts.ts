@@ -2,6 +2,7 @@
 import type { PeerId } from '@quarry/content';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Random, VirtualClock } from '@quarry/runtime';
+import { createCredit } from '../../src/credit.ts';
 import type { ChannelListener, Session, Tracker, TrackerClient, TrackerService } from '../../src/service.ts';
 
 export interface WiredHost {
@@ -17,7 +18,7 @@ export interface WiredHosts {
   readonly random: Random;
   /** All messages so far, in both directions. */
   readonly messages: Uint8Array[];
-  add(options?: { readonly machine?: string | undefined; readonly isTrustedSeeder?: boolean }): WiredHost;
+  add(options?: { readonly role?: Session['role'] }): WiredHost;
 }
 
 interface Inside {
@@ -54,11 +55,11 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
   };
   tickAll();
 
-  const add: WiredHosts['add'] = ({ machine, isTrustedSeeder = false } = {}) => {
+  const add: WiredHosts['add'] = ({ role = 'node' } = {}) => {
     const peer = `Host${Array.from(String(all.size))
       .map((digit) => 'abcdefghij'[Number(digit)])
       .join('')}` as PeerId;
-    const session = { peer, machine: machine ?? peer, isTrustedSeeder } as Session;
+    const session = { peer, role } as Session;
     const maps = { sessions: new Map(), services: new Map(), listeners: new Map() };
     const inside: Inside = { ...maps, link: undefined, settledAtMs: 0, isTickDue: false };
     all.set(peer, session);
@@ -71,6 +72,7 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
           random,
           logger: silentLogger,
           sessions: inside.sessions,
+          credit: createCredit(clock),
           send(to, notice) {
             const other = insides.get(to) as Inside;
             if (!inside.sessions.has(to)) return;
@@ -85,6 +87,7 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
         return service;
       },
     };
+    const others = () => new Map([...all].filter(([other]) => other !== peer));
     const client: TrackerClient = {
       self: peer,
       open(channel, listener) {
@@ -101,10 +104,11 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
       },
       current() {
         const to = inside.link?.to.session;
-        return to && { peer: to.peer, isTrusted: to.isTrustedSeeder || to.peer === peer };
+        return to && { peer: to.peer, isTrusted: to.role === 'seeder' || to.peer === peer };
       },
-      members: () => new Map([...all].filter(([other]) => other !== peer)),
-      isTrustedSeeder: (other) => all.get(other)?.isTrustedSeeder === true,
+      members: others,
+      roster: others,
+      isSeeder: (other) => all.get(other)?.role === 'seeder',
     };
     const use: WiredHost['use'] = (to) => {
       const before = inside.link && insideOf(inside.link.to);

@@ -4,7 +4,6 @@ import { connect, createSecureContext } from 'node:tls';
 import type { ConnectionOptions, SecureContext } from 'node:tls';
 import { callbackify } from 'node:util';
 import type { MessagePort } from 'node:worker_threads';
-import type { PeerId } from '@quarry/content';
 import { resolveName } from '@quarry/runtime';
 import type { Endpoint } from '../data-addresses.ts';
 import { portStream } from '../port-stream.ts';
@@ -27,7 +26,7 @@ let secureContext: SecureContext | undefined;
 /** Opens a data connection. Calls `onReady` when the server has proven that it knows the key of the pair. */
 export function connectTls(
   endpoint: Endpoint,
-  key: { readonly identity: PeerId; readonly psk: Buffer },
+  key: { readonly identity: string; readonly psk: Buffer },
   onReady: () => void,
 ): Connection {
   // Node passes `onread` to the socket, although its types do not declare that.

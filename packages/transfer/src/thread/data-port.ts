@@ -2,7 +2,6 @@ import { once } from 'node:events';
 import type { AddressInfo, Socket } from 'node:net';
 import { createServer } from 'node:tls';
 import type { Server, TLSSocket } from 'node:tls';
-import type { PeerId } from '@quarry/content';
 import { errorCode } from '@quarry/runtime';
 import { CONNECTIONS, increase, REFUSED } from '../counters.ts';
 import type { Counters } from '../counters.ts';
@@ -19,8 +18,10 @@ export interface DataPortDeps {
   readonly serve: Sender['serve'];
 }
 
+type Client = ReturnType<PairKeys['forClient']>;
+
 /** Limits for connections before the end of their handshake. All hosts of a cluster may connect at once. */
-const STRANGERS = { maxPerPeer: Infinity, maxPerHost: 64, maxTotal: 1024 };
+const STRANGERS = { maxPerOwner: 64, maxTotal: 1024 };
 const HANDSHAKE_TIMEOUT_MS = 20_000;
 export const KEEP_ALIVE_MS = 30_000;
 
@@ -43,7 +44,7 @@ export async function listenForData(deps: DataPortDeps, endpoints: readonly Endp
 }
 
 function createDataServer({ keys, counters, serve }: DataPortDeps, strangers: Set<Incoming>): Server {
-  const claimedPeers = new WeakMap<TLSSocket, PeerId>();
+  const claims = new WeakMap<TLSSocket, { readonly identity: string; readonly client: Client }>();
   /** Node has no public link from a TLS socket to its TCP socket, but they have the same addresses. */
   const handshakes = new Map<string, Incoming>();
   const nameOf = (socket: Socket): string => `${socket.remoteAddress} ${socket.remotePort} ${socket.localAddress}`;
@@ -57,13 +58,14 @@ function createDataServer({ keys, counters, serve }: DataPortDeps, strangers: Se
     handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
     pskCallback(socket, identity) {
       // A client can offer hundreds of identities. Only the first one counts, because each costs a key agreement.
-      if (!claimedPeers.has(socket)) claimedPeers.set(socket, identity as PeerId);
-      return (claimedPeers.get(socket) === identity && keys.forClient(identity)) || null;
+      const claim = claims.get(socket) ?? { identity, client: keys.forClient(identity) };
+      claims.set(socket, claim);
+      return (claim.identity === identity && claim.client?.psk) || null;
     },
   });
   server.prependListener('connection', (socket: Socket) => {
     const name = nameOf(socket);
-    const stranger = { host: hostOf(socket), close: () => void socket.destroy() };
+    const stranger = { owner: hostOf(socket), close: () => void socket.destroy() };
     handshakes.set(name, stranger);
     addWithin(strangers, stranger, STRANGERS);
     socket.once('close', () => {
@@ -75,14 +77,14 @@ function createDataServer({ keys, counters, serve }: DataPortDeps, strangers: Se
   });
   server.on('tlsClientError', (_error, socket) => socket.destroy());
   server.on('secureConnection', (socket) => {
-    const peer = claimedPeers.get(socket);
+    const peer = claims.get(socket)?.client?.peer;
     const stranger = handshakes.get(nameOf(socket));
     if (!peer || !stranger || !socket.isSessionReused()) return void socket.destroy();
     handshakes.delete(nameOf(socket));
     strangers.delete(stranger);
     increase(counters, CONNECTIONS, 1);
     socket.once('close', () => increase(counters, CONNECTIONS, -1));
-    serve({ peer, host: stranger.host, isLibp2p: false }, socket);
+    serve({ peer, isLibp2p: false }, socket);
   });
   return server;
 }

@@ -21,7 +21,6 @@ export interface Dialer {
 }
 
 export interface DialerDeps {
-  readonly self: PeerId;
   readonly keys: PairKeys;
   readonly counters: Counters;
   readonly clock: Clock;
@@ -51,7 +50,7 @@ interface History {
 }
 
 export function createDialer(deps: DialerDeps): Dialer {
-  const { self, keys, counters, clock } = deps;
+  const { keys, counters, clock } = deps;
   /** The oldest comes first. */
   const idle = new Map<Connection, { readonly peer: PeerId; readonly cancelTimer: () => void }>();
   const histories = new Map<PeerId, History>();
@@ -92,7 +91,7 @@ export function createDialer(deps: DialerDeps): Dialer {
         resolve(undefined);
       };
       const cancelWait = clock.after(probeMs ?? MAX_WAIT_MS, giveUp);
-      connectToAny(clock, ordered, { identity: self, psk }, (winner) => {
+      connectToAny(clock, ordered, { identity: keys.identity, psk }, (winner) => {
         cancelWait();
         if (!winner) return isLate ? undefined : giveUp();
         const { connection, host } = winner;

@@ -6,6 +6,7 @@ import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeAnswerBytes } from '../records.ts
 import type { ToThread } from '../thread-protocol.ts';
 import { createLink } from './compressor.ts';
 import { addWithin } from './connection-table.ts';
+import type { Incoming } from './connection-table.ts';
 import { sendAnswer } from './send-answer.ts';
 import type { Answer, AnswerDeps } from './send-answer.ts';
 
@@ -18,15 +19,14 @@ export interface Sender {
 
 interface Client {
   readonly peer: PeerId;
-  readonly host: string;
   readonly isLibp2p: boolean;
 }
 
 /** Each connection uses one buffer while it sends. */
-const CLIENTS = { maxPerPeer: 32, maxPerHost: 128, maxTotal: 2048 };
+const CLIENTS = { maxPerOwner: 32, maxTotal: 2048 };
 /** Longer than the time for which a client keeps an idle connection. */
 const IDLE_MS = 60_000;
-/** Probes do not wait for the limits on sending, so their number is limited for each address. */
+/** Probes do not wait for the limits on sending, so their number is limited for each peer. */
 const PROBES = { burst: 128, perSecond: 4 };
 /** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
 const MAX_URGENT_PER_PEER = 4;
@@ -34,7 +34,7 @@ const MAX_URGENT_PER_PEER = 4;
 export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
   const deps = { ...shared, sending: new Set<Answer>() };
   const { clock, post } = deps;
-  const connections = new Set<Client & { isBusy: boolean; close(): void }>();
+  const connections = new Set<Client & Incoming>();
   const answers = new Map<number, Answer>();
   const admitsProbe = createRequestLimit(clock, PROBES);
   let lastId = 0;
@@ -46,7 +46,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
   };
 
   const serve: Sender['serve'] = (client, stream) => {
-    const connection = { ...client, isBusy: false, close: () => void stream.destroy() };
+    const connection = { ...client, owner: client.peer, isBusy: false, close: () => void stream.destroy() };
     const closed = new AbortController();
     const { signal } = closed;
     const link = createLink();
@@ -71,7 +71,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
         unread = unread.subarray(end);
         if (bytes.length === 1) {
-          if (stream.writableNeedDrain || !admitsProbe(client.host as PeerId)) return connection.close();
+          if (stream.writableNeedDrain || !admitsProbe(client.peer)) return connection.close();
           stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
           takePrioritise();
           continue;

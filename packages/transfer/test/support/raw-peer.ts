@@ -7,27 +7,22 @@ import { connect, createServer } from 'node:tls';
 import type { TlsOptions } from 'node:tls';
 import { ed25519, x25519 } from '@noble/curves/ed25519.js';
 import type { PackId, PeerId, SegmentSource } from '@quarry/content';
-import { publicKeyOfPeer } from '@quarry/network';
-import type { ClusterKey, Identity } from '@quarry/network';
+import { headOfCertificate, publicKeyOfPeer } from '@quarry/network';
+import type { Credentials } from '@quarry/network';
 import { MAX_LINK_BYTES_PER_SECOND } from '../../src/pace.ts';
 import { ABSENT, FRAME, headOf, PLAIN, withLength } from '../../src/records.ts';
 import { chunkRequest } from '../../src/segment-messages.ts';
 import type { ChunkRequest } from '../../src/segment-messages.ts';
 
-export interface Credentials {
-  readonly identity: Identity;
-  readonly clusterKey: ClusterKey;
-}
+export type { Credentials };
 
 const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const;
 
 /** A second implementation of the key of a pair. `other` is the one of the two that is not `own`. */
-function pairKey({ identity, clusterKey }: Credentials, other: PeerId, client: PeerId, server: PeerId): Buffer {
+function pairKey({ identity, cluster }: Credentials, other: PeerId, client: PeerId, server: PeerId): Buffer {
   const own = ed25519.utils.toMontgomerySecret(identity.privateKey.raw.subarray(0, 32));
   const secret = x25519.getSharedSecret(own, ed25519.utils.toMontgomery(publicKeyOfPeer(other)));
-  return Buffer.from(
-    hkdfSync('sha256', secret, clusterKey.handshakeSecret, `quarry data key v1 ${client} ${server}`, 32),
-  );
+  return Buffer.from(hkdfSync('sha256', secret, cluster, `quarry data key v2 ${client} ${server}`, 32));
 }
 
 export function record(kind: number, number: number, ...body: readonly Uint8Array[]): Buffer {
@@ -60,15 +55,15 @@ export interface RawClient {
   readonly closed: Promise<void>;
 }
 
-/** Rejects if the handshake fails. `claimed`: the id that the client pretends to have. */
+/** Rejects if the handshake fails. */
 export async function connectRaw(
   own: Credentials,
   server: { readonly peer: PeerId; readonly port: number; readonly host?: string },
-  { claimed = own.identity.peerId }: { readonly claimed?: PeerId } = {},
 ): Promise<RawClient> {
-  const psk = pairKey(own, server.peer, claimed, server.peer);
+  const psk = pairKey(own, server.peer, own.certificate.peer, server.peer);
+  const identity = Buffer.from(headOfCertificate(own.certificate.encoded)).toString('base64url');
   const { port, host = '127.0.0.1' } = server;
-  const socket = connect({ ...TLS, host, port, pskCallback: () => ({ identity: claimed, psk }) });
+  const socket = connect({ ...TLS, host, port, pskCallback: () => ({ identity, psk }) });
   const client = rawClientOn(socket);
   await once(socket, 'secureConnect');
   return client;
@@ -108,7 +103,10 @@ export async function serveRaw(
 ): Promise<RawServer> {
   const requests: ChunkRequest[] = [];
   const sockets = new Set<Socket>();
-  const pskCallback = (_: unknown, client: string): Buffer => pairKey(own, client as PeerId, client as PeerId, claimed);
+  const pskCallback = (_: unknown, identity: string): Buffer => {
+    const client = Buffer.from(identity, 'base64url').toString('latin1', 0, claimed.length) as PeerId;
+    return pairKey(own, client, client, claimed);
+  };
   const server = createServer({ ...TLS, noDelay: true, ...(tls ?? { pskCallback }) }, (socket) => {
     // A request is one small TLS record, so it arrives in one piece.
     socket.on('error', () => {});

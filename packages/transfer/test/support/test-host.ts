@@ -8,7 +8,7 @@ import { addChunk, chunkOffset, chunksOf, createChunkSet, fullChunkSet } from '@
 import type { PeerId, SegmentSource, SegmentStream, SendQuota } from '@quarry/content';
 import { samplePack } from '@quarry/content/sample-pack';
 import type { SamplePack, SamplePackOptions } from '@quarry/content/sample-pack';
-import { createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKey } from '@quarry/network';
+import { certify, createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKey } from '@quarry/network';
 import type { ClusterKey } from '@quarry/network';
 import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
@@ -20,7 +20,9 @@ export const newClusterKey = (): ClusterKey => parseClusterKey(generateClusterKe
 const CLUSTER_KEY = newClusterKey();
 
 export async function newCredentials(clusterKey: ClusterKey = CLUSTER_KEY): Promise<Credentials> {
-  return { identity: await createIdentity(systemRandom), clusterKey };
+  // The longest texts must not keep a host from the data port.
+  const facts = { role: 'node', name: 'n'.repeat(64), zone: 'z'.repeat(64) } as const;
+  return await certify(await createIdentity(systemRandom), facts, clusterKey);
 }
 
 let lastSeed = 0;

@@ -2,8 +2,10 @@
 quarry_role: node
 # the package, on the machine that runs Ansible
 quarry_deb: ""
-# the cluster key there (`quarry key`); keep it in a vault
+# for a seeder: the cluster key there (`quarry key`); keep it in a vault
 quarry_cluster_key_file: ""
+# for a node that has not joined yet: what `quarry join --show` prints on a seeder
+quarry_join_token: ""
 # settings as quarry.toml has them: section, key, value
 quarry_settings: {}
 # the cores that it may use, such as "0-3": those that are not in Nova's cpu_dedicated_set

@@ -3,8 +3,8 @@
     that:
       - quarry_role in ["node", "seeder"]
       - quarry_deb | length > 0
-      - quarry_cluster_key_file | length > 0
-    fail_msg: "set quarry_role (node or seeder), quarry_deb and quarry_cluster_key_file"
+      - quarry_role == "node" or quarry_cluster_key_file | length > 0
+    fail_msg: "set quarry_role (node or seeder), quarry_deb and, for a seeder, quarry_cluster_key_file"
     quiet: true
 
 - name: Bring the package
@@ -40,6 +40,7 @@
     group: "{{ 'root' if ansible_check_mode and not quarry_installed.stdout.startswith('installed ') else 'quarry' }}"
     mode: "0600"
   diff: false
+  when: quarry_role == "seeder"
   notify: Restart Quarry
 
 - name: Write the settings
@@ -50,6 +51,16 @@
     group: "{{ 'root' if ansible_check_mode and not quarry_installed.stdout.startswith('installed ') else 'quarry' }}"
     mode: "0640"
     validate: "{{ omit if ansible_check_mode else '/usr/bin/quarry config show --config %s' }}"
+  notify: Restart Quarry
+
+# The token goes through standard input, so the host does not keep it.
+- name: Join the cluster
+  ansible.builtin.command:
+    argv: [quarry, join, --no-start, --json, --token-file, "-"]
+    stdin: "{{ quarry_join_token }}"
+  register: quarry_joined
+  changed_when: (quarry_joined.stdout | from_json).isChanged
+  when: quarry_role == "node" and quarry_join_token | length > 0 and not ansible_check_mode
   notify: Restart Quarry
 
 - name: Make a directory for settings of the slice

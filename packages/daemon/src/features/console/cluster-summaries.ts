@@ -79,9 +79,8 @@ export function createClusterSummaries(
   });
   return async (name, { signal }) => {
     const tracker = swarm.tracker();
-    // The tracker answers only hosts that it trusts, and only the answer of a trusted one is believed.
-    const mayRequest =
-      (self.role === 'seeder' || node.trustsPeer(self.peer)) && tracker?.isTrusted && tracker.peer !== self.peer;
+    // The tracker answers only seeders, and only the answer of a seeder is believed.
+    const mayRequest = self.role === 'seeder' && tracker?.isTrusted && tracker.peer !== self.peer;
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>
           swarm.requestReport(tracker.peer, 'console', { name }, options),

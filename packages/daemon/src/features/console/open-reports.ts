@@ -15,7 +15,7 @@ import { serveReports } from './serve-reports.ts';
 
 /** A node that stands in for the seeders does not know what they have sent, so its sums would be wrong. */
 export function mayShowCluster({ role, config }: Base): boolean {
-  return role === 'seeder' || config.trust.publishers.length === 0;
+  return role === 'seeder' || config.network.bootstrap.length === 0;
 }
 
 export async function openReports(

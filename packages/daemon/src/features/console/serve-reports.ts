@@ -6,7 +6,7 @@ import type { ReportTable } from './report-table.ts';
 
 /**
  * The tracker's half: puts the reports into the table. Returns the function that tells the tracker's own totals to the
- * other trusted seeders. Without them a successor would not know what this seeder has sent, and overstate the savings.
+ * other seeders. Without them a successor would not know what this seeder has sent, and overstate the savings.
  */
 export function serveReports(
   tracker: Tracker,
@@ -22,7 +22,7 @@ export function serveReports(
       join(host) {
         if (host.peer === context.self) return;
         note(host);
-        if (!host.isTrustedSeeder) return;
+        if (host.role !== 'seeder') return;
         successors.add(host.peer);
         context.send(host.peer, { days: ownDays() });
       },

@@ -6,7 +6,7 @@ import { checkBudget, checkGlance, checkOrigin, describeGlance } from './checks/
 import { checkMembers, checkReachability, checkVersions } from './checks/members.ts';
 import { checkClock, checkKernel, checkPorts, checkResources } from './checks/resources.ts';
 import { checkDeletions } from './checks/signing.ts';
-import { checkClusterKey, checkExposure, checkTrust } from './checks/trust.ts';
+import { checkExposure, checkKey } from './checks/trust.ts';
 import { findingsOf, healthOf } from './host.ts';
 import type { ExaminedHost } from './host.ts';
 
@@ -16,8 +16,7 @@ type Check = (host: ExaminedHost, looking: Abortable) => Promise<readonly Findin
 
 /** Quick checks. They write a few small files at most, and the console repeats them. */
 const quickChecks: Readonly<Record<string, Check>> = {
-  'cluster-key': checkClusterKey,
-  trust: checkTrust,
+  key: checkKey,
   exposure: checkExposure,
   disk: checkDisk,
   'file-system': checkFileSystem,

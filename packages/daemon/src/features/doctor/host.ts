@@ -27,10 +27,12 @@ export interface DaemonFacts {
   /** Multiaddrs of the daemon. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
+  /** Name and peer id of each host that belongs to the cluster but is not connected. */
+  readonly absentHosts: readonly string[];
   readonly tracker: TrackerSummary | null;
   /** Hosts that the tracker of this daemon does not use as sources for now. */
   readonly setAside: readonly { readonly host: string; readonly reason: string }[];
-  /** Hosts that tried to connect with another cluster key, the latest first. */
+  /** Hosts that tried to connect without a certificate of this cluster, the latest first. */
   readonly strangers: readonly { readonly host: string; readonly attempts: number; readonly agoMs: number }[];
   /** Bootstrap addresses that the daemon could not connect to at its last attempt, with the error. */
   readonly unreachable: ReadonlyMap<string, unknown>;

@@ -65,6 +65,7 @@ function factsOf({ config, store, swarm, network, operator, trackerSummary, host
       host: names.get(member.peer) ?? '',
       clockAheadMs: ownAheadMs - member.clockAheadMs,
     })),
+    absentHosts: swarm.absentMembers().map(({ host, peer }) => `${host} (${peer})`),
     tracker: trackerSummary(),
     setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
     strangers: network.strangers(),

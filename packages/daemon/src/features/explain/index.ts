@@ -53,7 +53,7 @@ async function open(node: Node): Promise<void> {
       if (errorCode(cause) !== 'SWARM_REFUSED') throw cause;
       throw new DaemonError(
         'DAEMON_READ_REFUSED',
-        `${peer} does not show ${name === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers hosts in its trust.publishers. Run the command there, or on a seeder`,
+        `${peer} does not show ${name === 'fetch' ? 'this download' : 'its downloads'} to this host. It only answers seeders. Run the command there, or on a seeder`,
         { cause, details: { peer, report: name } },
       );
     }

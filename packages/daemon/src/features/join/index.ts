@@ -1,6 +1,7 @@
 /** `quarry join`: makes this host a node of a cluster with one token, which a seeder prints. */
 import { join as joinPath } from 'node:path';
 import { parseDuration } from '@quarry/runtime';
+import type { Role } from '@quarry/tracker';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
@@ -15,10 +16,17 @@ interface JoinTokenSummary {
   readonly command: string;
   /** Unix milliseconds. */
   readonly expiresMs: number;
+  readonly role: Role;
 }
 
-/** A token for new hosts. Only on the unix socket, because its holder gets the cluster key. */
-export const showJoinToken = query<JoinTokenSummary, { readonly expires?: string | undefined }>('/v1/join', {
+interface TokenRequest {
+  readonly expires?: string | undefined;
+  /** Default: node. */
+  readonly role?: string | undefined;
+}
+
+/** A token for new hosts. Only on the unix socket, because its holder can join. */
+export const showJoinToken = query<JoinTokenSummary, TokenRequest>('/v1/join', {
   role: 'control',
   isLocalOnly: true,
 });
@@ -31,8 +39,8 @@ const MAX_LIFE_MS = 365 * 86_400_000;
 export const join: Feature = { name: 'join', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { config, self, network, clock, logger } = node;
-  if (self.role !== 'seeder') {
+  const { config, clusterKey, network, operator, clock, random, logger } = node;
+  if (!clusterKey) {
     const refuse = (): never => {
       throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
     };
@@ -41,20 +49,25 @@ async function open(node: Node): Promise<void> {
   }
   const { createJoinTickets, createJoinToken } = await import('../../cluster/open-network.ts');
   const keyFile = joinPath(config.node.dataDirectory, 'join.key');
-  const tickets = createJoinTickets(node, { keyFile, clusterKeyFile: config.network.clusterKeyFile });
-  network.handleJoins(async (ticket, host) => {
-    const answer = await tickets.redeem(ticket);
-    if (answer !== 'expired' && answer !== 'revoked') logger.info('gave the cluster key for a join token', { host });
+  const bans = (): Uint8Array[] =>
+    operator.settings.all.flatMap((one) => ('peer' in one.change ? [one.signature] : []));
+  const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
+  network.handleJoins(async (request) => {
+    const { name, peer, address } = request;
+    const answer = await tickets.redeem(request);
+    if (answer.certificate) logger.info('certified a node for a join token', { name, peer, address });
+    if (answer.clusterKey) logger.warn('gave the cluster key to a new seeder for a join token', { name, address });
     return answer;
   });
-  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE } }) => {
+  node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE, role: wanted } }) => {
+    const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
     const lifeMs = parseDuration(String(expires)) ?? 0;
     if (!(lifeMs > 0 && lifeMs <= MAX_LIFE_MS))
       throw new ControlError('CONTROL_BAD_REQUEST', '--expires must be a time such as 10m or 7d, and at most 365d');
     const expiresMs = Math.floor(clock.wallMs() + lifeMs);
-    const ticket = await tickets.issue(expiresMs);
+    const ticket = await tickets.issue(role, expiresMs);
     const token = await createJoinToken(config, { ticket, seeder: network.peerId, addresses: network.addresses() });
-    return { token, command: `quarry join ${token}`, expiresMs };
+    return { token, command: `quarry join ${token}`, expiresMs, role };
   });
   node.serve(revokeJoinTokens, async () => {
     await tickets.revoke();
@@ -63,14 +76,19 @@ async function open(node: Node): Promise<void> {
 }
 
 /** Tells a person how to use the token without making it the argument of a command. */
-export function joinAdvice({ token, expiresMs }: JoinTokenSummary): string {
+export function joinAdvice({ token, expiresMs, role }: JoinTokenSummary): string {
   const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
-  return `On each compute host, run "quarry join --glance URL" (without OpenStack: "quarry join --public-images") and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
+  const command =
+    role === 'seeder'
+      ? 'On the new seeder, run "quarry join"'
+      : 'On each compute host, run "quarry join --glance URL" (without OpenStack: "quarry join --public-images")';
+  return `${command} and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
 }
 
 interface SeederOptions {
   readonly show?: boolean;
   readonly expires?: string;
+  readonly seeder?: boolean;
   readonly revoke?: boolean;
 }
 
@@ -78,7 +96,7 @@ function addCommands(cli: Cli): void {
   const command = cli.program
     .command('join')
     .argument('[token]', 'The token of a seeder. Without it, Quarry asks for it')
-    .description('Make this host a node of a cluster')
+    .description('Add this host to a cluster')
     .option('--token-file <file>', 'Read the token from a file; "-" reads standard input')
     .option('--show', 'On a seeder: print a token with which other hosts join')
     .addOption(
@@ -86,18 +104,20 @@ function addCommands(cli: Cli): void {
         show: true,
       }),
     )
+    .addOption(new Option('--seeder', 'With --show: the token is for another seeder').implies({ show: true }))
     .addOption(
       new Option('--revoke', 'On a seeder: end all its tokens. Hosts that have joined stay').conflicts([
         'show',
         'expires',
+        'seeder',
       ]),
     )
     .option(
       '--fast-unshelve',
       'Let Quarry write the base files and disks of Nova. Finds the Nova API, and starts the services',
     )
-    .option('--force', 'Leave the cluster to which this host belongs')
-    .option('--no-start', 'Only get the cluster key and write the configuration')
+    .option('--force', 'Forget the identity and the cluster that this host has')
+    .option('--no-start', 'Only get the certificate and write the configuration')
     .addHelpText(
       'after',
       examples(
@@ -115,14 +135,14 @@ So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`
     command,
     async (session, options: JoinOptions & SeederOptions, [token]) => {
       const { terminal, send } = session;
-      const { show, expires = DEFAULT_LIFE, revoke } = options;
+      const { show, expires = DEFAULT_LIFE, seeder, revoke } = options;
       if (revoke === true)
         return terminal.result(
           await send(revokeJoinTokens),
           () => 'Revoked all join tokens of this seeder. Hosts that have joined stay.',
         );
       if (show === true)
-        return terminal.result(await send(showJoinToken, { expires }), (displayed) =>
+        return terminal.result(await send(showJoinToken, { expires, role: seeder ? 'seeder' : 'node' }), (displayed) =>
           process.stdout.isTTY ? joinAdvice(displayed) : displayed.command,
         );
       const { joinCluster } = await import('./join-cluster.ts');

@@ -5,20 +5,22 @@ import { dirname, join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
+import { groupByPeer } from '@quarry/network';
 import { findNovaUrl } from '@quarry/nova/host';
 import { codesOf, errorCode, makeDirectory, replaceFile, trustHostAuthorities, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
-import { explainConnection } from '../../cluster/explain-connection.ts';
 import { hostOfAddress } from '../../cluster/member-names.ts';
-import { fetchClusterKey, parseJoinToken, readClusterKey, tryToConnect } from '../../cluster/open-network.ts';
+import { parseJoinToken, roleOfTicket } from '../../cluster/open-network.ts';
 import type { JoinToken } from '../../cluster/open-network.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { dropInsOf, packagedConfig } from '../../config/config-files.ts';
 import { DEFAULT_GATEWAY, type Config } from '../../config/config.ts';
 import { novaKeyOf, novaSectionOf, writesNovaFiles } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
+import { obtainKey } from './obtain-key.ts';
+import type { ObtainedKey } from './obtain-key.ts';
 
 export interface JoinOptions {
   readonly config?: string;
@@ -34,8 +36,9 @@ const FIND_NOVA_MS = 10_000;
 
 /** Checks that this host can join the cluster of the token, and changes nothing if it cannot. Rejects with CliError. */
 export async function joinCluster(session: Session, word: string | undefined, options: JoinOptions): Promise<void> {
-  const { terminal, clock, signal } = session;
+  const { terminal, signal } = session;
   const token = parseJoinToken((await readToken(word, options.tokenFile, signal)).replace(/^\s*quarry join /, ''));
+  if (roleOfTicket(token.ticket) === 'seeder') return await joinAsSeeder(session, token, options);
   const file = options.config ?? packagedConfig.node;
   const before = session.config();
   if (options.start && (await findStatus(session))?.role === 'seeder')
@@ -45,32 +48,8 @@ export async function joinCluster(session: Session, word: string | undefined, op
     );
 
   const found = options.fastUnshelve === true ? await findNova(session, before) : {};
-  const key = options.force === true ? undefined : await findClusterKey(before);
-  const failed = (error: unknown): never => {
-    signal.throwIfAborted();
-    throw errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
-  };
-  // A host that has joined this seeder may run the command again, also after the token has ended.
-  const ownKey = before.trust.publishers.includes(token.seeder) ? key : undefined;
-  terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
-  const clusterKey = await fetchClusterKey(token, { clock, signal }).catch((error: unknown) => ownKey ?? failed(error));
-  signal.throwIfAborted();
-  if (key !== undefined && key !== clusterKey)
-    throw new CliError(
-      'CLI_BAD_ARGUMENT',
-      `this host belongs to another cluster: its key in ${before.network.clusterKeyFile} is not that of the seeder. --force replaces it`,
-    );
-  if (options.start) await tryToConnect({ ...token, clusterKey }, { clock, signal }).catch(failed);
-
-  const { bootstrap } = before.network;
-  const known = key === undefined ? { bootstrap: [], publishers: [] } : { bootstrap, ...before.trust };
   const chosen = { ...chosenSettings(session.flags(), before), ...found };
-  const earlier = await readJoinedSettings(file);
-  refuseOldNova(earlier, chosen);
-  const settings = joinedSettings(token, known, chosen, earlier);
-  const isChanged = await writeNodeConfig(file, before, { clusterKey, settings });
-  const written = joinFileOf(file);
-  terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
+  const isChanged = await redeem(session, token, { file, config: before, chosen, isForced: options.force === true });
   const needsPlacer = writesNovaFiles(novaSectionOf(before)) || options.fastUnshelve === true;
   if (needsPlacer && !options.start)
     terminal.note('Fast unshelves also need "systemctl enable --now quarry-placer.socket quarry-files".');
@@ -80,6 +59,40 @@ export async function joinCluster(session: Session, word: string | undefined, op
       return `To use it, start the daemon, or restart it if it runs: ${command}`;
     });
   await start(session, { file, isChanged, needsPlacer });
+}
+
+/** A seeder needs its origin in its configuration, so the operator starts it. */
+async function joinAsSeeder(session: Session, token: JoinToken, options: JoinOptions): Promise<void> {
+  if (options.fastUnshelve === true)
+    throw new CliError('CLI_BAD_ARGUMENT', 'this token is for a seeder, and --fast-unshelve is for compute hosts');
+  const file = options.config ?? packagedConfig.seeder;
+  const config = session.configIn(file);
+  const chosen = chosenSettings(session.flags(), config);
+  const isChanged = await redeem(session, token, { file, config, chosen, isForced: options.force === true });
+  const command = file === packagedConfig.seeder ? 'systemctl restart quarry-seeder' : `quarry seed -c ${file}`;
+  session.terminal.result(
+    { isChanged },
+    () => `This host is a seeder now. Set its origin in ${file}, and run: ${command}`,
+  );
+}
+
+/** Gets the key for the token, and writes it and the settings. Resolves to whether anything changed. */
+async function redeem(
+  { terminal, clock, signal }: Session,
+  token: JoinToken,
+  host: { readonly file: string; readonly config: Config; readonly chosen: GivenSettings; readonly isForced: boolean },
+): Promise<boolean> {
+  const { file, config, chosen, isForced } = host;
+  const earlier = await readJoinedSettings(file);
+  refuseOldNova(earlier, chosen);
+  terminal.note(`Connecting to ${token.addresses.map(hostOfAddress).join(', ')} ...`);
+  const key = await obtainKey(token, config, { isForced, clock, signal });
+  signal.throwIfAborted();
+  const settings = joinedSettings(token, key.isSameCluster ? config.network.bootstrap : [], chosen, earlier);
+  const isChanged = await writeNodeConfig(file, config, { key: key.file, settings });
+  const written = joinFileOf(file);
+  terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
+  return isChanged;
 }
 
 /** The setting that turns fast unshelves on, unless this host has it already. */
@@ -195,15 +208,6 @@ async function readToken(word: string | undefined, file: string | undefined, sig
   );
 }
 
-function notConnected({ addresses }: JoinToken, error: unknown): CliError {
-  const { message, advice } = explainConnection(addresses[0] ?? '', error);
-  return new CliError(
-    'CLI_NOT_CONNECTED',
-    `${message}. ${advice} Nothing was changed on this host: run the command again after that`,
-    { cause: error },
-  );
-}
-
 const run = promisify(execFile);
 const NODE_SERVICE = 'quarry-node';
 
@@ -251,21 +255,20 @@ async function startNovaServices({ terminal }: Session): Promise<void> {
 type Settings = Readonly<Record<string, Readonly<Record<string, unknown>>>>;
 
 /**
- * The settings of a node that joins the cluster of `token`. `known` are the seeders of the same cluster that it keeps,
+ * The settings of a node that joins the cluster of `token`. `bootstrap` has its earlier addresses in that cluster,
  * `chosen` the settings that the operator gives now, and `earlier` those of the last `quarry join`. Pure.
  */
 export function joinedSettings(
   token: { readonly seeder: string; readonly addresses: readonly string[] },
-  known: { readonly bootstrap: readonly string[]; readonly publishers: readonly string[] },
+  bootstrap: readonly string[],
   chosen: GivenSettings,
   earlier: Settings = {},
 ): Settings {
-  const others = known.bootstrap.filter((address) => !address.endsWith(`/p2p/${token.seeder}`));
-  const all: GivenSettings = {
-    ...chosen,
-    'network.bootstrap': [...others, ...token.addresses],
-    'trust.publishers': [...new Set([...known.publishers, token.seeder])],
-  };
+  // The seeder replaces its own old addresses, and any seeder that was at one of its addresses before.
+  const isReplaced = (group: readonly string[]): boolean =>
+    group.some((old) => old.endsWith(`/p2p/${token.seeder}`) || token.addresses.some((one) => isSamePlace(one, old)));
+  const others = groupByPeer(bootstrap).filter((group) => !isReplaced(group));
+  const all: GivenSettings = { ...chosen, 'network.bootstrap': [...others.flat(), ...token.addresses] };
   const settings: Record<string, Readonly<Record<string, unknown>>> = { ...earlier };
   for (const [key, value] of Object.entries(all)) {
     const [section = '', name = ''] = key.split('.');
@@ -274,21 +277,25 @@ export function joinedSettings(
   return settings;
 }
 
+function isSamePlace(address: string, other: string): boolean {
+  return address.replace(/\/p2p\/.*/, '') === other.replace(/\/p2p\/.*/, '');
+}
+
 /**
- * Writes the cluster key and `join.toml` beside the configuration file. Resolves to whether anything changed.
+ * Writes the key and `join.toml` beside the configuration file. Resolves to whether anything changed.
  * The key belongs to the user of the daemon. The settings do not, because commands of root read paths from them.
  */
 async function writeNodeConfig(
   file: string,
-  { node, network }: Config,
-  { clusterKey, settings }: { readonly clusterKey: string; readonly settings: Settings },
+  { node }: Config,
+  { key, settings }: { readonly key: ObtainedKey['file']; readonly settings: Settings },
 ): Promise<boolean> {
   const path = joinFileOf(file);
   const text = `# Written by "quarry join", which replaces this file. Put your own settings into another file.\n\n${stringify(settings)}`;
   await makeDirectory(node.dataDirectory, { mode: 0o700 }).catch(refused(node.dataDirectory));
   const { uid, gid } = await stat(node.dataDirectory);
   const owner = { uid, gid };
-  const isNewKey = await changeFile(network.clusterKeyFile, `${clusterKey}\n`, { owner, mode: 0o600 });
+  const isNewKey = key !== undefined && (await changeFile(key.path, key.content, { owner, mode: 0o600 }));
   return (await changeFile(path, text, { mode: 0o644 })) || isNewKey;
 }
 
@@ -302,15 +309,6 @@ export async function readJoinedSettings(file: string): Promise<Settings> {
 /** The file that `quarry join` writes beside the configuration file. */
 function joinFileOf(file: string): string {
   return join(dropInsOf(file), 'join.toml');
-}
-
-/** The cluster key of this host in its text form. Undefined if it has none. Rejects if the file cannot be used. */
-async function findClusterKey({ network }: Config): Promise<string | undefined> {
-  const isThere = await stat(network.clusterKeyFile).then(
-    () => true,
-    (error: unknown) => errorCode(error) !== 'ENOENT',
-  );
-  return isThere ? await readClusterKey(network.clusterKeyFile) : undefined;
 }
 
 /** Resolves to false if the file has this content already. */

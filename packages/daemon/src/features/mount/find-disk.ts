@@ -7,14 +7,13 @@ import { errorCode, messageOf, printable, type Abortable } from '@quarry/runtime
 import * as v from 'valibot';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { requestFromEach } from '../../common/timeouts.ts';
-import { explained } from '../../images/explained.ts';
 import type { Cluster } from '../../node/open-cluster.ts';
 import type { Disk } from '../../node/open-disk.ts';
 import type { Images } from '../../node/open-images.ts';
 
 export type FindDiskDeps = FindImageDeps &
   ImageFileDeps &
-  Pick<Disk & Cluster & Images, 'self' | 'swarm' | 'trustsPeer' | 'peerOfKey' | 'viewMaker'>;
+  Pick<Disk & Cluster & Images, 'self' | 'swarm' | 'trustsPeer' | 'viewMaker'>;
 
 /** `format` is the one that the origin declares. */
 type SignedImage = FoundManifest & { readonly format: string | undefined };
@@ -33,12 +32,12 @@ export function reportView({ self, viewMaker }: Pick<FindDiskDeps, 'self' | 'vie
   return { obstacle: viewMaker.obstacleOf(query.image as ImageRef, query.manifest) };
 }
 
-/** @throws DaemonError DAEMON_DISK_NOT_FOUND, DAEMON_IMAGE_NOT_FOUND, DAEMON_PUBLISHER_UNTRUSTED; ImageError */
+/** @throws DaemonError DAEMON_DISK_NOT_FOUND, DAEMON_IMAGE_NOT_FOUND; ImageError */
 export async function findDisk(node: FindDiskDeps, ref: ImageRef, { signal }: Abortable): Promise<FoundManifest> {
   const { found, described, reason } = await findImage(node, ref, { signal, searchMs: SEARCH_MS });
   const inOrigin = described && imageKeyOf(described);
   const key = inOrigin ?? (found && viewedImageKey(found.record));
-  if (!key) throw explained(reason, node.peerOfKey);
+  if (!key) throw reason;
   const domain = inOrigin ? described.domain : found?.record.domain;
   let image = found;
   const findViewOrObstacle = async (): Promise<FoundManifest | string | undefined> => {

@@ -47,8 +47,7 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
   // This also starts the placer, so the first instance need not wait for that. The doctor reports a failure.
   node.onStart(() => void placer.removeDeadLinks().catch(() => {}));
   const isLazy = baseFiles === 'lazy';
-  const hasSeeder = node.role === 'seeder' || node.config.trust.publishers.length > 0;
-  const host = { isLazy, preparesDisks: url !== '', baseDirectory, hasSeeder };
+  const host = { isLazy, preparesDisks: url !== '', baseDirectory };
   node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
   if (url.startsWith('https:')) trustHostAuthorities();
   const nova = url === '' ? undefined : createNovaApi({ url });

@@ -169,7 +169,7 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
     if (descriptors) return { kind: 'made', manifest, descriptors };
     why = 'no connected host knows all of its packs';
   }
-  if (published.length > 0 && trusted.length === 0 && why === '') why = 'no seeder in trust.publishers has signed it';
+  if (published.length > 0 && trusted.length === 0 && why === '') why = 'no seeder of this cluster has signed it';
   const known = glance ?? trusted[0];
   if (!known) return { kind: 'unknown', why };
   return {

@@ -24,6 +24,7 @@ export const plan: Feature<{}, typeof metrics> = {
   async open(all) {
     const { self, swarm, network, memberReports, trust, store, ...node } = all;
     await openRehearsals(all);
+    const { isTrusted } = await import('@quarry/download');
     node.serve(listShelved, ({ signal }) => findShelved(node, signal));
     const limits = () => limitsOf(swarm.rates());
     const ownLink = async (): Promise<MemberLink> => {
@@ -39,7 +40,7 @@ export const plan: Feature<{}, typeof metrics> = {
       members: () => swarm.members(),
       holdings: (packs, abortOptions) => swarm.holdings(packs, abortOptions),
       requestLink: (peer, abortOptions) => swarm.requestReport(peer, 'link', {}, abortOptions),
-      trusts: ({ publisher }) => trust.publishers.some((key) => Buffer.compare(key, publisher) === 0),
+      trusts: (record) => isTrusted(trust, record),
       ownLink,
       limits,
       findId: (image, abortOptions) => node.names.find(image, abortOptions),

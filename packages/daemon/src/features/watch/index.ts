@@ -48,7 +48,9 @@ export const watch: Feature<{}, typeof metrics> = {
           async onSignRequest(request, from) {
             const answered = await answer(request, from);
             const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
-            if (isSignedOffer) await node.shelved.pinOffered(from.peer, request.key, from);
+            // The pin contains the record, and with it the secret of the image.
+            if (isSignedOffer && (await from.hasSignedManifest()))
+              await node.shelved.pinOffered(from.peer, request.key, from);
             return answered;
           },
           onUpload: watcher.noteUpload,

@@ -76,9 +76,8 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
 test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by the next tracker', async (ms) => {
   const cluster = createLocalCluster();
   const { clock, random } = cluster;
-  const trusted = { trusted: ['A', 'B'] as never[] };
-  const first = addHost(cluster, 'A', { role: 'seeder', ...trusted });
-  const second = addHost(cluster, 'B', { role: 'seeder', ...trusted });
+  const first = addHost(cluster, 'A', { role: 'seeder' });
+  const second = addHost(cluster, 'B', { role: 'seeder' });
   const nodes = [addHost(cluster, 'c'), addHost(cluster, 'd')];
   await clock.advance(5000);
   for (const node of nodes)
@@ -131,10 +130,14 @@ test('prefetches and rehearsals take bytes from the store and deliver none; a la
   expect(seeder.overview().attention).toContainEqual(expect.objectContaining({ message: 'd: not connected any more' }));
 });
 
-test.each([true, false])('a tracker learns names of images only if it is trusted (%s)', async (isTrusted) => {
+test.each([true, false])('a tracker learns names of images only if it is a seeder (%s)', async (isTrusted) => {
   const cluster = createLocalCluster();
-  const tracker = addHost(cluster, 'A', { role: 'seeder' });
-  const node = addHost(cluster, 'c', isTrusted ? {} : { trusted: [], bootstrap: ['A'] as never[] });
+  const tracker = addHost(cluster, 'A', {
+    role: isTrusted ? 'seeder' : 'node',
+    claimedRole: 'seeder',
+    bootstrap: ['c'] as never[],
+  });
+  const node = addHost(cluster, 'c', { bootstrap: ['A'] as never[] });
   void node.download(100, 'gateway', { result: 'failed', message: `no host has secret\n${'€'.repeat(999)}` });
   await cluster.clock.advance(8000);
   expect(tracker.overview().attention).toContainEqual(

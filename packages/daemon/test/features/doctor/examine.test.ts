@@ -10,6 +10,8 @@ import { SwarmError } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { checkDisk } from '../../../src/features/doctor/checks/disk.ts';
 import { checkBudget, checkOrigin, describeGlance } from '../../../src/features/doctor/checks/glance.ts';
+import { encodeHostKey } from '@quarry/network';
+import { newCredentials } from '../../../../network/test/nodes.ts';
 import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
 import type { MemberFacts } from '../../../src/features/doctor/host.ts';
@@ -76,11 +78,14 @@ describe('the doctor', () => {
       version,
       members: [member({ role: 'seeder' })],
     });
+    const data = join(ward.directory, 'joined');
+    await mkdir(data, { mode: 0o700 });
+    await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
     const flags = {
+      'node.dataDirectory': data,
       'gateway.listen': '127.0.0.1:0',
       'gateway.glance': glance,
       'limits.originBytesPerSecond': '100MB/s',
-      'trust.publishers': PEER,
     };
     const { level, findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: true });
     // the disk, the processor and the kernel belong to this machine
@@ -103,23 +108,28 @@ describe('the doctor', () => {
       expect(advice === '').toBe(its === 'ok');
     }
     expect(findings.map(({ check }) => check)).toEqual(
-      expect.arrayContaining(['clock', 'cluster-key', 'disk-speed', 'file-system', 'glance', 'members', 'versions']),
+      expect.arrayContaining(['clock', 'key', 'disk-speed', 'file-system', 'glance', 'members', 'versions']),
     );
   });
 
   test.each([
     [0o644, 'other users may read'],
-    [0o600, 'no cluster key at'],
+    [0o600, 'has not joined a cluster'],
   ])('finds a cluster key that is not as it must be (mode %o)', async (mode, message) => {
     const file = join(ward.directory, `key-${mode}`);
     if (mode === 0o644) {
       await writeFile(file, 'quarry-cluster-key-v1:whatever');
       await chmod(file, mode);
     }
-    const [finding] = await findingsFor(ward.patient({ 'network.clusterKeyFile': file }), 'cluster-key');
+    const [finding] = await findingsFor(ward.patient({ 'network.clusterKeyFile': file }), 'key');
     expect(finding).toMatchObject({ level: 'error' });
     expect(finding?.message).toContain(message);
     expect(finding?.message + finding!.advice).not.toContain('whatever');
+  });
+
+  test('warns about a node that has the cluster key', async () => {
+    const findings = await findingsFor(ward.patient({}, { daemon: healthyDaemon(), role: 'node' }), 'key');
+    expect(findings.map(({ level }) => level)).toEqual(['ok', 'warning']);
   });
 
   test('finds an identity that others may read', async () => {
@@ -182,7 +192,7 @@ describe('the doctor', () => {
       level: 'error',
       message: expect.stringContaining('took longer'),
     });
-    expect(findings.find(({ check }) => check === 'cluster-key')).toMatchObject({ level: 'ok' });
+    expect(findings.find(({ check }) => check === 'key')).toMatchObject({ level: 'ok' });
   });
 
   test.each([
@@ -221,10 +231,10 @@ describe('the doctor', () => {
         takenBytes: 0,
       },
     });
-    const flags = { 'limits.originBytesPerSecond': '100MB/s', 'trust.publishers': PEER };
+    const flags = { 'limits.originBytesPerSecond': '100MB/s' };
     const { findings } = await examine(ward.patient(flags, { daemon, role: 'node' }), { isThorough: false });
     const warnings = findings.filter(({ level }) => level === 'warning').map(({ check }) => check);
-    expect(warnings).toEqual(expect.arrayContaining(['zone', 'versions', 'trust']));
+    expect(warnings).toEqual(expect.arrayContaining(['zone', 'versions']));
     expect(findings.filter(({ check }) => check === 'budget').map(({ message }) => message)).toEqual([
       expect.stringContaining('no host assigns'),
       expect.stringContaining('4.77 MiB/s'),
@@ -242,7 +252,7 @@ describe('the doctor', () => {
     ]);
   });
 
-  test('names the hosts that cannot connect because of another cluster key, in both directions', async () => {
+  test('names the hosts that cannot connect because they belong to another cluster, in both directions', async () => {
     const otherKey = new SwarmError('SWARM_OTHER_CLUSTER', 'x');
     const daemon = healthyDaemon({
       unreachable: new Map([['/ip4/10.0.0.5/tcp/4747/p2p/x', otherKey]]),
@@ -253,8 +263,8 @@ describe('the doctor', () => {
     });
     const found = await findingsFor(ward.patient({}, { daemon }), 'connections');
     expect(found).toMatchObject([
-      { level: 'error', message: 'the seeder at 10.0.0.5:4747 and this host have different cluster keys' },
-      { level: 'warning', message: '10.0.0.7 tried to connect with another cluster key 12.0 s ago' },
+      { level: 'error', message: 'the seeder at 10.0.0.5:4747 and this host belong to different clusters' },
+      { level: 'warning', message: '10.0.0.7 tried to connect without a certificate of this cluster 12.0 s ago' },
     ]);
   });
 

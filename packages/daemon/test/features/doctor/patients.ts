@@ -70,6 +70,7 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
     uptimeMs: 3_600_000,
     addresses: [],
     members: [],
+    absentHosts: [],
     tracker: null,
     setAside: [],
     strangers: [],

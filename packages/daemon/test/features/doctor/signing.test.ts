@@ -46,15 +46,8 @@ test('a seeder of Glance must list it, or deleted images stay', async () => {
   expect(await found({ 'origin.kind': 'directory', 'origin.path': ward.directory })).toEqual([]);
 });
 
-test('a node that trusts no seeder shares nothing, and a seeder trusts itself', async () => {
-  expect(await findingsFor(ward.patient({}, { role: 'node' }), 'trust')).toMatchObject([
-    { level: 'warning', advice: expect.stringContaining('shares nothing') },
-  ]);
-  expect(await findingsFor(ward.patient({}, { role: 'seeder' }), 'trust')).toMatchObject([{ level: 'ok' }]);
-});
-
 test.for([
-  [UNSIGNED_TOPIC, 'trust.publishers'],
+  [UNSIGNED_TOPIC, 'a seeder runs'],
   [HIDDEN_TOPIC, 'role admin'],
   [QEMU_IMG_TOPIC, 'seeder.guestViews'],
 ] as const)('the warning "%s" is a finding with advice, until it ends', async ([topic, advice]) => {

@@ -1,15 +1,10 @@
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
-import { createVirtualClock, silentLogger, systemRandom } from '@quarry/runtime';
-import {
-  createIdentity,
-  createLibp2pNetwork,
-  encodeJoinToken,
-  generateClusterKey,
-  parseClusterKey,
-} from '@quarry/network';
+import { createVirtualClock, systemRandom } from '@quarry/runtime';
+import { createJoinTickets, encodeJoinToken } from '@quarry/network';
 import { expect, onTestFinished, test } from 'vitest';
+import { newClusterKey, startNode } from '../../../../network/test/nodes.ts';
 import { createTerminal } from '../../../src/cli/terminal.ts';
 import { createProgram } from '../../../src/commands/run-cli.ts';
 import { readJoinedSettings } from '../../../src/features/join/join-cluster.ts';
@@ -22,16 +17,14 @@ async function createHost() {
   const screen = { write: (part: string) => void (text += part) };
   const terminal = createTerminal({ out: screen, err: screen }, clock, { isJson: false });
   const { signal } = new AbortController();
-  const identity = await createIdentity(systemRandom);
-  const seeder = identity.peerId;
-  const key = generateClusterKey(systemRandom);
-  const network = await createLibp2pNetwork(
-    { identity, clusterKey: parseClusterKey(key), clock, random: systemRandom, logger: silentLogger },
-    { listen: ['/ip4/127.0.0.1/tcp/0'] },
-  );
-  onTestFinished(() => network.close());
-  network.handleJoins(async () => key);
-  const token = encodeJoinToken({ ticket: new Uint8Array(22), seeder, addresses: network.addresses() });
+  const clusterKey = newClusterKey();
+  const network = await startNode({}, { clusterKey, role: 'seeder' });
+  const seeder = network.peerId;
+  const ticketDeps = { clusterKey, bans: () => [], clock, random: systemRandom };
+  const tickets = createJoinTickets(ticketDeps, join(directory, 'join.key'));
+  network.handleJoins(tickets.redeem);
+  const ticket = await tickets.issue('node', clock.wallMs() + 1000);
+  const token = encodeJoinToken({ ticket, seeder, addresses: network.addresses() });
   const file = join(directory, 'node.toml');
 
   /** Resolves to the output. */
@@ -40,7 +33,7 @@ async function createHost() {
     await program.parseAsync(['join', token, '--no-start', '-c', file, ...flags], { from: 'user' });
     return text;
   };
-  return { data: join(directory, 'data'), file, seeder, joinWith };
+  return { data: join(directory, 'data'), file, seeder, network, joinWith };
 }
 
 test('a join without a start names the file that it wrote, and the command that uses it', async () => {
@@ -65,4 +58,18 @@ test('--glance turns the gateway on, but keeps an address that was chosen before
   await joinWith('--gateway', '127.0.0.1:9393');
   await joinWith('--glance', 'http://new:9292');
   expect((await readJoinedSettings(file)).gateway).toEqual({ listen: '127.0.0.1:9393', glance: 'http://new:9292' });
+});
+
+test('a host that has joined keeps its key while the seeder is down, and --force gives it a new one', async () => {
+  const { data, network, joinWith } = await createHost();
+  const keyAfter = async (...flags: string[]): Promise<string> => {
+    await joinWith('--data', data, ...flags);
+    return await readFile(join(data, 'host.key'), 'utf8');
+  };
+  const first = await keyAfter();
+  expect(await keyAfter()).toBe(first);
+  const forced = await keyAfter('--force');
+  expect(forced).not.toBe(first);
+  await network.close();
+  expect(await keyAfter()).toBe(forced);
 });

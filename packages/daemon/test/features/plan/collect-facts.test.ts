@@ -171,7 +171,7 @@ test('only the size counts if no peer has the image with the hash from Glance', 
   expect(alone.images[0]).toMatchObject({ kind: 'unmade', imageBytes: 3 * CHUNK });
   const replaced = { ...stale, record: { ...stale.record, ref: imageRef('image') } };
   const misled = await planningOf({ origin, published: [replaced], trusts: () => false }).facts(['image']);
-  expect(misled.images[0]).toMatchObject({ kind: 'unmade', why: expect.stringContaining('trust.publishers') });
+  expect(misled.images[0]).toMatchObject({ kind: 'unmade', why: expect.stringContaining('no seeder of this cluster') });
 });
 
 test('all images that nobody knows are named at once, with what the store says of each', async () => {

@@ -7,10 +7,11 @@ import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
 
-/** Older attempts of hosts with another cluster key are not reported: the operator may have corrected them. */
+/** Older attempts of hosts of other clusters are not reported: the operator may have corrected them. */
 const RECENT_MS = 10 * 60_000;
 /** A node that started less than this ago may not know others yet. */
 const YOUNG_MS = 30_000;
+const MAX_NAMES = 10;
 
 /** Checks which nodes the daemon sees. Without a daemon `reachability` checks whether it could see them. */
 export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly Finding[]> {
@@ -43,6 +44,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     );
   findings.push(
     ...trackerFindings(daemon),
+    ...(role === 'seeder' ? absentFindings(daemon) : []),
     ...zoneFindings(
       config.node.zone,
       members.map(({ zone }) => zone),
@@ -90,6 +92,18 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
   ];
 }
 
+/** An absent host may read from Glance in another part of a split cluster, so no other host gets its share. */
+function absentFindings({ absentHosts, originBudget, uptimeMs }: DaemonFacts): readonly Finding[] {
+  if (absentHosts.length === 0 || !originBudget || uptimeMs < YOUNG_MS) return [];
+  const names = absentHosts.slice(0, MAX_NAMES).join(', ');
+  return [
+    findingsOf('absent').warning(
+      `a share of the limit on reads from Glance is reserved for ${counted(absentHosts.length, 'absent host')}: ${names}`,
+      'If a host will not return, run "quarry ban HOST --reason removed --cluster".',
+    ),
+  ];
+}
+
 /** Connections that failed in either direction, each with its reason. */
 function connectionFindings({ members, unreachable, strangers }: DaemonFacts): readonly Finding[] {
   const { warning, error } = findingsOf('connections');
@@ -101,7 +115,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
     .filter(({ agoMs }) => agoMs < RECENT_MS)
     .map(({ host, agoMs }) =>
       warning(
-        `${host} tried to connect with another cluster key ${formatDuration(agoMs)} ago`,
+        `${host} tried to connect without a certificate of this cluster ${formatDuration(agoMs)} ago`,
         'If it belongs to this cluster, run "quarry join --show" on a seeder. Then run "quarry join --force" on that host, with the new token.',
       ),
     );
@@ -204,16 +218,16 @@ export async function checkReachability(host: ExaminedHost, { signal }: Abortabl
 
 /** Without a daemon: tries to connect to the nodes in `network.bootstrap`. */
 async function bootstrapFindings(
-  { config: { network }, clock, keys }: ExaminedHost,
+  { config, clock, keys }: ExaminedHost,
   { signal }: Abortable,
 ): Promise<readonly Finding[]> {
   const { ok, error, warning } = findingsOf('bootstrap');
-  const { bootstrap, clusterKeyFile } = network;
+  const { bootstrap } = config.network;
   if (bootstrap.length === 0) return [ok('network.bootstrap is empty, so this host waits for others')];
   const problems = await Promise.all(
     groupByPeer(bootstrap).map(async (addresses) => {
       try {
-        await keys.connect(addresses, clusterKeyFile, { clock, signal });
+        await keys.connect(addresses, config, { clock, signal });
         return [];
       } catch (cause) {
         return [explainConnection(addresses[0] ?? '', cause)];

@@ -26,7 +26,7 @@ const ADVICE = [
     topic: UNSIGNED_TOPIC,
     check: 'signatures',
     advice:
-      'Hosts share only images that a seeder has signed. Check that a seeder in trust.publishers runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
+      'Hosts share only images that a seeder has signed. Check that a seeder runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
   },
   { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
 ] as const;

@@ -2,85 +2,45 @@ import { stat } from 'node:fs/promises';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
-import { counted, errorCode, messageOf } from '@quarry/runtime';
+import { errorCode, messageOf } from '@quarry/runtime';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
-/** Checks which seeders this node trusts. */
-export async function checkTrust({ config, role, daemon, keys }: ExaminedHost): Promise<readonly Finding[]> {
-  const { ok, warning, error } = findingsOf('trust');
-  const { publishers } = config.trust;
-  const wrong = publishers.filter((peer) => !keys.isPeerId(peer));
-  if (wrong.length > 0)
-    return [
-      error(
-        `trust.publishers has an entry that is not a peer id: ${wrong.join(', ')}`,
-        '"quarry status --verbose" on the seeder shows its peer id.',
-      ),
-    ];
-  if (publishers.length > 0) {
-    const unseen = daemon ? publishers.filter((peer) => !daemon.members.some((member) => member.peer === peer)) : [];
-    if (daemon && daemon.members.length > 0 && role !== 'seeder' && unseen.length === publishers.length)
-      return [
+/** Checks the file with which this host proves that it belongs to the cluster. */
+export async function checkKey({ config, role, keys }: ExaminedHost): Promise<readonly Finding[]> {
+  const { ok, warning, error } = findingsOf('key');
+  try {
+    const key = await keys.describe(config, role);
+    if (!key) return [error('this host has not joined a cluster', 'Run "quarry join", or start the first seeder.')];
+    const findings = [ok(`only the user of Quarry can read ${key.path}. The cluster is ${key.fingerprint}`)];
+    if (role === 'node' && key.hasClusterKey)
+      findings.push(
         warning(
-          'no trusted seeder is connected',
-          'Check that the seeder runs. Compare trust.publishers with the peer id in "quarry status --verbose" on the seeder.',
+          'this node has the cluster key, so an intruder on it could change any disk',
+          `Run "quarry join" on this host. Then delete ${key.path}.`,
         ),
-      ];
-    return [ok(`this host trusts ${counted(publishers.length, 'seeder')}`)];
+      );
+    return [...findings, ...(key.hasClusterKey ? await identityFindings(config.node.dataDirectory) : [])];
+  } catch (cause) {
+    return [
+      error(messageOf(cause), 'Run the command as the user of Quarry, or as root. No other user may read a key.'),
+    ];
   }
-  if (role === 'seeder') return [ok('trust.publishers is empty. If there are more seeders, list all of them on each')];
+}
+
+/** A daemon with the cluster key creates its identity at its first start. */
+async function identityFindings(dataDirectory: string): Promise<readonly Finding[]> {
+  const path = join(dataDirectory, 'identity.key');
+  const found = await stat(path).catch((cause: unknown) => {
+    if (errorCode(cause) !== 'ENOENT') throw cause;
+  });
+  if (!found || (found.mode & 0o077) === 0) return [];
   return [
-    warning(
-      'this host trusts no seeder, because trust.publishers is empty',
-      'This host shares nothing, and reads each image from Glance. Add the peer id of each seeder ("quarry status --verbose" on the seeder shows it).',
+    findingsOf('identity').error(
+      `other users may read the identity of this host, ${path} (mode ${(found.mode & 0o777).toString(8)})`,
+      `Run "chmod 600 ${path}". If it may have been copied, delete the file, restart Quarry, and ban the old peer id.`,
     ),
   ];
-}
-
-export async function checkClusterKey({ config, keys }: ExaminedHost): Promise<readonly Finding[]> {
-  const { ok, error } = findingsOf('cluster-key');
-  const findings: Finding[] = [];
-  const path = config.network.clusterKeyFile;
-  try {
-    const fingerprint = await keys.fingerprint(path);
-    findings.push(
-      ok(`only the user of Quarry can read the cluster key. Its fingerprint must be ${fingerprint} on all hosts`),
-    );
-  } catch (cause) {
-    const message = messageOf(cause);
-    findings.push(
-      error(
-        message,
-        `All hosts need the same key in ${path}, and only the user of Quarry may read it. If others could read it, replace it on all hosts.`,
-      ),
-    );
-  }
-  return [...findings, ...(await identityFinding(join(config.node.dataDirectory, 'identity.key')))];
-}
-
-/** The daemon creates the identity at its first start. */
-async function identityFinding(path: string): Promise<readonly Finding[]> {
-  const { ok, error } = findingsOf('identity');
-  try {
-    const { mode } = await stat(path);
-    if ((mode & 0o077) === 0) return [ok('only the user of Quarry can read the identity of this host')];
-    const octal = (mode & 0o777).toString(8);
-    return [
-      error(
-        `other users may read the identity of this host, ${path} (mode ${octal})`,
-        `Run "chmod 600 ${path}". If it may have been copied, stop the daemon and delete the file. The host then gets a new peer id, and a seeder needs it in trust.publishers of all hosts.`,
-      ),
-    ];
-  } catch (cause) {
-    if (errorCode(cause) === 'ENOENT') return [ok('this host has no identity yet. The first start creates it')];
-    return [
-      error(
-        `cannot check the identity of this host, ${path}: ${errorCode(cause) ?? String(cause)}`,
-        `Run the command as the user of Quarry, or as root.`,
-      ),
-    ];
-  }
 }
 
 /** Finds listeners that should not be public, and traffic that others on the network can read. */

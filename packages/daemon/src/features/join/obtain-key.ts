@@ -1,0 +1,58 @@
+/** Exchanges a join token for the key file of this host: its credentials for a node, the cluster key for a seeder. */
+import { hostname } from 'node:os';
+import { systemRandom, errorCode } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { CliError } from '../../cli/cli-error.ts';
+import { explainConnection } from '../../cluster/explain-connection.ts';
+import { createIdentity, encodeHostKey, fetchAdmission, findKeys, roleOfTicket } from '../../cluster/open-network.ts';
+import type { JoinToken } from '../../cluster/open-network.ts';
+import { hostKeyFileOf } from '../../config/config.ts';
+import type { Config } from '../../config/config.ts';
+
+export interface ObtainedKey {
+  /** Undefined: the host keeps the key that it has. */
+  readonly file: { readonly path: string; readonly content: string } | undefined;
+  /** Whether the host has belonged to this cluster before, and keeps its other seeders. */
+  readonly isSameCluster: boolean;
+}
+
+/**
+ * Changes nothing on this host. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses the token.
+ * With `isForced` the host gets a new identity, and may change its cluster.
+ */
+export async function obtainKey(
+  token: JoinToken,
+  config: Config,
+  { isForced, clock, signal }: Abortable & { readonly isForced: boolean; readonly clock: Clock },
+): Promise<ObtainedKey> {
+  const role = roleOfTicket(token.ticket);
+  const own = isForced ? undefined : await findKeys(config, role);
+  const identity = own?.joined?.identity ?? (await createIdentity(systemRandom));
+  // A host that has joined this seeder may run the command again, also if the token has ended or the seeder is down.
+  const hasJoined = own !== undefined && config.network.bootstrap.some((one) => one.endsWith(`/p2p/${token.seeder}`));
+  const host = { identity, name: hostname(), zone: config.node.zone };
+  const admission = await fetchAdmission(token, host, { clock, signal }).catch((error: unknown) => {
+    signal.throwIfAborted();
+    if (!hasJoined) throw errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
+  });
+  if (!admission) return { file: undefined, isSameCluster: true };
+  if (own && Buffer.compare(own.cluster, admission.cluster) !== 0)
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      `this host belongs to another cluster: its key in ${own.path} is not from that of the seeder. --force replaces it`,
+    );
+  const file =
+    'clusterKey' in admission
+      ? { path: config.network.clusterKeyFile, content: `${admission.clusterKey}\n` }
+      : { path: hostKeyFileOf(config), content: encodeHostKey(admission) };
+  return { file, isSameCluster: own !== undefined };
+}
+
+function notConnected({ addresses }: JoinToken, error: unknown): CliError {
+  const { message, advice } = explainConnection(addresses[0] ?? '', error);
+  return new CliError(
+    'CLI_NOT_CONNECTED',
+    `${message}. ${advice} Nothing was changed on this host: run the command again after that`,
+    { cause: error },
+  );
+}

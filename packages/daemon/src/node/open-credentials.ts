@@ -1,0 +1,107 @@
+/** The keys of this host. A node gets them from `quarry join`. A host that has the cluster key certifies itself. */
+import { access, readdir, rename } from 'node:fs/promises';
+import { hostname } from 'node:os';
+import { join } from 'node:path';
+import { certify, createIdentity, loadClusterKey, loadHostKey, loadIdentity, SwarmError } from '@quarry/network';
+import type { ClusterKey, Credentials, Identity } from '@quarry/network';
+import { errorCode, isDiskFault } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Role } from '@quarry/tracker';
+import type { Warnings } from '../common/warnings.ts';
+import { hostKeyFileOf } from '../config/config.ts';
+import type { Config } from '../config/config.ts';
+
+interface CredentialDeps {
+  readonly config: Config;
+  readonly role: Role;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly warnings: Warnings;
+}
+
+const SAVE_AGAIN_MS = 5000;
+
+/**
+ * Rejects with SWARM_BAD_IDENTITY, or with the error of the disk.
+ * @param options.openDirectory creates the data directory
+ * @param options.mayBeUnsaved whether a new identity may stay in memory while the disk is full or read-only
+ */
+export async function openCredentials(
+  deps: CredentialDeps,
+  { openDirectory, mayBeUnsaved }: { readonly openDirectory: () => Promise<void>; readonly mayBeUnsaved: boolean },
+  lifecycle: Lifecycle,
+): Promise<Credentials & { readonly clusterKey: ClusterKey | undefined }> {
+  const { config, role } = deps;
+  const opening = openDirectory();
+  // A host whose disk is full or read-only can still read its keys.
+  await opening.catch((error: unknown) => (mayBeUnsaved && isDiskFault(error) ? undefined : Promise.reject(error)));
+  const joined = role === 'node' ? await loadHostKey(hostKeyFileOf(config)) : undefined;
+  if (joined && joined.certificate.zone !== config.node.zone)
+    deps.warnings.set(
+      'zone',
+      `node.zone is "${config.node.zone}", but this host stays in "${joined.certificate.zone}", as its certificate says. To move it, run "quarry join" again`,
+    );
+  if (joined) return { ...joined, clusterKey: undefined };
+
+  const clusterKey = await loadClusterKey(config.network.clusterKeyFile);
+  if (!clusterKey) throw notJoined(config, role);
+  const identity = await opening
+    .then(() => openIdentity(deps))
+    .catch(async (error: unknown) => {
+      if (!mayBeUnsaved || !isDiskFault(error) || !(await isMissing(identityFileOf(config)))) throw error;
+      return await createUnsavedIdentity(deps, lifecycle);
+    });
+  return { ...(await certify(identity, { role, name: hostname(), zone: config.node.zone }, clusterKey)), clusterKey };
+}
+
+function identityFileOf({ node }: Config): string {
+  return join(node.dataDirectory, 'identity.key');
+}
+
+function notJoined(config: Config, role: Role): SwarmError {
+  const path = role === 'node' ? hostKeyFileOf(config) : config.network.clusterKeyFile;
+  const remedy =
+    role === 'node'
+      ? 'Run "quarry join --show" on a seeder, and "quarry join" on this host'
+      : 'Restore it from your backup. Or run "quarry join --show --seeder" on another seeder, and "quarry join" here';
+  const message = `this host has not joined a cluster: there is no ${path}. ${remedy}`;
+  return new SwarmError('SWARM_BAD_IDENTITY', message, { details: { path } });
+}
+
+/** Replaces a damaged identity. A host that had an identity before gets a warning with its new id. */
+async function openIdentity({ config, random, warnings }: CredentialDeps): Promise<Identity> {
+  const path = identityFileOf(config);
+  const names = await readdir(config.node.dataDirectory);
+  let lost = names.includes('store') && !names.includes('identity.key') ? `${path} was missing` : undefined;
+  const load = (): Promise<Identity> => loadIdentity(path, random);
+  const identity = await load().catch(async (error: unknown) => {
+    if (!(error instanceof SwarmError) || error.details.isDamaged !== true) throw error;
+    await rename(path, `${path}.damaged`);
+    lost = `${path} was damaged, and was renamed to ${path}.damaged`;
+    return await load();
+  });
+  if (lost) warnings.set(path, `${lost}. This host has the new peer id ${identity.peerId}`);
+  return identity;
+}
+
+/** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
+async function createUnsavedIdentity(deps: CredentialDeps, lifecycle: Lifecycle): Promise<Identity> {
+  const path = identityFileOf(deps.config);
+  const seed = deps.random.bytes(32);
+  const random = { ...deps.random, bytes: () => seed.slice() };
+  const save = (): void => {
+    // The warning below is logged once, and not for each attempt.
+    if (!lifecycle.signal.aborted) loadIdentity(path, random).catch(() => deps.clock.after(SAVE_AGAIN_MS, save));
+  };
+  deps.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });
+  deps.clock.after(SAVE_AGAIN_MS, save);
+  return await createIdentity(random);
+}
+
+function isMissing(path: string): Promise<boolean> {
+  return access(path).then(
+    () => false,
+    (error: unknown) => errorCode(error) === 'ENOENT',
+  );
+}

@@ -1,0 +1,101 @@
+/**
+ * How a host gets the secret of a private image: from its own records, or from a seeder. A seeder sends it if Glance
+ * lets the host's caller download the image, or if the host proves that it has the signed manifest already.
+ */
+import { asImage, deriveImageSecret, digestOf, encodeManifest, imageLocator, limits } from '@quarry/content';
+import { possibleViewKey } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import { createExpiringMap } from '@quarry/runtime';
+import type { Abortable, AbortOptions } from '@quarry/runtime';
+import type { ImagesContext } from './context.ts';
+import type { LocalImages } from './local-images.ts';
+import { createWaves } from './peer-requests.ts';
+import type { GlanceTokens, SecretRequest } from './sign-messages.ts';
+
+export interface Secrets {
+  /** Undefined if no seeder sends it. Rejects only with the signal's reason. */
+  find(key: ImageKey, options: AbortOptions): Promise<Uint8Array | undefined>;
+  /** Keeps a secret that a seeder has sent. */
+  keep(key: ImageKey, secret: Uint8Array): void;
+  /** See `ClusterImages.noteCaller`. */
+  readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
+  /** A value that only a host with the manifest of the record can compute. Undefined: this host lacks the manifest. */
+  ofManifest(record: ImageRecord): Promise<Uint8Array | undefined>;
+}
+
+export interface SecretSources {
+  readonly seedersFor: (ref: ImageRef) => PeerId[];
+  /** Resolves to no bytes if the seeder refuses. Rejects like `Network.call`. */
+  readonly requestSecret: (seeder: PeerId, request: SecretRequest, options: Abortable) => Promise<Uint8Array>;
+  /** See `ImageHandlers.findOwnTokens`. */
+  readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
+}
+
+/** A download may wait eight minutes for a seeder, and look for the image then. */
+const MEMORY = { keepMs: 600_000, maxWeight: 4096 };
+/** A busy seeder must not send all hosts to Glance, so it gets more time than a search. */
+const TIMEOUT_MS = 30_000;
+/** Time after which the next seeder is asked, too. */
+const HEAD_START_MS = 3000;
+const RETRY_MS = 500;
+const MANIFEST_CONTEXT = Buffer.from('quarry manifest secret v1\0', 'latin1');
+
+export function createSecrets(
+  context: Pick<ImagesContext, 'signer' | 'catalog' | 'isSeeder' | 'isTrusted' | 'limited' | 'clock' | 'logger'>,
+  { byTopic }: LocalImages,
+  { seedersFor, requestSecret, findOwnTokens }: SecretSources,
+  closing: AbortSignal,
+): Secrets {
+  const { clock, logger } = context;
+  const known = createExpiringMap<string, Uint8Array>(clock, MEMORY);
+  const callers = createExpiringMap<ImageRef, GlanceTokens>(clock, MEMORY);
+  const ofManifests = createExpiringMap<string, Uint8Array>(clock, MEMORY);
+  for (const map of [known, callers, ofManifests]) closing.addEventListener('abort', map.clear);
+
+  const findInRecords = (image: ImageKey): Uint8Array | undefined =>
+    [image, possibleViewKey(image) ?? []]
+      .flat()
+      .flatMap((key) => byTopic.get(imageLocator(key)) ?? [])
+      .find((record) => record.secret && context.isTrusted(record))?.secret;
+
+  const askUntilAnswered = async (seeder: PeerId, request: SecretRequest, { signal }: Abortable): Promise<void> => {
+    const { key } = request;
+    while (!signal.aborted && seedersFor(key.ref).includes(seeder)) {
+      try {
+        const answer = await requestSecret(seeder, request, { signal });
+        if (answer.length === limits.digestBytes) known.set(imageLocator(key), answer);
+        else logger.info('a seeder refuses the secret of a private image', { image: key.ref, peer: seeder });
+        return;
+      } catch (error) {
+        logger.debug('a seeder did not answer a request for a secret', { image: key.ref, peer: seeder, error });
+        await clock.sleep(RETRY_MS, { signal }).catch(() => {}); // the loop checks the signal
+      }
+    }
+  };
+  const askSeeders = async (key: ImageKey, signal: AbortSignal): Promise<void> => {
+    const tokens = callers.get(key.ref) ?? (await findOwnTokens());
+    if (!tokens) return;
+    const waves = createWaves(clock, () => known.get(imageLocator(key)) !== undefined, { signal });
+    const ask = (seeder: PeerId): Promise<void> => askUntilAnswered(seeder, { key, tokens }, { signal });
+    await waves.sendQuery(seedersFor(key.ref), ask, () => HEAD_START_MS);
+    await waves.linger(TIMEOUT_MS);
+  };
+
+  return {
+    async find(key, options) {
+      const image = asImage(key);
+      if (context.isSeeder) return await deriveImageSecret(context.signer, image);
+      const here = findInRecords(image) ?? known.get(imageLocator(image));
+      if (!here) await context.limited(TIMEOUT_MS, options, (signal) => askSeeders(image, signal));
+      return here ?? known.get(imageLocator(image));
+    },
+    keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),
+    noteCaller: (ref, tokens) => void (closing.aborted || callers.set(ref, tokens)),
+    async ofManifest({ manifest: id }) {
+      const cached = ofManifests.get(id);
+      const manifest = cached ? undefined : await context.catalog.findManifest(id);
+      if (!manifest || closing.aborted) return cached;
+      return ofManifests.set(id, digestOf(Buffer.concat([MANIFEST_CONTEXT, encodeManifest(manifest)])));
+    },
+  };
+}

@@ -1,0 +1,49 @@
+import type { Signer } from '@quarry/content';
+import { openCertificate, signCertificate } from './certificate.ts';
+import type { Certificate, CertifiedFacts } from './certificate.ts';
+import { identityFromSeed, SEED_BYTES, seedOf } from './identity.ts';
+import type { Identity } from './identity.ts';
+import { readSecretFile } from './secret-file.ts';
+import { SwarmError } from './swarm-error.ts';
+
+/** All that a host needs to connect to the other hosts of its cluster. */
+export interface Credentials {
+  readonly identity: Identity;
+  readonly certificate: Certificate;
+  /** The public half of the cluster key: a raw Ed25519 key of 32 bytes. */
+  readonly cluster: Uint8Array;
+}
+
+const PREFIX = 'quarry-host-key-v1:';
+const PUBLIC_KEY_BYTES = 32;
+const RULES = { what: 'the key of this host', forbiddenMode: 0o027, remedy: 'run "chmod 600" on it' };
+
+/** The credentials of a host that has the cluster key, as each seeder does. */
+export async function certify(identity: Identity, facts: CertifiedFacts, clusterKey: Signer): Promise<Credentials> {
+  const certificate = await signCertificate({ ...facts, peer: identity.peerId }, clusterKey);
+  return { identity, certificate, cluster: clusterKey.publicKey };
+}
+
+/** The content of the file in which a node keeps its credentials: one line. Secret. */
+export function encodeHostKey({ identity, certificate, cluster }: Credentials): string {
+  return `${PREFIX}${Buffer.concat([seedOf(identity), cluster, certificate.encoded]).toString('base64url')}\n`;
+}
+
+/** Undefined if there is no such file. Rejects with SWARM_BAD_IDENTITY, which has `isDamaged` for a wrong content. */
+export async function loadHostKey(path: string): Promise<Credentials | undefined> {
+  const content = await readSecretFile(path, RULES);
+  if (content === undefined) return undefined;
+  const line = Buffer.from(content).toString('latin1').trim();
+  const bytes = Buffer.from(line.slice(PREFIX.length), 'base64url');
+  const cluster = Uint8Array.from(bytes.subarray(SEED_BYTES, SEED_BYTES + PUBLIC_KEY_BYTES));
+  const certificate = openCertificate(bytes.subarray(SEED_BYTES + PUBLIC_KEY_BYTES), cluster);
+  if (line.startsWith(PREFIX) && certificate) {
+    const identity = identityFromSeed(bytes.subarray(0, SEED_BYTES));
+    if (identity.peerId === certificate.peer) return { identity, certificate, cluster };
+  }
+  throw new SwarmError(
+    'SWARM_BAD_IDENTITY',
+    `the key of this host in ${path} is damaged. Run "quarry join --force" with a new token of a seeder`,
+    { details: { path, isDamaged: true } },
+  );
+}

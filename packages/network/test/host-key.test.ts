@@ -1,0 +1,26 @@
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { encodeHostKey, loadHostKey } from '../src/credentials.ts';
+import { newCredentials } from './nodes.ts';
+
+test('the key file of a node gives its credentials back, or is reported as damaged', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-host-key-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const path = join(directory, 'host.key');
+  expect(await loadHostKey(path)).toBeUndefined();
+  const credentials = await newCredentials();
+  const text = encodeHostKey(credentials);
+  await writeFile(path, text, { mode: 0o600 });
+  const { certificate, identity } = credentials;
+  expect(await loadHostKey(path)).toMatchObject({ certificate, identity: { peerId: identity.peerId } });
+  // The last letter of base64url has bits that do not count.
+  for (let at = 0; at < text.length - 2; at += 7) {
+    const changed = text.slice(0, at) + (text[at] === 'A' ? 'B' : 'A') + text.slice(at + 1);
+    for (const damaged of [changed, text.slice(0, at)]) {
+      await writeFile(path, damaged);
+      await expect(loadHostKey(path)).rejects.toMatchObject({ details: { isDamaged: true } });
+    }
+  }
+});
