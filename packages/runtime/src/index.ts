@@ -46,7 +46,7 @@ export type { Lifecycle } from './lifecycle.ts';
 export { findInheritedSocket, parseListenFds } from './listen-fds.ts';
 export { createRateLimit, createTokenBucket } from './rate-limit.ts';
 export type { RateLimit, TokenBucket } from './rate-limit.ts';
-export { TurnQueue } from './turn-queue.ts';
+export { TurnQueue, type TurnOptions } from './turn-queue.ts';
 export { exists, readSaved, replaceFile } from './replace-file.ts';
 export { createLookup, resolveName } from './resolve-name.ts';
 export { requestOverHttp, loadUndici } from './request-over-http.ts';

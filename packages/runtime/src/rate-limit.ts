@@ -2,6 +2,7 @@ import type { Clock } from './clock.ts';
 import { abortable } from './concurrency.ts';
 import type { AbortOptions } from './concurrency.ts';
 import { TurnQueue } from './turn-queue.ts';
+import type { TurnOptions } from './turn-queue.ts';
 
 /**
  * Limits the sum of several flows to a rate. Callers are served in order, one slice after the other, and so share the
@@ -16,9 +17,9 @@ export interface RateLimit {
   slice(bytes: number): number;
   /**
    * Resolves when `bytes` may pass. Returns undefined if they may pass now. Rejects with the signal's reason, and takes
-   * nothing then. Urgent callers come first, but leave every fourth turn to the others.
+   * nothing then. `TurnQueue` orders the callers that wait.
    */
-  take(bytes: number, options?: AbortOptions & { readonly isUrgent?: boolean }): Promise<void> | undefined;
+  take(bytes: number, options?: AbortOptions & TurnOptions): Promise<void> | undefined;
   /** Also changes the rate for waiting callers. `Infinity` removes the limit. */
   setRate(bytesPerSecond: number): void;
   readonly bytesPerSecond: number;
@@ -33,9 +34,8 @@ const CATCH_UP_MS = 100;
 /** Maximum delay that is compensated at once. */
 const MAX_SURPLUS_MS = 250;
 
-interface Taker {
+interface Taker extends TurnOptions {
   readonly bytes: number;
-  readonly isUrgent: boolean;
   readonly admit: () => void;
 }
 
@@ -69,8 +69,8 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         cancelTimer = clock.after(Math.max(0.01, ((taker.bytes - allowed) * 1000) / rate), admitWaiting);
         return;
       }
-      queue.delete(taker);
       queue.noteTurn(taker);
+      queue.delete(taker);
       if (rate !== Infinity) allowed -= taker.bytes;
       usedAtMs = atMs;
       taker.admit();
@@ -82,7 +82,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
       const most = Math.max(MIN_SLICE_BYTES, Math.floor((rate * SLICE_MS) / 1000));
       return Math.min(bytes, most);
     },
-    take(bytes, { signal, isUrgent = false } = {}) {
+    take(bytes, { signal, isUrgent = false, owner } = {}) {
       checkAmount('bytes', bytes);
       if (signal?.aborted) return Promise.reject(signal.reason);
       if (rate === Infinity) return undefined;
@@ -93,7 +93,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         return undefined;
       }
       return abortable(signal, (admit) => {
-        const taker: Taker = { bytes, isUrgent, admit };
+        const taker: Taker = { bytes, isUrgent, owner, admit };
         queue.add(taker);
         if (queue.size === 1 || isUrgent) admitWaiting();
         return () => {

@@ -1,39 +1,105 @@
+import { setRecent } from './expiring-map.ts';
+
 /** Urgent callers get this many turns in a row while others wait. So they get three quarters, and starve no caller. */
 const URGENT_TURNS = 3;
+/** While other owners wait, one owner may go first in one of this many turns. */
+const TURNS_PER_PRECEDENCE = 8;
+/** An owner can save this many such turns. */
+const MAX_SAVED_TURNS = 64;
+const MAX_OWNERS = 8192;
 
-/** Callers that wait for a turn. Urgent ones come first, and each kind is served in the order of arrival. */
-export class TurnQueue<Caller extends { readonly isUrgent?: boolean | undefined }> {
-  readonly #urgent = new Set<Caller>();
+export interface TurnOptions {
+  readonly isUrgent?: boolean | undefined;
+  /** Callers with the same owner share its turns. By default, a caller is its own owner. */
+  readonly owner?: string | undefined;
+}
+
+/**
+ * Callers that wait for a turn. Urgent ones come first, and each kind is served in the order of arrival. An owner has
+ * one place for each kind, and goes first only in a part of the turns. So it gains little with more callers, or if it
+ * calls them all urgent.
+ */
+export class TurnQueue<Caller extends TurnOptions> {
+  readonly #first = new Set<Caller>();
   readonly #others = new Set<Caller>();
+  /** All callers, also those without a place, in the order of arrival. */
+  readonly #callersOf = new Map<string | Caller, Set<Caller>>();
+  /** The turn from which an owner has all its saved turns again. */
+  readonly #savedAt = new Map<string, number>();
+  #size = 0;
+  #turns = 0;
   #urgentTurns = 0;
 
   get size(): number {
-    return this.#urgent.size + this.#others.size;
+    return this.#size;
   }
 
   add(caller: Caller): void {
-    (caller.isUrgent ? this.#urgent : this.#others).add(caller);
+    const owner = caller.owner ?? caller;
+    this.#callersOf.set(owner, (this.#callersOf.get(owner) ?? new Set<Caller>()).add(caller));
+    this.#size += 1;
+    this.#fillPlaceOf(caller);
   }
 
   /** Returns whether the caller was waiting. */
   delete(caller: Caller): boolean {
-    return this.#urgent.delete(caller) || this.#others.delete(caller);
+    const owner = caller.owner ?? caller;
+    const callers = this.#callersOf.get(owner);
+    if (!callers?.delete(caller)) return false;
+    if (callers.size === 0) this.#callersOf.delete(owner);
+    this.#size -= 1;
+    this.#first.delete(caller);
+    this.#others.delete(caller);
+    this.#fillPlaceOf(caller);
+    return true;
   }
 
-  /** Counts a turn. It also changes the order of a running iteration. */
+  /** Counts a turn of a waiting caller. It also changes the order of a running iteration. */
   noteTurn(caller: Caller): void {
-    this.#urgentTurns = caller.isUrgent ? this.#urgentTurns + 1 : 0;
+    const { owner } = caller;
+    const wentFirst = this.#first.has(caller);
+    this.#turns += 1;
+    this.#urgentTurns = wentFirst ? this.#urgentTurns + 1 : 0;
+    if (!wentFirst || owner === undefined || this.#callersOf.size === 1) return;
+    const savedAt = Math.max(this.#turns, this.#savedAt.get(owner) ?? 0) + TURNS_PER_PRECEDENCE;
+    setRecent(this.#savedAt, owner, savedAt, MAX_OWNERS);
   }
 
-  /** Yields each caller once, in the order of their turns. Callers may be deleted meanwhile. */
+  /** Yields each caller with a place once, in the order of their turns. Callers may be deleted meanwhile. */
   *[Symbol.iterator](): Generator<Caller> {
-    const urgent = this.#urgent.values();
+    const yielded = new Set<Caller>();
+    // A deletion can give a place to another caller, in a line that the pass has left already.
+    for (let before = -1; before < yielded.size; ) {
+      before = yielded.size;
+      for (const caller of this.#pass()) {
+        if (yielded.has(caller)) continue;
+        yielded.add(caller);
+        yield caller;
+      }
+    }
+  }
+
+  *#pass(): Generator<Caller> {
+    const first = this.#first.values();
     const others = this.#others.values();
     for (;;) {
       const isUrgentNext = this.#urgentTurns < URGENT_TURNS;
-      const caller = (isUrgentNext ? urgent : others).next().value ?? (isUrgentNext ? others : urgent).next().value;
+      const caller = (isUrgentNext ? first : others).next().value ?? (isUrgentNext ? others : first).next().value;
       if (caller === undefined) return;
       yield caller;
     }
+  }
+
+  /** Gives the place of this caller's owner and kind to the oldest such caller. */
+  #fillPlaceOf(caller: Caller): void {
+    const callers = this.#callersOf.get(caller.owner ?? caller) ?? [];
+    const next = [...callers].find(({ isUrgent }) => Boolean(isUrgent) === Boolean(caller.isUrgent));
+    if (!next || this.#first.has(next) || this.#others.has(next)) return;
+    (this.#goesFirst(next) ? this.#first : this.#others).add(next);
+  }
+
+  #goesFirst({ isUrgent = false, owner }: Caller): boolean {
+    if (owner === undefined || this.#callersOf.size === 1) return isUrgent;
+    return isUrgent && (this.#savedAt.get(owner) ?? 0) - this.#turns < MAX_SAVED_TURNS * TURNS_PER_PRECEDENCE;
   }
 }

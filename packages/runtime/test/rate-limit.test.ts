@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { createRateLimit } from '../src/rate-limit.ts';
 import type { RateLimit } from '../src/rate-limit.ts';
 import { createSeededRandom } from '../src/random.ts';
+import type { TurnOptions } from '../src/turn-queue.ts';
 import { createVirtualClock } from '../src/virtual-clock.ts';
 import type { VirtualClock } from '../src/virtual-clock.ts';
 
@@ -29,6 +30,10 @@ function run(
   };
   work().catch(() => {});
   return counted;
+}
+
+function takingAs(limit: RateLimit, turn: TurnOptions): RateLimit {
+  return { ...limit, take: (bytes, options) => limit.take(bytes, { ...options, ...turn }) };
 }
 
 describe.for([1e6, 10e6, 100e6])('a limit of %d bytes a second', (rate) => {
@@ -120,10 +125,7 @@ test('what is no rate or no amount is refused', () => {
 test.for([1, 30])('%d urgent flows get three quarters of a limit, and ten others the rest', async (count) => {
   const clock = createVirtualClock();
   const limit = createRateLimit(clock, 1e6);
-  const urgentLimit: RateLimit = {
-    ...limit,
-    take: (bytes, options) => limit.take(bytes, { ...options, isUrgent: true }),
-  };
+  const urgentLimit = takingAs(limit, { isUrgent: true });
   const others = Array.from({ length: 10 }, () => run(limit, clock));
   const urgent = Array.from({ length: count }, () => run(urgentLimit, clock, () => 1));
   await clock.advance(2000);
@@ -131,4 +133,51 @@ test.for([1, 30])('%d urgent flows get three quarters of a limit, and ten others
   for (const { stop } of [...others, ...urgent]) stop();
   expect(shareOf(urgent)).toBeCloseTo(0.75, 1);
   expect(shareOf(others)).toBeCloseTo(0.25, 1);
+});
+
+describe('owners', () => {
+  const flowsOf = (limit: RateLimit, clock: VirtualClock, count: number, turn: TurnOptions) =>
+    Array.from({ length: count }, () => run(takingAs(limit, turn), clock, () => 1));
+  const bytesOf = (flows: readonly Flow[]): number => flows.reduce((sum, flow) => sum + flow.passedBytes, 0);
+  const mixes = [0, 1, 4, 40].flatMap((plain) => [0, 1, 4, 40].map((urgent) => [plain, urgent]));
+
+  test.for(mixes)('keep two thirds of their share beside one with %d flows and %d urgent ones', async (mix) => {
+    const [plain = 0, urgent = 0] = mix;
+    const clock = createVirtualClock();
+    const limit = createRateLimit(clock, 1e6);
+    const honest = [1, 2, 4, 4].map((count, at) => flowsOf(limit, clock, count, { owner: `${at}` }));
+    const greedy = [
+      ...flowsOf(limit, clock, plain, { owner: 'greedy' }),
+      ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
+    ];
+    await clock.advance(20_000);
+    const all = [...honest.flat(), ...greedy];
+    for (const { stop } of all) stop();
+    for (const flows of honest) expect(bytesOf(flows)).toBeGreaterThan(20e6 / 5 / 1.5);
+    expect(bytesOf(all)).toBeGreaterThan(0.97 * 20e6);
+  });
+
+  test('get three quarters for their urgent flows for any time, if no other owner waits', async () => {
+    const clock = createVirtualClock();
+    const limit = createRateLimit(clock, 1e6);
+    const urgent = flowsOf(limit, clock, 2, { owner: 'a', isUrgent: true });
+    const others = flowsOf(limit, clock, 4, { owner: 'a' });
+    await clock.advance(20_000);
+    for (const { stop } of [...urgent, ...others]) stop();
+    expect(bytesOf(urgent) / 20e6).toBeCloseTo(0.75, 1);
+  });
+
+  test('always come first if they are seldom urgent', async () => {
+    const clock = createVirtualClock();
+    const limit = createRateLimit(clock, 1e6);
+    const others = Array.from({ length: 20 }, (_, at) => flowsOf(limit, clock, 1, { owner: `${at}` })).flat();
+    for (let read = 0; read < 200; read += 1) {
+      let hasPassed = false;
+      void limit.take(10_000, { owner: 'guest', isUrgent: true })?.then(() => (hasPassed = true));
+      await clock.advance(25);
+      expect(hasPassed).toBe(true);
+      await clock.advance(75);
+    }
+    for (const { stop } of others) stop();
+  });
 });

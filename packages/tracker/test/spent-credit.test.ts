@@ -46,3 +46,28 @@ test('a host that sends an update after each paced notice is slowed, and keeps i
   expect(counts.joins).toBe(1);
   expect(counts.updates).toBeGreaterThan(8 * 50);
 });
+
+test.each([1, 20])('a node pays for the notices that it makes the tracker send to %i others', async (count) => {
+  const { clock, add } = createLocalCluster();
+  const seeder = add('s', { role: 'seeder' });
+  const others = Array.from({ length: count }, (_, at) => add(`h${'x'.repeat(at)}`));
+  const host = add('a');
+  let sentBytes = 0;
+  seeder.tracker.serve(channel, (context) => ({
+    update() {
+      for (const { peer } of others) context.send(peer, { bytes: new Uint8Array(2 ** 18) });
+      sentBytes += count * 2 ** 18;
+    },
+  }));
+  const send = host.client.open(channel, { onNotice() {} });
+  for (const one of [seeder, host, ...others]) one.start();
+  await clock.advance(5000);
+  for (let round = 0; round < 400; round += 1) {
+    send({ bytes: new Uint8Array(0) });
+    await clock.advance(25);
+  }
+  // The credit is 32 MiB, and 1 MiB for each second. The last message may exceed it.
+  expect(sentBytes / 2 ** 20).toBeGreaterThan(30);
+  expect(sentBytes / 2 ** 20).toBeLessThanOrEqual(32 + 10 + count / 4);
+  expect(others.map((one) => one.client.current()?.peer)).toEqual(others.map(() => 's'));
+});

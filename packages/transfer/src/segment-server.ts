@@ -80,9 +80,9 @@ export function createSegmentServer(deps: ServerDeps): SegmentServer {
     else if (event.kind === 'returned') answer.returnGrant?.();
     else if (event.kind === 'damaged') await dropDamaged(deps, answer, event.chunks);
     else {
-      const { signal } = answer.ended;
       const { maxBytes, isUrgent } = event;
-      const bytes = deps.quota?.isLimited() ? await deps.quota.take(maxBytes, { signal, isUrgent }) : maxBytes;
+      const options = { signal: answer.ended.signal, isUrgent, owner: answer.peer };
+      const bytes = deps.quota?.isLimited() ? await deps.quota.take(maxBytes, options) : maxBytes;
       thread.send({ kind: 'quota', id, bytes });
     }
   };

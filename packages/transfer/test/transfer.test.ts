@@ -35,11 +35,18 @@ const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infi
 const PROJECT = domain('project:0123456789abcdef0123456789abcdef');
 
 /** The quota of host `a`. While it is limited, it admits only what the test has added. `takes`: which were urgent. */
-const budget = { isLimited: false, bytes: 0, takes: [] as boolean[], onChange: (): void => {} };
+const budget = {
+  isLimited: false,
+  bytes: 0,
+  takes: [] as boolean[],
+  owners: new Set<unknown>(),
+  onChange: (): void => {},
+};
 const quota: SendQuota = {
   isLimited: () => budget.isLimited,
-  async take(maxBytes, { signal, isUrgent = false }) {
+  async take(maxBytes, { signal, isUrgent = false, owner }) {
     budget.takes.push(isUrgent);
+    budget.owners.add(owner);
     await until(() => (signal.throwIfAborted(), budget.bytes > 0));
     const bytes = Math.min(maxBytes, budget.bytes, 1777);
     budget.bytes -= bytes;
@@ -493,7 +500,7 @@ describe('access', () => {
   test('a peer that opens too many connections loses its oldest one', async () => {
     const own = newCredentials();
     const first = await rawClient(c, own);
-    for (let i = 0; i < 32; i += 1) await rawClient(c, own);
+    for (let i = 0; i < 12; i += 1) await rawClient(c, own);
     expect(await first.read(1)).toHaveLength(0);
   });
 
@@ -551,6 +558,25 @@ describe('limits', () => {
     for (const { socket } of clients) socket.write(encodeRequest({ pack: pack.descriptor.id, isUrgent: true }));
     await until(() => budget.takes.length === clients.length);
     expect(budget.takes.filter((isUrgent) => isUrgent).length).toBe(4 + 1);
+    expect(budget.owners).toContain((await credentials).identity.peerId);
+  });
+
+  test('a peer gets no more of the upload limit with more connections', async () => {
+    const pack = newPack({ chunkBytes: () => 65_536 });
+    await c.put(pack);
+    c.transfer.setRates({ ...NO_LIMITS, uploadBytesPerSecond: 200_000 });
+    onTestFinished(() => c.transfer.setRates(NO_LIMITS));
+    const [credentials, own] = [newCredentials(), newCredentials()];
+    const greedy = await Promise.all(range(0, 12).map(() => rawClient(c, credentials)));
+    const modest = await rawClient(c, own);
+    const request = encodeRequest({ pack: pack.descriptor.id });
+    modest.socket.write(request);
+    await modest.read(1);
+    for (const { socket } of greedy) socket.write(request);
+    await modest.read(60_000);
+    const { sentBytes = 0 } = c.transfer.figures().peers.get((await credentials).identity.peerId) ?? {};
+    const { sentBytes: modestBytes = 0 } = c.transfer.figures().peers.get((await own).identity.peerId) ?? {};
+    expect(sentBytes).toBeLessThan(3 * modestBytes);
   });
 
   test('a running stream becomes urgent at its source, and the next one on its connection does not', async () => {

@@ -84,9 +84,12 @@ export interface SendQuota {
   isLimited(): boolean;
   /**
    * Resolves to the number of bytes that may be sent now, from 1 to `maxBytes`. Rejects with the signal's reason.
-   * Urgent callers come first, but starve no other caller.
+   * Urgent callers come first, but starve no other caller. The callers with one `owner` share its turns.
    */
-  take(maxBytes: number, options: Abortable & { readonly isUrgent?: boolean }): Promise<number>;
+  take(
+    maxBytes: number,
+    options: Abortable & { readonly isUrgent?: boolean; readonly owner?: PeerId },
+  ): Promise<number>;
   /** Calls the listener when `isLimited` has changed. Returns a function that removes it. */
   onChange(listener: () => void): () => void;
 }

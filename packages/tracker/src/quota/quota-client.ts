@@ -1,7 +1,7 @@
 import type { ImageReads, SendQuota } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { abortable, TurnQueue } from '@quarry/runtime';
-import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
+import type { Clock, Logger, AbortOptions, TurnOptions } from '@quarry/runtime';
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
 import { createLimitChoice } from './limit-choice.ts';
@@ -59,10 +59,10 @@ export function createQuotaClient(
   const take = async (
     read: Read | undefined,
     bytes: number,
-    { signal, isUrgent = false }: AbortOptions & { readonly isUrgent?: boolean } = {},
+    { signal, isUrgent = false, owner }: AbortOptions & TurnOptions = {},
   ): Promise<number> => {
     const taken = await abortable<number>(signal, (resolve) => {
-      const taker = { read, isUrgent, bytes, resolve };
+      const taker = { read, isUrgent, owner, bytes, resolve };
       if (isClosed) resolve(0);
       else demand.takers.add(taker);
       requests.refresh();

@@ -1,6 +1,6 @@
 /** Requests bytes and slots from the tracker, and passes them to the callers that wait. */
 import { createAlarm } from '@quarry/runtime';
-import type { Clock, Logger, TurnQueue } from '@quarry/runtime';
+import type { Clock, Logger, TurnOptions, TurnQueue } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { createByteCredit } from './byte-credit.ts';
 import type { LimitChoice } from './limit-choice.ts';
@@ -20,7 +20,7 @@ export interface Demand {
   readonly takers: TurnQueue<Taker>;
 }
 
-interface Taker {
+interface Taker extends TurnOptions {
   /** A taker without a read is a sender. It gets the bytes that are there, and does not wait for all. */
   readonly read: Read | undefined;
   readonly isUrgent: boolean;

@@ -107,7 +107,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
   };
   for (let at = 0; at < record.wireBytes; ) {
     let bytes = upload.slice(record.wireBytes - at);
-    const limited = upload.take(bytes, { signal, isUrgent: answer.isUrgent });
+    const limited = upload.take(bytes, { signal, isUrgent: answer.isUrgent, owner: answer.request.peer });
     if (limited) await timed(limited.catch(() => {})); // the stream has closed
     for (const end = at + bytes; at < end; at += bytes) {
       bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await timed(takeQuota(deps, answer, end - at)) : end - at;

@@ -22,8 +22,11 @@ interface Client {
   readonly isLibp2p: boolean;
 }
 
-/** Each connection uses one buffer while it sends. */
-const CLIENTS = { maxPerOwner: 32, maxTotal: 2048 };
+/**
+ * TCP shares a link between connections, so a peer gets only as many as a tracker can assign to it: four streams, and
+ * eight urgent ones. Each connection uses one buffer while it sends.
+ */
+const CLIENTS = { maxPerOwner: 12, maxTotal: 2048 };
 /** Longer than the time for which a client keeps an idle connection. */
 const IDLE_MS = 60_000;
 /** Probes do not wait for the limits on sending, so their number is limited for each peer. */
