@@ -3,16 +3,19 @@ import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
+import { connect, createServer as createTcpServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
-import { createSeededRandom, systemRandom } from '@quarry/runtime';
+import { createSeededRandom, systemClock, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
+import { obtainKey } from '../../packages/daemon/src/features/join/obtain-key.ts';
+import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import type { RunningProcess } from '../../packages/storm/src/toolkit/processes.ts';
@@ -143,6 +146,34 @@ describe('quarry join', () => {
     expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining(message) });
     expect(existsSync(at(name, 'quarry.d'))).toBe(false);
     expect(existsSync(at(name, 'data'))).toBe(false);
+  });
+
+  test('tries again if the seeder is too busy to answer', async () => {
+    const right = parseJoinToken(token);
+    let connections = 0;
+    const relay = createTcpServer((socket) => {
+      socket.on('error', () => {});
+      if ((connections += 1) === 1) return void socket.resume();
+      const remote = connect(Number(right.addresses[0]?.split('/')[4]), '127.0.0.1').on('error', () => {});
+      socket.pipe(remote).pipe(socket);
+    });
+    await once(relay.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => void relay.close());
+    const addresses = [`/ip4/127.0.0.1/tcp/${(relay.address() as AddressInfo).port}`];
+    const words = ['join', encodeJoinToken({ ...right, addresses }), '--config', await configure('patient')];
+    expect(await runQuarry([...words, '--no-start'])).toMatchObject({ code: 0 });
+    expect(existsSync(at('patient', 'data', 'host.key'))).toBe(true);
+  });
+
+  test('gives 1,000 hosts a certificate with one token', { timeout: 300_000 }, async ({ signal }) => {
+    const [parsed, config] = [parseJoinToken(token), loadConfig()];
+    const keys = new Set<string | undefined>();
+    const joinHosts = async (count: number): Promise<void> => {
+      for (let host = 0; host < count; host += 1)
+        keys.add((await obtainKey(parsed, config, { isForced: true, clock: systemClock, signal })).file?.content);
+    };
+    await Promise.all(Array.from({ length: 20 }, () => joinHosts(50)));
+    expect(keys.size).toBe(1000);
   });
 
   test('another cluster is named by quarry doctor on both hosts, and by a download', async () => {

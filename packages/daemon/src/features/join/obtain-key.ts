@@ -3,9 +3,9 @@ import { hostname } from 'node:os';
 import { systemRandom, errorCode } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
-import { explainConnection } from '../../cluster/explain-connection.ts';
+import { explainConnection, probePort, tcpOf } from '../../cluster/explain-connection.ts';
 import { createIdentity, encodeHostKey, fetchAdmission, findKeys, roleOfTicket } from '../../cluster/open-network.ts';
-import type { JoinToken } from '../../cluster/open-network.ts';
+import type { Admission, JoinToken } from '../../cluster/open-network.ts';
 import { hostKeyFileOf } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
 
@@ -15,6 +15,10 @@ export interface ObtainedKey {
   /** Whether the host has belonged to this cluster before, and keeps its other seeders. */
   readonly isSameCluster: boolean;
 }
+
+/** Hosts that all join at once can be too many for the seeder. Each tries again after a random part of this time. */
+const MAX_PAUSE_MS = 15_000;
+const MAX_ATTEMPTS = 5;
 
 /**
  * Changes nothing on this host. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses the token.
@@ -31,7 +35,7 @@ export async function obtainKey(
   // A host that has joined this seeder may run the command again, also if the token has ended or the seeder is down.
   const hasJoined = own !== undefined && config.network.bootstrap.some((one) => one.endsWith(`/p2p/${token.seeder}`));
   const host = { identity, name: hostname(), zone: config.node.zone };
-  const admission = await fetchAdmission(token, host, { clock, signal }).catch((error: unknown) => {
+  const admission = await waitForAdmission(token, host, { clock, signal }).catch((error: unknown) => {
     signal.throwIfAborted();
     if (!hasJoined) throw errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
   });
@@ -46,6 +50,25 @@ export async function obtainKey(
       ? { path: config.network.clusterKeyFile, content: `${admission.clusterKey}\n` }
       : { path: hostKeyFileOf(config), content: encodeHostKey(admission) };
   return { file, isSameCluster: own !== undefined };
+}
+
+/** Tries again while the port of the seeder is open, but the seeder does not answer in time. */
+async function waitForAdmission(
+  token: JoinToken,
+  host: Parameters<typeof fetchAdmission>[1],
+  options: Abortable & { readonly clock: Clock },
+): Promise<Admission> {
+  const ports = token.addresses.flatMap((address) => tcpOf(address) ?? []);
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await fetchAdmission(token, host, options);
+    } catch (error) {
+      if (errorCode(error) !== 'SWARM_UNREACHABLE' || attempt === MAX_ATTEMPTS) throw error;
+      const problems = await Promise.all(ports.map((port) => probePort(port, options)));
+      if (!problems.includes(undefined)) throw error;
+    }
+    await options.clock.sleep(systemRandom.next() * MAX_PAUSE_MS, options);
+  }
 }
 
 function notConnected({ addresses }: JoinToken, error: unknown): CliError {
