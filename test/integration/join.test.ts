@@ -10,6 +10,7 @@ import type { Finding } from '@quarry/summaries';
 import { createSeededRandom, systemClock, systemRandom } from '@quarry/runtime';
 import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { readSavedShare } from '../../packages/daemon/src/cluster/saved-share.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
@@ -261,8 +262,9 @@ describe('quarry join', () => {
   test('a node keeps the limit of its seeder over a restart, and forgets it with its cluster', async () => {
     const { first, node } = await startCluster('limited', '--origin-rate', '1MB/s');
     const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
-    await until(() => existsSync(at('limited-node', 'data', 'orders.json')));
+    for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));
     await Promise.all([first, node].map(({ process }) => process.kill()));
+    expect(await readSavedShare(loadConfig({ file: node.config }))).toBe(1e6 / 2);
     const alone = await start(node.config, 'node');
     expect(await limitOf(alone)).toBe(1e6);
     await alone.process.stop();
@@ -272,12 +274,18 @@ describe('quarry join', () => {
     await moved.process.stop();
   });
 
-  test('a ban ends the tokens that the banned host may have seen', async () => {
-    const { first, node } = await startCluster('banned');
+  test('a ban ends the tokens that the banned host may have seen, and no local change lifts it', async () => {
+    const { first, node, startSeeder, data } = await startCluster('banned');
     const seen = await showToken(first);
     await runQuarry(['ban', node.process.nodeId, '--reason', 'broken into', '--cluster', '--config', first.config]);
     const again = await runQuarry(['join', seen, '--config', node.config, '--force', '--no-start']);
     expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
+    const unban = await runQuarry(['unban', node.process.nodeId, '--config', first.config]);
+    expect(unban).toMatchObject({ code: 2, err: expect.stringContaining('--cluster') });
     await Promise.all([node, first].map(({ process }) => process.stop()));
+    await rm(join(data, 'banned.json'));
+    const restarted = await startSeeder();
+    expect((await runQuarry(['ban', '--json', '--config', first.config])).out).toContain(node.process.nodeId);
+    await restarted.process.stop();
   });
 });

@@ -1,6 +1,6 @@
 import type { Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
-import { createSemaphore, createStallWatch, createTokenBucket, errorCode } from '@quarry/runtime';
+import { createSemaphore, createStallWatch, createTokenBucket, errorCode, setRecent } from '@quarry/runtime';
 import type { Clock, Logger, Semaphore, TokenBucket } from '@quarry/runtime';
 import { answerHeader, callHeader, MAX_HEADER_BYTES } from './call-messages.ts';
 import type { AnswerStatus } from './call-messages.ts';
@@ -19,7 +19,6 @@ export interface CallServer {
   readonly serve: (peer: PeerId, stream: Stream) => void;
   /** Runs a handler. Never rejects: the caller only learns that the handler failed, and not why. */
   readonly answer: (name: string, request: Request) => Promise<Answer>;
-  readonly forget: (peer: PeerId) => void;
 }
 
 export interface Answer {
@@ -43,6 +42,8 @@ const MIN_PROGRESS_BYTES = 64 * 1024;
 const CALL_OVERHEAD_BYTES = 4096;
 /** For the rate of a peer, this many bytes of requests and answers count as one more call. */
 const BYTES_PER_CALL = 32 * 1024;
+/** The limits of a peer outlast its connections. */
+const MAX_PEERS = 8192;
 
 export function createCallServer(deps: ServerDeps, options: NetworkOptions): CallServer {
   const { clock, logger } = deps;
@@ -71,7 +72,7 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       atOnce: createSemaphore(options.maxServedPerPeer),
       rate: createTokenBucket({ tokensPerSecond, burst: 2 * tokensPerSecond, nowMs: clock.now() }),
     };
-    limits.set(peer, limit);
+    setRecent(limits, peer, limit, MAX_PEERS);
     const paced = async (): Promise<void> => {
       const waitMs = limit.rate.take(clock.now(), 1);
       if (waitMs > 0) await clock.sleep(waitMs);
@@ -89,7 +90,6 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
     },
     serve: (peer, stream) => serveCall(serving, peer, stream),
     answer,
-    forget: (peer) => void limits.delete(peer),
   };
 }
 

@@ -103,7 +103,6 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const { markUsed } = dialler;
   const { openStream, onStreams } = createStreams({ node, logger, isBanned, closing, markUsed, incompatible });
   const server = createCallServer({ clock, logger, traffic }, options);
-  peers.listen({ peerDisconnected: server.forget });
   onStreams(CALL_PROTOCOL, MAX_STREAMS.calls, server.serve);
   onStreams(CLONE_PROTOCOL, MAX_STREAMS.messages, watchForClones({ ...deps, node, traffic, closing }));
   const ownAddresses = watchOwnAddresses(node, options.announce);

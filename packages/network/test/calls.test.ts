@@ -156,4 +156,20 @@ describe('the calls of one peer', () => {
     await clock.advance(1000);
     await Promise.all(flood);
   });
+
+  test('are not faster on a new connection', async () => {
+    const clock = createVirtualClock();
+    const [one, other] = await startPair({ servedPerSecond: 2 }, { clock });
+    const servedAtMs: number[] = [];
+    other.handle('count', SMALL, async () => bytes(String(servedAtMs.push(clock.now()))));
+    for (let call = 0; call < 4; call += 1) await one.call(other.peerId, 'count', bytes(''), SMALL);
+    one.hangUp(other.peerId);
+    await until(() => one.peers().length + other.peers().length === 0);
+    await one.dial(other.peerId, other.addresses());
+    const late = one.call(other.peerId, 'count', bytes(''), SMALL);
+    await roundTrip(one, other);
+    await clock.advance(1000);
+    await late;
+    expect(servedAtMs.at(-1)).toBeGreaterThan(servedAtMs[0] ?? 0);
+  });
 });

@@ -37,12 +37,14 @@ export interface Hello {
   readonly member: Member;
   /** Unix milliseconds. */
   readonly wallMs: number;
+  /** From a seeder: `member` is another host that it knows. A new tracker would not count that one. */
+  readonly isOther?: boolean | undefined;
 }
 
 export interface MemberNotice {
   readonly joined: Member | undefined;
   readonly left: PeerId | undefined;
-  /** A host that belongs to the cluster, but is not connected. Only before `isComplete`. */
+  /** A host that belongs to the cluster, but is not connected. */
   readonly absent: Member | undefined;
   /** The notices before this one named all members. */
   readonly isComplete: boolean;
@@ -50,7 +52,11 @@ export interface MemberNotice {
 
 export const memberChannel: Channel<Hello, MemberNotice> = {
   number: channelNumbers.members,
-  update: pb.message<Hello>('Hello', { member: [1, memberMessage], wallMs: [2, pb.uint()] }),
+  update: pb.message<Hello>('Hello', {
+    member: [1, memberMessage],
+    wallMs: [2, pb.uint()],
+    isOther: [3, pb.optional(pb.bool)],
+  }),
   notice: pb.message<MemberNotice>('MemberNotice', {
     joined: [1, pb.optional(memberMessage)],
     left: [2, pb.optional(pb.peerId)],

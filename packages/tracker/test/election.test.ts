@@ -2,6 +2,8 @@ import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { segmentChannel } from '../src/decisions.ts';
+import type { Member, Role } from '../src/index.ts';
+import { DESCRIBE_CALL, descriptionMessage, memberChannel } from '../src/stream-messages.ts';
 import { createLocalCluster } from './support/local-cluster.ts';
 import type { HostOptions, LocalHost } from './support/local-cluster.ts';
 
@@ -198,5 +200,52 @@ describe('the choice of the tracker', () => {
     expelled.add('a');
     await clock.advance(1000);
     expect([shareOf('s'), shareOf('b')]).toEqual([1 / 2, 1 / 2]);
+  });
+});
+
+describe('a second seeder', () => {
+  const memberOf = (peer: string, role: Role): Member => {
+    const facts = { version: '0', host: peer, zone: '', addresses: [], dataAddresses: [], clockAheadMs: 0 };
+    return { peer: peer as PeerId, role, ...facts };
+  };
+
+  test('that becomes the tracker learns the absent hosts from the first, and no node can add one', async () => {
+    const { clock, networks, start, shareOf } = createCluster();
+    start('t', { role: 'seeder' });
+    const [a, ...away] = ['a', 'b', 'c', 'd'].map((name) => start(name));
+    await clock.advance(5000);
+    for (const host of away) host.close();
+    start('s', { role: 'seeder' });
+    await clock.advance(10_000);
+    const member = memberOf('invented', 'node');
+    const send = a?.client.open(memberChannel, { onNotice() {} });
+    send?.({ member, wallMs: 0, isOther: true });
+    await clock.advance(1000);
+    expect(shareOf('s')).toBe(3 / 6);
+    networks.isCut = () => true;
+    await clock.advance(15_000);
+    expect(shareOf('a')).toBe(1 / 6);
+  });
+
+  test('takes over although a neighbour names a false address for it', async () => {
+    const { clock, start } = createCluster();
+    const first = start('s', { role: 'seeder' });
+    const second = start('t', { role: 'seeder' });
+    const [hostile, a] = [start('Z', { bootstrap: ids('s') }), start('a', { bootstrap: ids('s', 'Z') })];
+    await clock.advance(5000);
+    const tracker = { ...memberOf('t', 'seeder'), addresses: ['false'] };
+    const member = memberOf('Z', 'node');
+    hostile.stall();
+    hostile.network.handle(DESCRIBE_CALL, { maxRequestBytes: 0 }, async () =>
+      descriptionMessage.encode({ member, tracker }),
+    );
+    const dial = a.network.dial.bind(a.network);
+    a.network.dial = (peer, addresses, options) =>
+      addresses.includes('false') ? Promise.reject(new Error('no address')) : dial(peer, addresses, options);
+    second.network.dial = () => Promise.reject(new Error('it calls no host'));
+    await clock.advance(5000);
+    first.kill();
+    await clock.advance(10_000);
+    expect(a.client.current()?.peer).toBe('t');
   });
 });

@@ -45,8 +45,20 @@ export function findMember<Member extends KnownMember>(text: string, members: re
     'DAEMON_BAD_REQUEST',
     only
       ? `${found.length} hosts fit ${JSON.stringify(text)}. Use the peer id of one`
-      : `no host of this cluster fits ${JSON.stringify(text)}. Use its name, its address or its peer id`,
+      : `no host of this cluster fits ${JSON.stringify(text)}. Use its name or its peer id`,
     { details: { host: text, lines } },
+  );
+}
+
+/** Like `findMember`, but not by address, because a host can claim any address. Use it to give a host a secret. */
+export function findCertifiedMember<Member extends KnownMember>(
+  text: string,
+  members: readonly Member[],
+): Member['peer'] {
+  const withoutHost = (address: string): string => `///tcp/${portOf(address)}`;
+  return findMember(
+    text,
+    members.map((member) => ({ ...member, addresses: member.addresses.map(withoutHost) })),
   );
 }
 

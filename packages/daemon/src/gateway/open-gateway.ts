@@ -5,7 +5,7 @@ import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool } from '@quarry/gateway';
 import type { Gateway, GatewayObserver, ImageService, PreparedDisks, PublicImages, Spool } from '@quarry/gateway';
 import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, AbortOptions, RateLimit } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { parseHostAndPort } from '../config/value-kind.ts';
@@ -88,7 +88,11 @@ export async function openGateway(
     if (observer) notify(observer);
     else if (!isLate) earlyEvents.push(notify);
   };
-  const ownLimit = createRateLimit(clock, config.limits.originBytesPerSecond);
+  let ownLimit: Promise<RateLimit> | undefined;
+  const openOwnLimit = async (): Promise<RateLimit> => {
+    const { readSavedShare } = await import('../cluster/saved-share.ts');
+    return createRateLimit(clock, await readSavedShare(config));
+  };
   const spoolOptions = {
     directory: join(dataDirectory, 'spool'),
     maxBytes: SPOOL_MAX_BYTES,
@@ -116,8 +120,9 @@ export async function openGateway(
           const parts = await partsIfStarted(abortOptions);
           if (parts) return yield* parts.images.limit(bytes, abortOptions);
           // A node that does not start cannot ask the tracker for its share, and Nova cannot wait for it.
+          const limit = await (ownLimit ??= openOwnLimit());
           for await (const block of bytes) {
-            await ownLimit.take(block.length, abortOptions);
+            await limit.take(block.length, abortOptions);
             yield block;
           }
         },

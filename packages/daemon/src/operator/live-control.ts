@@ -130,6 +130,11 @@ function createLiveControl(deps: LiveControlDeps) {
     await banned.saved();
   };
   const unban = async (peer: string): Promise<boolean> => {
+    if (settings.isBanned(parsePeerId(peer)))
+      throw new ControlError(
+        'CONTROL_BAD_REQUEST',
+        'the whole cluster has banned this host: add --cluster on a seeder',
+      );
     const wasBanned = await banned.remove(peer);
     swarm.unban(parsePeerId(peer));
     return wasBanned;

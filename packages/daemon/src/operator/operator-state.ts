@@ -19,6 +19,7 @@ export async function openOperatorState(
     readonly config: Config;
     /** The public half of the cluster key. */
     readonly cluster: Uint8Array;
+    readonly self: { readonly peer: PeerId };
     readonly clock: Clock;
     readonly logger: Logger;
     readonly warnings: Warnings;
@@ -38,6 +39,8 @@ export async function openOperatorState(
     warnings,
   });
   const settings = await openSettingFile(dataDirectory, deps.cluster, warnings);
+  for (const { change } of settings.all)
+    if (change.kind === 'ban' && change.peer !== deps.self.peer) banned.add(change.peer, change.reason);
   const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)

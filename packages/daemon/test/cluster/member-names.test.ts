@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { findMember, hostNames } from '../../src/cluster/member-names.ts';
+import { findCertifiedMember, findMember, hostNames } from '../../src/cluster/member-names.ts';
 
 const members = [
   { peer: '12D3KooWaaaaaa', zone: 'r1', host: 'compute-1.example', addresses: ['/ip4/10.0.0.1/tcp/1'] },
@@ -44,3 +44,13 @@ test('a host that is unknown is an error, and a few letters of a peer id are not
   expect(() => findMember('compute-3', members)).toThrow('no host');
   expect(() => findMember('b', members)).toThrow('no host');
 });
+
+test.each(['compute-7', '10.0.0.7', 'bbbbbb', 'r2'])(
+  'a host that claims the address %s does not get its secrets',
+  (text) => {
+    const hostile = { peer: '12D3KooWxxxxxx', zone: 'r1', host: 'vm', addresses: [`/dns4/${text}/tcp/1`] };
+    expect(findMember(text, [hostile])).toBe(hostile.peer);
+    expect(() => findCertifiedMember(text, [hostile])).toThrow('no host');
+    for (const name of ['vm', 'vm:1', 'r1', 'xxxxxx']) expect(findCertifiedMember(name, [hostile])).toBe(hostile.peer);
+  },
+);

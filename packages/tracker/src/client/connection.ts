@@ -105,9 +105,10 @@ export function openConnection(
     if (joined?.peer === self || (joined && members.size >= MAX_MEMBERS)) return;
     if (joined) members.set(joined.peer, verify(joined));
     if (left) members.delete(left);
-    if (isReady) return joined && events.onJoined(verify(joined));
-    if (notice.absent && notice.absent.peer !== self && absent.size < MAX_MEMBERS)
-      absent.set(notice.absent.peer, verify(notice.absent));
+    const other = notice.absent?.peer === self ? undefined : notice.absent;
+    const added = joined ?? (other && !members.has(other.peer) ? other : undefined);
+    if (isReady) return added && events.onJoined(verify(added));
+    if (other && absent.size < MAX_MEMBERS) absent.set(other.peer, verify(other));
     isReady = notice.isComplete;
     if (isReady) events.onReady();
   };

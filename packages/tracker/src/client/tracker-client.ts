@@ -8,7 +8,7 @@ import type { Roster } from '../members/roster.ts';
 import { createStreamPair } from '../outbox.ts';
 import type { TrackerServer } from '../server/tracker-server.ts';
 import type { Channel, ChannelListener, CurrentTracker, SendUpdate, TrackerClient } from '../service.ts';
-import { streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../stream-messages.ts';
+import { memberChannel, streamLimits, TICK_MS, TRACKER_PROTOCOL } from '../stream-messages.ts';
 import type { Description } from '../stream-messages.ts';
 import { openConnection } from './connection.ts';
 import type { Connection } from './connection.ts';
@@ -200,7 +200,7 @@ export class Client implements TrackerClient {
       this.#elect();
     };
     try {
-      const stream = await this.#openStream(candidate);
+      const stream = await this.#openStream(candidate, attempt.failures);
       if (this.#closing.signal.aborted) return stream.close();
       const isTrusted = peer === this.self || this.isSeeder(peer);
       const verify = (member: Member): Member => (isTrusted ? member : { ...member, role: this.#roleOf(member.peer) });
@@ -229,7 +229,7 @@ export class Client implements TrackerClient {
     }
   }
 
-  async #openStream({ peer, addresses }: Candidate): Promise<MessageStream> {
+  async #openStream({ peer, addresses }: Candidate, failures: number): Promise<MessageStream> {
     const { network, server, clock } = this.#deps;
     if (peer === this.self) {
       const [ours, theirs] = createStreamPair();
@@ -244,7 +244,9 @@ export class Client implements TrackerClient {
     });
     try {
       const signal = AbortSignal.any([late.signal, this.#closing.signal]);
-      await network.dial(peer, addresses, { signal });
+      // A neighbour can name false addresses, so every other attempt uses only the saved ones.
+      const saved = failures % 2 === 0 ? this.roster().get(peer)?.addresses : undefined;
+      await network.dial(peer, saved ?? addresses, { signal });
       return await network.openMessages(peer, TRACKER_PROTOCOL, { ...streamLimits, signal });
     } finally {
       cancel();
@@ -275,11 +277,15 @@ export class Client implements TrackerClient {
     for (const listener of this.#listeners.values()) listener.onDisconnect?.();
   }
 
-  /** A node takes the list of a seeder as it is. A seeder keeps its own entries, because it may know more hosts. */
-  #copyRoster({ members, absent }: Connection, trackerRole: Member['role']): void {
+  /** A node takes the list of a seeder as it is. A seeder may know more hosts, and tells the tracker. */
+  #copyRoster({ members, absent, send }: Connection, trackerRole: Member['role']): void {
     const { roster } = this.#deps;
-    if (trackerRole === 'seeder' && this.#own.role === 'node')
-      roster.retain((peer) => members.has(peer) || absent.has(peer));
+    const isListed = (peer: PeerId): boolean => members.has(peer) || absent.has(peer);
+    if (trackerRole === 'seeder' && this.#own.role === 'node') roster.retain(isListed);
+    for (const member of this.#own.role === 'seeder' ? roster.members.values() : []) {
+      if (isListed(member.peer)) continue;
+      send({ channel: memberChannel.number, body: memberChannel.update.encode({ member, wallMs: 0, isOther: true }) });
+    }
     for (const member of [...absent.values(), ...members.values()]) roster.add(member);
   }
 }

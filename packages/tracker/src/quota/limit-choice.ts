@@ -1,6 +1,6 @@
 import type { Role } from '../members/member.ts';
 import type { TrackerClient } from '../service.ts';
-import { isSameLimit } from './quota-messages.ts';
+import { isLimit, isSameLimit } from './quota-messages.ts';
 import type { OriginLimit } from './quota-messages.ts';
 
 /** Chooses between this host's limit and the one that a seeder has signed. */
@@ -21,7 +21,7 @@ export function createLimitChoice(client: TrackerClient, role: Role, configured:
   return {
     current() {
       if (isSeederTracker()) isOverridden = false;
-      const usesOwn = isOverridden || (role === 'seeder' && isOwnTracker());
+      const usesOwn = isOverridden || (role === 'seeder' && isOwnTracker() && isLimit(own));
       return usesOwn ? own : (signed ?? own);
     },
     setOwn(limit) {

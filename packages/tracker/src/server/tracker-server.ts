@@ -165,8 +165,10 @@ export class Server implements TrackerServer {
 
   #handle(link: Link, { channel, body }: Part): void {
     const session = this.sessions.get(link.peer);
-    if (channel === memberChannel.number) this.#hello(link, memberChannel.update.decode(body));
-    else if (session) this.#services.get(channel)?.receive(session, body);
+    if (channel !== memberChannel.number) return session && this.#services.get(channel)?.receive(session, body);
+    const hello = memberChannel.update.decode(body);
+    if (!hello.isOther) this.#hello(link, hello);
+    else if (link.certificate.role === 'seeder') this.#addChange(memberPart({ absent: hello.member }));
   }
 
   #hello(link: Link, { member: claimed, wallMs }: Hello): void {

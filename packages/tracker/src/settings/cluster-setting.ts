@@ -30,7 +30,7 @@ export interface ClusterSetting {
 }
 
 /** Maximum number of subjects: the two budgets, and each peer that was ever banned in the whole cluster. */
-export const MAX_SETTINGS = 1024;
+export const MAX_SETTINGS = 16_384;
 const CONTEXT = Buffer.from('quarry order\n');
 const VERSION = 2;
 const KINDS: readonly SettingChange['kind'][] = ['budget', 'configuredBudget', 'ban', 'unban', 'seederBudget'];

@@ -2,12 +2,12 @@ import type { PeerId } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { createSemaphore, unlessAborted } from '@quarry/runtime';
 import type { Clock, Logger, AbortOptions } from '@quarry/runtime';
-import { isSameLimit } from '../quota/quota-messages.ts';
+import { isLimit, isSameLimit } from '../quota/quota-messages.ts';
 import type { OriginLimit } from '../quota/quota-messages.ts';
 import type { TrackerClient } from '../service.ts';
 import { encodeSetting, isGenuine, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting, Issuer, SettingChange } from './cluster-setting.ts';
-import { settingsChannel, settingsOf } from './settings-messages.ts';
+import { messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
 export interface SettingsClient {
   /** Signs a change, follows it, and sends it to all members. Rejects on a node, or if this host cannot follow it. */
@@ -21,7 +21,7 @@ export interface SettingsClientDeps {
   readonly cluster: Uint8Array;
   /** Undefined on a node. */
   readonly issuer: Issuer | undefined;
-  /** The seeder that is the tracker signs this limit for all hosts. */
+  /** A seeder signs this limit for all hosts. See `isLimitToSign`. */
   readonly ownLimit: () => OriginLimit;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -56,15 +56,18 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
     followed.set(subjectOf(setting), setting);
     return true;
   };
-  const sign = (change: SettingChange): Promise<ClusterSetting> => {
+  const sign = (change: SettingChange, atMs = Math.floor(clock.wallMs())): Promise<ClusterSetting> => {
     if (!issuer) throw new SwarmError('SWARM_REFUSED', 'only a seeder can change the whole cluster');
     const afterMs = followed.get(subjectOf({ change }))?.issuedAtMs ?? 0;
-    return signSetting(change, Math.max(Math.floor(clock.wallMs()), afterMs + 1), issuer);
+    return signSetting(change, Math.max(atMs, afterMs + 1), issuer);
   };
   const signLimit = (): void => {
-    if (!issuer || client.current()?.peer !== client.self) return;
+    if (!issuer) return;
     const signIfChanged = async (): Promise<void> => {
-      const setting = await sign({ kind: 'seederBudget', budget: deps.ownLimit() });
+      const budget = deps.ownLimit();
+      if (!isLimitToSign(budget, followed, { issuer, isTracker: client.current()?.peer === client.self })) return;
+      // "No limit" gets the earliest time, so it loses against a limit that this seeder has not heard of yet.
+      const setting = await sign({ kind: 'seederBudget', budget }, isLimit(budget) ? undefined : 0);
       if (hasSameLimit(setting, followed.get(subjectOf(setting)))) return;
       if (await follow(setting)) send({ kind: 'known', settings: [encodeSetting(setting)] });
     };
@@ -94,7 +97,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       signLimit();
       // Waits for settings that are being saved, because their tracker may be gone.
       void lock.run(async () => {
-        if (followed.size > 0) send({ kind: 'known', settings: [...followed.values()].map(encodeSetting) });
+        for (const message of messagesOf(followed)) send(message);
       });
     },
     onNotice(notice) {
@@ -131,6 +134,20 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
       return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
     },
   };
+}
+
+/**
+ * A seeder changes the limit that it has signed itself. The tracker also replaces that of another seeder, unless it
+ * has none: a new or restored seeder must not lift the limit. An operator's budget is the own limit of each seeder.
+ */
+function isLimitToSign(
+  own: OriginLimit,
+  followed: ReadonlyMap<string, ClusterSetting>,
+  { issuer, isTracker }: { readonly issuer: Issuer; readonly isTracker: boolean },
+): boolean {
+  const signed = followed.get('seederBudget');
+  if (signed && Buffer.compare(signed.issuer, issuer.publicKey) === 0) return true;
+  return isTracker && (!signed || isLimit(own) || followed.get('budget')?.change.kind === 'budget');
 }
 
 /** Compares the limits as they were encoded, because that rounds them. */

@@ -2,7 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import { channelNumbers } from '../service.ts';
 import type { Channel } from '../service.ts';
-import { decodeSetting, MAX_SETTINGS } from './cluster-setting.ts';
+import { decodeSetting, encodeSetting } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
 
 /** Both directions use this message. */
@@ -15,8 +15,10 @@ export interface SettingsMessage {
   readonly peer?: PeerId | undefined;
 }
 
+const MAX_PER_MESSAGE = 1024;
+
 const message = pb.message<SettingsMessage>('SettingsMessage', {
-  settings: [1, pb.repeated(pb.bytes(512), MAX_SETTINGS)],
+  settings: [1, pb.repeated(pb.bytes(512), MAX_PER_MESSAGE)],
   kind: [2, pb.oneOf(['known', 'issued', 'confirmed'])],
   peer: [3, pb.optional(pb.peerId)],
 });
@@ -26,6 +28,15 @@ export const settingsChannel: Channel<SettingsMessage, SettingsMessage> = {
   update: message,
   notice: message,
 };
+
+/** The messages that tell all settings of a table. */
+export function messagesOf(table: ReadonlyMap<string, ClusterSetting>): SettingsMessage[] {
+  const all = [...table.values()].map(encodeSetting);
+  return Array.from({ length: Math.ceil(all.length / MAX_PER_MESSAGE) }, (_, at) => ({
+    kind: 'known',
+    settings: all.slice(at * MAX_PER_MESSAGE, (at + 1) * MAX_PER_MESSAGE),
+  }));
+}
 
 /** Skips settings of later versions. */
 export function settingsOf({ settings }: SettingsMessage): ClusterSetting[] {

@@ -3,7 +3,7 @@ import { SwarmError } from '@quarry/network/messages';
 import type { Tracker } from '../service.ts';
 import { encodeSetting, isGenuine, isNewIn, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
-import { settingsChannel, settingsOf } from './settings-messages.ts';
+import { messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
 /** Keeps the latest setting on each subject and sends it to all members. Passes confirmations on to the issuer. */
 export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8Array }): void {
@@ -12,7 +12,7 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
   const reports = new Map<string, { readonly to: PeerId; readonly missing: Set<PeerId> }>();
   tracker.serve(settingsChannel, (context) => ({
     join({ peer }) {
-      if (table.size > 0) context.send(peer, { kind: 'known', settings: [...table.values()].map(encodeSetting) });
+      for (const message of messagesOf(table)) context.send(peer, message);
     },
     update({ peer }, update) {
       const { kind } = update;

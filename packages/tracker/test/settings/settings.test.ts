@@ -171,6 +171,16 @@ describe('a setting', () => {
     expect(a.followed).toHaveLength(3);
   });
 
+  test('reaches a new host beside more than a thousand bans', async () => {
+    const { add, clock } = createWorld();
+    const saved = await Promise.all(Array.from({ length: 1100 }, (_, at) => signed(ban(`x${at}`), 1)));
+    add('S', { saved });
+    await clock.advance(5000);
+    const a = add('a');
+    await clock.advance(5000);
+    expect(a.followed.length).toBe(1100);
+  });
+
   test('of an earlier run is passed on but not followed again, and a new one counts although that one is ahead', async () => {
     const { add, clock } = createWorld();
     const [seeder, node] = [add('S', { saved: [await signed(budget(8e6), 9e15)] }), add('a')];
@@ -231,6 +241,34 @@ describe('the limit of the seeder that is the tracker', () => {
     const returned = add('b');
     await clock.advance(15_000);
     expect([a.limits, returned.limits]).toEqual([[1000, 2000], [2000]]);
+  });
+
+  test.for([0, 5000])('is that of another seeder, if it has none and starts %i ms later', async (ms) => {
+    const { add, clock } = createWorld();
+    let limit = { bytesPerSecond: 5, reads: Infinity };
+    const [limited, a] = [add('T', { ownLimit: () => limit }), add('a')];
+    await clock.advance(ms);
+    const added = add('S');
+    await clock.advance(10_000);
+    expect([a.client.current()?.peer, added.limits.at(-1), a.limits.at(-1)]).toEqual(['S', 5, 5]);
+    expect(a.limits.slice(a.limits.indexOf(5))).toEqual([5]);
+    limit = unlimited;
+    limited.signLimit();
+    await clock.advance(1000);
+    expect(a.limits.at(-1)).toBe(Infinity);
+  });
+
+  test('ends with a budget of an operator, also if its seeder is gone', async () => {
+    const { add, clock } = createWorld();
+    const seeder = add('S', {
+      saved: [await signSetting({ kind: 'seederBudget', budget: { bytesPerSecond: 7, reads: 1 } }, 1, issuerOf('T'))],
+    });
+    await clock.advance(5000);
+    expect(seeder.limits).toEqual([]);
+    await seeder.issue(budget(Infinity));
+    seeder.signLimit();
+    await clock.advance(1000);
+    expect(seeder.limits).toEqual([Infinity]);
   });
 
   test('wins over that of another seeder, even if the clock of that one was ahead', async () => {

@@ -1,0 +1,27 @@
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { tryJson } from '@quarry/runtime/schema';
+import { decodeSetting } from '@quarry/tracker';
+import * as v from 'valibot';
+import type { Config } from '../config/config.ts';
+
+/**
+ * This host's share of the limit on reads from Glance, in bytes per second, for a gateway whose node does not start.
+ * It uses the signed limit and the list of hosts that the node has saved. A damaged file counts as absent.
+ */
+export async function readSavedShare({ node, limits }: Config): Promise<number> {
+  const read = (name: string): Promise<string> => readFile(join(node.dataDirectory, name), 'utf8').catch(() => '');
+  const settings = tryJson(v.array(v.string()), await read('orders.json')) ?? [];
+  const { members = [] } = tryJson(v.object({ members: v.array(v.unknown()) }), await read('members.json')) ?? {};
+  const [signed = limits.originBytesPerSecond] = settings.flatMap(rateIn);
+  return signed / (1 + members.length);
+}
+
+function rateIn(setting: string): number[] {
+  try {
+    const { change } = decodeSetting(Buffer.from(setting, 'base64'));
+    return change.kind === 'seederBudget' ? [change.budget.bytesPerSecond] : [];
+  } catch {
+    return []; // a damaged entry
+  }
+}
