@@ -199,7 +199,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     const id = await shelve(base);
     await unshelve(id);
     expect(await readsOfGlance(id)).toBe(1);
-    expect(await statusOf(hosts.other)).toContain(`no seeder has signed image ${id} (no trusted seeder is connected)`);
+    expect(await statusOf(hosts.other)).toContain(`no seeder has signed image ${id} (no seeder is connected)`);
   });
 
   test('comes from Glance while the seeder is frozen, "quarry status" says why, and it is signed later', async () => {
@@ -212,7 +212,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     await unshelve(id);
     expect(await readsOfGlance(id)).toBe(1);
     // A seeder that is silent for long stops being a member.
-    const reason = '(seeder \\S+ it does not answer|no trusted seeder is connected)';
+    const reason = '(seeder \\S+ it does not answer|no seeder is connected)';
     expect(await statusOf(hosts.other)).toMatch(new RegExp(`no seeder has signed image ${id} \\(${reason}`));
     frozen.signal('SIGCONT');
     await hasSigned(hosts.shelving, [id]);

@@ -24,8 +24,8 @@ export interface ClusterImagesDeps {
 
 export interface SignRequester extends Abortable {
   readonly peer: PeerId;
-  /** Whether the peer has offered a manifest that this seeder has signed. It can then read the image already. */
-  readonly hasSignedManifest: () => Promise<boolean>;
+  /** Whether the peer has proved that it knows the digests of all chunks of the signed image. */
+  readonly hasSignedContent: () => Promise<boolean>;
 }
 
 export interface ImageHandlers {

@@ -1,10 +1,10 @@
 /**
  * How a host gets the secret of a private image: from its own records, or from a seeder. A seeder sends it if Glance
- * lets the host's caller download the image, or if the host proves that it has the signed manifest already.
+ * lets the host's caller download the image, or if the host proves that it knows all its chunks already.
  */
-import { asImage, deriveImageSecret, digestOf, encodeManifest, imageLocator, limits } from '@quarry/content';
+import { asImage, deriveImageSecret, digestOf, imageLocator, limits } from '@quarry/content';
 import { possibleViewKey } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, Manifest, PackStore, PeerId } from '@quarry/content';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { ImagesContext } from './context.ts';
@@ -19,8 +19,8 @@ export interface Secrets {
   keep(key: ImageKey, secret: Uint8Array): void;
   /** See `ClusterImages.noteCaller`. */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
-  /** A value that only a host with the manifest of the record can compute. Undefined: this host lacks the manifest. */
-  ofManifest(record: ImageRecord): Promise<Uint8Array | undefined>;
+  /** See `digestOfContent`. Undefined: this host lacks the manifest of the record, or one of its descriptors. */
+  ofContent(record: ImageRecord): Promise<Uint8Array | undefined>;
 }
 
 export interface SecretSources {
@@ -38,10 +38,13 @@ const TIMEOUT_MS = 30_000;
 /** Time after which the next seeder is asked, too. */
 const HEAD_START_MS = 3000;
 const RETRY_MS = 500;
-const MANIFEST_CONTEXT = Buffer.from('quarry manifest secret v1\0', 'latin1');
+const CONTENT_CONTEXT = Buffer.from('quarry content secret v1\0', 'latin1');
 
 export function createSecrets(
-  context: Pick<ImagesContext, 'signer' | 'catalog' | 'isSeeder' | 'isTrusted' | 'limited' | 'clock' | 'logger'>,
+  context: Pick<
+    ImagesContext,
+    'signer' | 'catalog' | 'store' | 'isSeeder' | 'isTrusted' | 'limited' | 'clock' | 'logger'
+  >,
   { byTopic }: LocalImages,
   { seedersFor, requestSecret, findOwnTokens }: SecretSources,
   closing: AbortSignal,
@@ -49,8 +52,8 @@ export function createSecrets(
   const { clock, logger } = context;
   const known = createExpiringMap<string, Uint8Array>(clock, MEMORY);
   const callers = createExpiringMap<ImageRef, GlanceTokens>(clock, MEMORY);
-  const ofManifests = createExpiringMap<string, Uint8Array>(clock, MEMORY);
-  for (const map of [known, callers, ofManifests]) closing.addEventListener('abort', map.clear);
+  const ofContents = createExpiringMap<string, Uint8Array>(clock, MEMORY);
+  for (const map of [known, callers, ofContents]) closing.addEventListener('abort', map.clear);
 
   const findInRecords = (image: ImageKey): Uint8Array | undefined =>
     [image, possibleViewKey(image) ?? []]
@@ -91,11 +94,32 @@ export function createSecrets(
     },
     keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),
     noteCaller: (ref, tokens) => void (closing.aborted || callers.set(ref, tokens)),
-    async ofManifest({ manifest: id }) {
-      const cached = ofManifests.get(id);
+    async ofContent({ manifest: id }) {
+      const cached = ofContents.get(id);
       const manifest = cached ? undefined : await context.catalog.findManifest(id);
-      if (!manifest || closing.aborted) return cached;
-      return ofManifests.set(id, digestOf(Buffer.concat([MANIFEST_CONTEXT, encodeManifest(manifest)])));
+      const digest = manifest && (await digestOfContent(context.store, manifest));
+      return digest && !closing.aborted ? ofContents.set(id, digest) : cached;
     },
   };
+}
+
+/** Covers the digests of all chunks in order. It is equal for two manifests that put the chunks into other packs. */
+async function digestOfContent(
+  store: Pick<PackStore, 'findPack'>,
+  { packs, extents }: Manifest,
+): Promise<Uint8Array | undefined> {
+  const digests: Uint8Array[] = [];
+  for (const pack of packs) {
+    const descriptor = await store.findPack(pack);
+    if (!descriptor) return undefined;
+    digests.push(descriptor.digests);
+  }
+  const parts: Uint8Array[] = [CONTENT_CONTEXT];
+  for (let at = 0; at < extents.count; at += 1) {
+    const first = extents.firstChunks[at] ?? 0;
+    const end = first + (extents.chunkCounts[at] ?? 0);
+    const part = digests[extents.packs[at] ?? -1]?.subarray(first * limits.digestBytes, end * limits.digestBytes);
+    if (part) parts.push(part);
+  }
+  return digestOf(Buffer.concat(parts));
 }

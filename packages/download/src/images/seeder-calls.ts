@@ -77,9 +77,9 @@ export function createSeederCalls(
   const askSeeder: SeederCalls['askSeeder'] = async (seeder, request, options) => {
     const signal = options.signal ? AbortSignal.any([options.signal, closing]) : closing;
     const own = seeder === network.peerId ? ownHandlers() : undefined;
-    if (own) return await own.onSignRequest(request, { peer: seeder, signal, hasSignedManifest: async () => false });
-    const ofManifest = request.offer && (await secrets.ofManifest(request.offer));
-    const proof = ofManifest && makeImageProof(ofManifest, network.peerId, seeder);
+    if (own) return await own.onSignRequest(request, { peer: seeder, signal, hasSignedContent: async () => false });
+    const ofContent = request.offer && (await secrets.ofContent(request.offer));
+    const proof = ofContent && makeImageProof(ofContent, network.peerId, seeder);
     const answer = signAnswer.decode(await call(seeder, { sign: { ...request, proof } }, { signal }));
     const { secret, ...rest } = answer;
     if (secret) secrets.keep(request.key, secret);
@@ -146,17 +146,17 @@ export function serveSeederCalls(
     return await deriveImageSecret(signer, key);
   };
 
-  const provesSignedManifest = async ({ key, offer, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
+  const provesSignedContent = async ({ key, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
     const records = local.byTopic.get(imageLocator(key)) ?? [];
-    const signed = records.find((record) => record.manifest === offer?.manifest && context.isTrusted(record));
-    const ofManifest = signed && (await secrets.ofManifest(signed));
-    return !!proof && !!ofManifest && isImageProof(proof, ofManifest, peer, network.peerId);
+    const signed = proof && records.find(context.isTrusted);
+    const ofContent = signed && (await secrets.ofContent(signed));
+    return !!proof && !!ofContent && isImageProof(proof, ofContent, peer, network.peerId);
   };
 
   const answerSign = async (sign: SignRequest, peer: PeerId, { signal }: Abortable): Promise<Uint8Array> => {
-    const hasSignedManifest = (): Promise<boolean> => provesSignedManifest(sign, peer);
-    const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedManifest });
-    const mayRead = answer.state === 'signed' && context.isSeeder && (await hasSignedManifest());
+    const hasSignedContent = (): Promise<boolean> => provesSignedContent(sign, peer);
+    const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedContent });
+    const mayRead = answer.state === 'signed' && context.isSeeder && (await hasSignedContent());
     const secret = mayRead ? await deriveImageSecret(signer, sign.key) : undefined;
     const reason = answer.reason
       .replaceAll(/\p{Cc}/gu, ' ')

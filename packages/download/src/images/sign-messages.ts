@@ -21,7 +21,7 @@ export interface SignRequest {
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted';
   readonly key: ImageKey;
   readonly offer?: ImageRecord | undefined;
-  /** Proves that the host has the manifest of its offer. `askSeeder` adds it. */
+  /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;
 }
 

@@ -66,17 +66,17 @@ const hostSigner = (name: string): Signer => ({
 /** Signs like the host "seeder", also if that does not run. */
 export const seederSigner: Signer = hostSigner('seeder');
 
-/** `content` changes the packs and the manifest, and `version` changes the hash. */
+/** `content` changes the chunks, `salt` only the private packs, and `version` changes the hash. */
 export function imageOf(
   name: string,
-  { isPrivate = false, packs = 2, chunks = 2, content = '', version = 0 } = {},
+  { isPrivate = false, packs = 2, chunks = 2, content = '', salt = 0, version = 0 } = {},
 ): TestImage {
   const owner = isPrivate ? domain('project:p1') : publicDomain;
   const builder = createManifestBuilder({ domain: owner, cutter: fixed64k });
   const descriptors = Array.from({ length: packs }, (_, at) => {
     const digests = Array.from({ length: chunks }, (_, i) => digestOf(Buffer.from(`${name} ${content} ${at} ${i}`)));
     const parts = { domain: owner, digests: Buffer.concat(digests), lengths: digests.map(() => 65_536) };
-    const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(256) : undefined });
+    const pack = createPackDescriptor({ ...parts, salt: isPrivate ? new Uint8Array(256).fill(salt) : undefined });
     for (let chunk = 0; chunk < chunks; chunk += 1) builder.addChunk(pack.id, chunk, 65_536);
     if (pack.secret) builder.addSecret(pack.id, pack.secret);
     return pack;

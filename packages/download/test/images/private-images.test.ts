@@ -85,21 +85,22 @@ describe('a private image', () => {
   });
 
   test.each([
-    ['the signed manifest', '', true],
-    ['only the id of the signed manifest', undefined, false],
-    ['another manifest', 'other', false],
-  ] as const)('opens for a host that offers %s: %s', async (_, content, isOpened) => {
+    ['the signed manifest', true, {}],
+    ['the same chunks in other packs', true, { salt: 1 }],
+    ['only the id of the signed manifest', false, undefined],
+    ['other chunks', false, { content: 'other' }],
+  ] as const)('opens for a host that offers %s: %s', async (_, isOpened, content) => {
     const world = createImageWorld();
     const verdicts: boolean[] = [];
     const seeder = await world.add('seeder', {
       async onSignRequest(_request, from) {
-        verdicts.push(await from.hasSignedManifest());
+        verdicts.push(await from.hasSignedContent());
         return { state: 'signed', reason: '', workedBytes: 0 };
       },
     });
     const shelver = await world.add('offers', noAccount);
     const record = await give(seeder, image);
-    const own = imageOf(key.ref, { isPrivate: true, content: content ?? '' });
+    const own = imageOf(key.ref, { isPrivate: true, ...content });
     const offer = await recordOf(own, shelver.signer);
     if (content !== undefined) await give(shelver, own, offer);
     await world.settle();

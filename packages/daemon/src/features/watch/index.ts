@@ -49,7 +49,7 @@ export const watch: Feature<{}, typeof metrics> = {
             const answered = await answer(request, from);
             const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
             // The pin contains the record, and with it the secret of the image.
-            if (isSignedOffer && (await from.hasSignedManifest()))
+            if (isSignedOffer && (await from.hasSignedContent()))
               await node.shelved.pinOffered(from.peer, request.key, from);
             return answered;
           },
