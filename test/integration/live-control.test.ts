@@ -92,10 +92,9 @@ describe('an operator', () => {
     });
     const { limits, control } = await seeder.client.call(showStatus);
     expect([limits.uploadBytesPerSecond, control.isPaused, control.isDraining]).toEqual([null, false, false]);
-    const cluster = await done(one, 'limits', '--origin-rate', '1MB/s', '--cluster');
-    expect(cluster.cluster).toMatchObject({ taken: [] });
+    const cluster = await quarry(one, 'limits', '--origin-rate', '1MB/s', '--cluster');
+    expect(cluster).toMatchObject({ code: 2, err: expect.stringContaining('seeder') });
     expect((await seeder.client.call(showStatus)).limits.originBytesPerSecond).toBe(null);
-    await done(one, 'limits', '--cluster', '--reset');
   });
 
   test('pauses the seeder: nodes wait and get nothing, until it goes on', async () => {

@@ -116,7 +116,7 @@ test('a host without room refuses and evicts nothing, and no host rehearses for 
   });
   expect(await rehearse(['base', '--hosts', second.id], small)).toMatchObject({
     code: 4,
-    downloads: [{ state: 'refused', reason: expect.stringContaining('does not trust') }],
+    downloads: [{ state: 'refused', reason: expect.stringContaining('only a seeder') }],
   });
   expect(await Promise.all([small, second].map(contentOf))).toEqual(before);
 });
