@@ -205,7 +205,7 @@ describe('the limit on reads', () => {
 });
 
 describe('a hostile host', () => {
-  /** A node requests everything, and says that it is a seeder with running reads. */
+  /** A node requests everything, and claims to be a seeder with running reads. */
   function attack(world: WiredHosts, seeder: Host): void {
     const host = world.add();
     const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
