@@ -152,6 +152,7 @@ describeWithOpenStack('hosts with façades before a real Glance', () => {
     const snapshotBytes = snapshotOf('left-1').length;
     expect(await sentByGlance([late])).toBeLessThan(1.05 * snapshotBytes);
     await unshelve(nodeAt(3), 'left-0', early);
-    expect(await sentByGlance([early]), 'a host that is alive has it').toBe(0);
+    // A host that is alive has it, but only a seeder can check the token and send the secret.
+    expect((await sentByGlance([early])) / snapshotOf('left-0').length).toBeCloseTo(1, 1);
   });
 });

@@ -13,7 +13,9 @@ const pairs = (words: readonly string[]): string[] =>
   words.flatMap((word, i) => (word.startsWith('--') ? [`${word} ${words[i + 1]}`] : []));
 
 test('a scenario without a limit on reads has that of a real host', () => {
-  expect(readFileSync(join(root, 'deploy/examples/node.toml'), 'utf8')).toContain(`\noriginReads = ${defaultReads}\n`);
+  expect(readFileSync(join(root, 'deploy/examples/seeder.toml'), 'utf8')).toContain(
+    `\noriginReads = ${defaultReads}\n`,
+  );
 });
 
 test('a node has a gateway for the storm’s Glance, and trusts the seeders', () => {
