@@ -24,7 +24,7 @@ describe('a hostile host', { retry: 1 }, () => {
     await boots(node, image);
     const away = await world.startNode('away');
     await boots(away, image);
-    await away.kill();
+    await away.kill('SIGTERM'); // it saves its list of hosts
     const named = await hostile.join(seeder);
     const { pack, descriptor } = await learn(named, seeder, image);
     const connect = (host: HostileHost, { id }: Member) =>

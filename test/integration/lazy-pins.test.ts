@@ -52,7 +52,12 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   const view = await publish(seeder, 1, 'view');
   const image = { ...sourceKey(1), domain: view.record.domain };
   let host = await openNode('host');
-  expect((await findGuestView(host, image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
+  const giveToken = (to: typeof host): typeof host => {
+    seeder.swarm.handle({ mayDownload: async () => true });
+    to.swarm.noteCaller(image.ref, { authToken: 'token' });
+    return to;
+  };
+  expect((await findGuestView(giveToken(host), image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
   const first = host.pinLazyView(view.record);
   await until(() => first.isKept());
 
@@ -61,7 +66,7 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   await Promise.all([host.close(), seeder.close()]);
   seeder = await open('seeder');
   await seeder.store.evict(0);
-  expect(await findGuestView(await openNode('other'), image, { searchMs: 0 })).toBeUndefined();
+  expect(await findGuestView(giveToken(await openNode('other')), image, { searchMs: 0 })).toBeUndefined();
 
   host = await openNode('host');
   const second = host.pinLazyView(view.record);

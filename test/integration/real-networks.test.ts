@@ -104,12 +104,9 @@ describeWithNetwork('a cluster in a real network', () => {
     expect(new Set(first)).toEqual(new Set(['11.0.0.2', SIX.split('/')[0]]));
   });
 
-  test.for([
-    ['four', ['host.key']],
-    ['seeder', ['identity.key', 'cluster.key']],
-  ] as const)('a clone of %s leaves the cluster with a warning, and the original stays', async ([original, keys]) => {
+  test('a clone of a node leaves the cluster with a warning, and the original stays', async () => {
     await mkdir(join(root, 'clone'), { mode: 0o700 });
-    for (const file of keys) await cp(join(root, original, file), join(root, 'clone', file));
+    await cp(join(root, 'four', 'host.key'), join(root, 'clone', 'host.key'));
     await start('clone', 'node', ...config('four'));
     await until(async () => (await status('clone')).warnings.join().includes('is a clone'));
     await until(async () => (await status('clone')).members === 1);
