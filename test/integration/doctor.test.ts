@@ -43,7 +43,9 @@ describe('quarry doctor', () => {
       'file-system',
       'kernel',
     ];
-    expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toEqual([]);
+    expect(health.findings.filter(({ check, level }) => level !== 'ok' && !ofMachine.includes(check))).toMatchObject([
+      { check: 'key', message: expect.stringContaining('this node has the cluster key') },
+    ]);
     expect(outcome.code).toBe({ ok: 0, warning: 1, error: 2 }[health.level]);
     expect(of(health, 'members')).toMatchObject([{ message: expect.stringContaining('1 other host') }]);
     expect(of(health, 'versions')).toMatchObject([{ message: expect.stringContaining('all hosts') }]);
