@@ -101,14 +101,14 @@ kill_each() {
   done
 }
 
-# Kills a service every 8 s, until the guest of lazy_boot has checked its files. The link needs 30 s for them.
+# Kills a service 5 s after each of its starts, until the guest of lazy_boot has checked its files. The link needs 30 s for them.
 kill_repeatedly() {
   local kills=0
   slow_link c1 10mbit
   until has_new_line "$id" c1; do
-    [ $((kills += 1)) -le $((ACTION_SECONDS / 8)) ] || fail "the guest does not boot"
-    kill_service "$1" || true # It may be starting.
-    sleep 8
+    [ $((kills += 1)) -le $((ACTION_SECONDS / 5)) ] || fail "the guest does not boot"
+    kill_each "$1"
+    sleep 5
   done
   echo "Killed quarry-$1 $kills times."
 }
