@@ -280,7 +280,7 @@ describe('quarry join', () => {
     await runQuarry(['ban', node.process.nodeId, '--reason', 'broken into', '--cluster', '--config', first.config]);
     const again = await runQuarry(['join', seen, '--config', node.config, '--force', '--no-start']);
     expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
-    const unban = await runQuarry(['unban', node.process.nodeId, '--config', first.config]);
+    const unban = await runQuarry(['ban', node.process.nodeId, '--remove', '--config', first.config]);
     expect(unban).toMatchObject({ code: 2, err: expect.stringContaining('--cluster') });
     await Promise.all([node, first].map(({ process }) => process.stop()));
     await rm(join(data, 'banned.json'));
