@@ -10,6 +10,7 @@ import type { Config } from '../config/config.ts';
  * It uses the signed limit and the list of hosts that the node has saved. A damaged file counts as absent.
  */
 export async function readSavedShare({ node, limits }: Config): Promise<number> {
+  // A host that has never reached a seeder has neither file.
   const read = (name: string): Promise<string> => readFile(join(node.dataDirectory, name), 'utf8').catch(() => '');
   const settings = tryJson(v.array(v.string()), await read('orders.json')) ?? [];
   const { members = [] } = tryJson(v.object({ members: v.array(v.unknown()) }), await read('members.json')) ?? {};

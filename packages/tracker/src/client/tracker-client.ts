@@ -278,13 +278,15 @@ export class Client implements TrackerClient {
   }
 
   /** A node takes the list of a seeder as it is. A seeder may know more hosts, and tells the tracker. */
-  #copyRoster({ members, absent, send }: Connection, trackerRole: Member['role']): void {
+  #copyRoster(connection: Connection, trackerRole: Member['role']): void {
+    const { members, absent } = connection;
     const { roster } = this.#deps;
     const isListed = (peer: PeerId): boolean => members.has(peer) || absent.has(peer);
     if (trackerRole === 'seeder' && this.#own.role === 'node') roster.retain(isListed);
     for (const member of this.#own.role === 'seeder' ? roster.members.values() : []) {
       if (isListed(member.peer)) continue;
-      send({ channel: memberChannel.number, body: memberChannel.update.encode({ member, wallMs: 0, isOther: true }) });
+      const body = memberChannel.update.encode({ member, wallMs: 0, isOther: true });
+      connection.send({ channel: memberChannel.number, body });
     }
     for (const member of [...absent.values(), ...members.values()]) roster.add(member);
   }
