@@ -32,7 +32,9 @@ check_lazy() { is_lazy "$1" "$2" || fail "the base file of $2 on $1 is not lazy"
 # begin_reader HOST IMAGE FILE: compares the base file with FILE in the background. The reader waits for missing blocks,
 # as a guest does. end_reader fails if it got an error or a wrong byte.
 begin_reader() {
-  on "$1" systemd-run -q --unit scenario-reader --uid libvirt-qemu --remain-after-exit \
+  local user=libvirt-qemu
+  ! is_kolla "$1" || user=root # On that host, only root can enter the volume of Nova.
+  on "$1" systemd-run -q --unit scenario-reader --uid $user --remain-after-exit \
     cmp "$(base_of "$2")" "/shared/$3"
 }
 reader_state() { on "$1" systemctl show --value -p SubState scenario-reader; }
@@ -101,7 +103,8 @@ kill_each() {
   done
 }
 
-# Kills a service 5 s after each of its starts, until the guest of lazy_boot has checked its files. The link needs 30 s for them.
+# Kills a service 5 s after each of its starts, until the guest of lazy_boot has checked its files.
+# The link needs 30 s for them.
 kill_repeatedly() {
   local kills=0
   slow_link c1 10mbit
