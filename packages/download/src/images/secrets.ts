@@ -5,7 +5,7 @@
 import { asImage, deriveImageSecret, digestOf, imageLocator, limits } from '@quarry/content';
 import { possibleViewKey } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, Manifest, PackStore, PeerId } from '@quarry/content';
-import { createExpiringMap } from '@quarry/runtime';
+import { createExpiringMap, createSemaphore } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { ImagesContext } from './context.ts';
 import type { LocalImages } from './local-images.ts';
@@ -34,10 +34,15 @@ export interface SecretSources {
 /** A download may wait eight minutes for a seeder, and look for the image then. */
 const MEMORY = { keepMs: 600_000, maxWeight: 4096 };
 /** A busy seeder must not send all hosts to Glance, so it gets more time than a search. */
-const TIMEOUT_MS = 30_000;
+const TIMEOUT_MS = 50_000;
 /** Time after which the next seeder is asked, too. */
 const HEAD_START_MS = 3000;
 const RETRY_MS = 500;
+/**
+ * A seeder asks Glance this many questions at once for one host. Further requests wait on the host: at the seeder they
+ * would delay its other calls, and run into their timeouts.
+ */
+export const MAX_TOKEN_CHECKS = 8;
 const CONTENT_CONTEXT = Buffer.from('quarry content secret v1\0', 'latin1');
 
 export function createSecrets(
@@ -53,6 +58,7 @@ export function createSecrets(
   const known = createExpiringMap<string, Uint8Array>(clock, MEMORY);
   const callers = createExpiringMap<ImageRef, GlanceTokens>(clock, MEMORY);
   const ofContents = createExpiringMap<string, Uint8Array>(clock, MEMORY);
+  const asking = createSemaphore(MAX_TOKEN_CHECKS);
   for (const map of [known, callers, ofContents]) closing.addEventListener('abort', map.clear);
 
   const findInRecords = (image: ImageKey): Uint8Array | undefined =>
@@ -76,6 +82,7 @@ export function createSecrets(
     }
   };
   const askSeeders = async (key: ImageKey, signal: AbortSignal): Promise<void> => {
+    if (known.get(imageLocator(key))) return;
     const tokens = callers.get(key.ref) ?? (await findOwnTokens());
     if (!tokens) return;
     const waves = createWaves(clock, () => known.get(imageLocator(key)) !== undefined, { signal });
@@ -89,8 +96,9 @@ export function createSecrets(
       const image = asImage(key);
       if (context.isSeeder) return await deriveImageSecret(context.signer, image);
       const here = findInRecords(image) ?? known.get(imageLocator(image));
-      if (!here) await context.limited(TIMEOUT_MS, options, (signal) => askSeeders(image, signal));
-      return here ?? known.get(imageLocator(image));
+      if (here) return here;
+      await asking.run(() => context.limited(TIMEOUT_MS, options, (signal) => askSeeders(image, signal)), options);
+      return known.get(imageLocator(image));
     },
     keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),
     noteCaller: (ref, tokens) => void (closing.aborted || callers.set(ref, tokens)),

@@ -18,7 +18,7 @@ import { descriptorBlob, manifestBlob, type Blob } from './find-blobs.ts';
 import type { ImageHandlers, SeederCalls } from './images-port.ts';
 import type { LocalImages } from './local-images.ts';
 import { topicsOf } from './records.ts';
-import { createSecrets } from './secrets.ts';
+import { createSecrets, MAX_TOKEN_CHECKS } from './secrets.ts';
 import type { Secrets } from './secrets.ts';
 import { MAX_REASON_LENGTH, MAX_SIGN_MESSAGE_BYTES, seederRequest, signAnswer } from './sign-messages.ts';
 import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.ts';
@@ -26,8 +26,7 @@ import type { SecretRequest, SeederRequest, SignRequest } from './sign-messages.
 const CALL_NAME = 'images/seeder';
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
-/** Maximum number of simultaneous questions to Glance for one peer. */
-const MAX_TOKEN_CHECKS = 4;
+const CHECKS = { keepMs: 60_000, maxWeight: 4096 };
 const NOTHING = new Uint8Array();
 /** Minimum time between two reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
@@ -134,10 +133,24 @@ export function serveSeederCalls(
   const admits = createRequestLimit(context.clock, REQUEST_LIMIT);
   const ofPeer = createKeyedSemaphore(MAX_TOKEN_CHECKS);
 
+  const checks = createExpiringMap<string, Promise<boolean | undefined> | undefined>(context.clock, CHECKS);
+  /** A call ends after some seconds without an answer. The check goes on, so that the next call gets its result. */
+  const checkTokens = (request: SecretRequest, peer: PeerId): Promise<boolean | undefined> => {
+    const name = `${peer} ${digestHex(seederRequest.encode({ secret: request }))}`;
+    const running = checks.get(name);
+    if (running) return running;
+    const check = context.limited(CHECKS.keepMs, {}, (signal) =>
+      ofPeer(peer, () => handlers.mayDownload(request, { signal }), { signal }),
+    );
+    const forget = (): void => void checks.set(name, undefined);
+    check.then((isAllowed) => isAllowed || forget(), forget);
+    void checks.set(name, check);
+    return check;
+  };
+
   const answerSecret = async (request: SecretRequest, peer: PeerId, options: Abortable): Promise<Uint8Array> => {
     const { key } = request;
-    const check = (): Promise<boolean> => handlers.mayDownload(request, options);
-    const isAllowed = await ofPeer(peer, check, options).catch((error: unknown) => {
+    const isAllowed = await unlessAborted(checkTokens(request, peer), options).catch((error: unknown) => {
       options.signal.throwIfAborted();
       logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
     });
@@ -165,12 +178,20 @@ export function serveSeederCalls(
     return signAnswer.encode({ ...answer, reason, secret });
   };
 
-  return network.handle(CALL_NAME, { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
-    if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
-    const { sign, secret, upload, noSource } = seederRequest.decode(bytes);
-    if (upload !== undefined) handlers.onUpload(upload);
-    if (noSource && context.isTrusted(noSource) && !tombstones.covers(noSource)) handlers.onNoSource(noSource, peer);
-    if (secret) return await answerSecret(secret, peer, { signal });
-    return sign ? await answerSign(sign, peer, { signal }) : NOTHING;
-  });
+  const stop = network.handle(
+    CALL_NAME,
+    { maxRequestBytes: MAX_SIGN_MESSAGE_BYTES },
+    async ({ peer, bytes, signal }) => {
+      if (!admits(peer)) throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+      const { sign, secret, upload, noSource } = seederRequest.decode(bytes);
+      if (upload !== undefined) handlers.onUpload(upload);
+      if (noSource && context.isTrusted(noSource) && !tombstones.covers(noSource)) handlers.onNoSource(noSource, peer);
+      if (secret) return await answerSecret(secret, peer, { signal });
+      return sign ? await answerSign(sign, peer, { signal }) : NOTHING;
+    },
+  );
+  return () => {
+    stop();
+    checks.clear();
+  };
 }

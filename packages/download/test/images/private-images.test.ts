@@ -1,6 +1,7 @@
 import { imageLocator, makeImageProof, makePackProof, publicDomain } from '@quarry/content';
 import { decodeManifest, deriveImageSecret, signImageRecord } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
+import { within } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { manifestName, topicOfRef } from '../../src/images/records.ts';
 import type { SecretRequest } from '../../src/images/sign-messages.ts';
@@ -75,6 +76,30 @@ describe('a private image', () => {
       expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
     },
   );
+
+  test('is found if the questions to Glance for all downloads of a host take longer than one of them may', async () => {
+    const world = createImageWorld();
+    const seeder = await world.add('seeder', { mayDownload: () => world.clock.sleep(10_000).then(() => true) });
+    const requester = await world.add('asks');
+    const images = Array.from({ length: 36 }, (_, at) => imageOf(`snapshot-${at}`, { isPrivate: true }));
+    for (const one of images) await give(seeder, one);
+    await world.settle();
+    expect(await world.run(Promise.all(images.map((one) => resolve(requester, one))))).toEqual(images.map(partsOf));
+  });
+
+  test('is found if Glance takes longer than each request to the seeder', async () => {
+    const world = createImageWorld();
+    const seeder = await world.add('seeder', {
+      mayDownload: (_, options) => world.clock.sleep(15_000, options).then(() => true),
+    });
+    const requester = await world.add('asks');
+    await give(seeder, image);
+    await world.settle();
+    const call = requester.network.call.bind(requester.network);
+    requester.network.call = (peer, name, bytes, options) =>
+      within(world.clock, 10_000, options.signal, ({ signal }) => call(peer, name, bytes, { ...options, signal }));
+    expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
+  });
 
   test('is found without a token by a host that has its signed record, as from a pin', async () => {
     const { world, record } = await setUp();
