@@ -8,7 +8,8 @@ import type { Lifecycle } from '@quarry/runtime';
 import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 
 interface PinParts extends Base, Disk, Cluster {
   readonly operator: OperatorState;

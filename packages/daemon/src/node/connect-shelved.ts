@@ -11,7 +11,8 @@ import { reportDeleted } from '../cluster/report-deleted.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
 import type { Cluster } from './open-cluster.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 
 interface ShelvedParts extends Base, Disk, Cluster {
   readonly requestPins: RequestPins;

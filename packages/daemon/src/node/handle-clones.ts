@@ -1,6 +1,7 @@
 import type { Clone } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 
 const TOPIC = 'clone';
 /** The warning of a seeder ends after this time without a sign of the other host. */

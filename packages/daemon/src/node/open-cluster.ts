@@ -14,7 +14,8 @@ import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { handleClones } from './handle-clones.ts';
 import { createHeapGrowth } from './heap-growth.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 import { openDownloads } from './open-downloads.ts';
 
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };

@@ -5,20 +5,11 @@ import { join } from 'node:path';
 import { certify, createIdentity, loadClusterKey, loadHostKey, loadIdentity, SwarmError } from '@quarry/network';
 import type { ClusterKey, Credentials, Identity } from '@quarry/network';
 import { errorCode, isDiskFault } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
 import type { Role } from '@quarry/tracker';
-import type { Warnings } from '../common/warnings.ts';
 import { hostKeyFileOf } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
-
-interface CredentialDeps {
-  readonly config: Config;
-  readonly role: Role;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly warnings: Warnings;
-}
+import type { Base } from './base.ts';
 
 const SAVE_AGAIN_MS = 5000;
 
@@ -28,7 +19,7 @@ const SAVE_AGAIN_MS = 5000;
  * @param options.mayBeUnsaved whether a new identity may stay in memory while the disk is full or read-only
  */
 export async function openCredentials(
-  deps: CredentialDeps,
+  deps: Base,
   { openDirectory, mayBeUnsaved }: { readonly openDirectory: () => Promise<void>; readonly mayBeUnsaved: boolean },
   lifecycle: Lifecycle,
 ): Promise<Credentials & { readonly clusterKey: ClusterKey | undefined }> {
@@ -70,7 +61,7 @@ function notJoined(config: Config, role: Role): SwarmError {
 }
 
 /** Replaces a damaged identity. A host that had an identity before gets a warning with its new id. */
-async function openIdentity({ config, random, warnings }: CredentialDeps): Promise<Identity> {
+async function openIdentity({ config, random, warnings }: Base): Promise<Identity> {
   const path = identityFileOf(config);
   const names = await readdir(config.node.dataDirectory);
   let lost = names.includes('store') && !names.includes('identity.key') ? `${path} was missing` : undefined;
@@ -86,7 +77,7 @@ async function openIdentity({ config, random, warnings }: CredentialDeps): Promi
 }
 
 /** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
-async function createUnsavedIdentity(deps: CredentialDeps, lifecycle: Lifecycle): Promise<Identity> {
+async function createUnsavedIdentity(deps: Base, lifecycle: Lifecycle): Promise<Identity> {
   const path = identityFileOf(deps.config);
   const seed = deps.random.bytes(32);
   const random = { ...deps.random, bytes: () => seed.slice() };

@@ -3,30 +3,18 @@ import { join, resolve } from 'node:path';
 import { createCompute } from '@quarry/image';
 import { createNovaFileNames, createPlacerClient, type Placer } from '@quarry/nova';
 import { errorCode, isTimeout, makeDirectory, messageOf, openFileLimit, unlessAborted, within } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Random } from '@quarry/runtime';
+import type { Clock, Lifecycle } from '@quarry/runtime';
 import { createDiskStore, findNewerFormat, openOptionalStore, storeDefaults, StoreError } from '@quarry/store';
 import type { DiskStore } from '@quarry/store';
-import type { Role } from '@quarry/tracker';
 import { DaemonError } from '../common/daemon-error.ts';
 import { sparePath } from '../common/spare-path.ts';
-import type { Warnings } from '../common/warnings.ts';
-import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
+import type { Base } from './base.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
 import { openCredentials } from './open-credentials.ts';
 
 // The removal of Quarry reads a store that no daemon has open.
 export { readImageDirectories, readPinReasons } from '@quarry/store';
-
-/** The parts that every part of the daemon uses. */
-export interface Base {
-  readonly config: Config;
-  readonly role: Role;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
-  readonly warnings: Warnings;
-}
 
 const MIN_HANG_MS = 3000;
 

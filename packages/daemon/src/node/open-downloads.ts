@@ -7,7 +7,8 @@ import { createSaver } from '../common/state-file.ts';
 import { reportDownloads } from '../metrics/download-metrics.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { openTraceExport } from '../metrics/open-trace-export.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 
 /** A crash loses the bytes from the store of this time. */
 const SAVE_TOTALS_MS = 10_000;

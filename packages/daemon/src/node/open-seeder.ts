@@ -11,7 +11,8 @@ import type { ImageLifecycle } from '../images/image-lifecycle.ts';
 import type { ImageLabels } from '../images/image-names.ts';
 import { openDirectory } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
-import type { Base, Disk } from './open-disk.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
 
 type SeederDeps = Base &
   Disk &

@@ -8,7 +8,7 @@ import { createKeyedSemaphore, makeDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { DaemonError } from '../../common/daemon-error.ts';
 import { nameInOrigin } from '../../images/image-names.ts';
-import type { Base } from '../../node/open-disk.ts';
+import type { Base } from '../../node/base.ts';
 import type { Images } from '../../node/open-images.ts';
 import type { MountRequest } from './api.ts';
 import { findDisk, type FindDiskDeps } from './find-disk.ts';

@@ -1,0 +1,14 @@
+import type { Clock, Logger, Random } from '@quarry/runtime';
+import type { Role } from '@quarry/tracker';
+import type { Warnings } from '../common/warnings.ts';
+import type { Config } from '../config/config.ts';
+
+/** The parts that every part of the daemon uses. */
+export interface Base {
+  readonly config: Config;
+  readonly role: Role;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly warnings: Warnings;
+}
