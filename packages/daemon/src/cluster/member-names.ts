@@ -22,7 +22,8 @@ const LEAST_LETTERS = 6;
 export function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const ways = [
     members.filter(({ peer }) => peer === text),
-    members.filter(({ host = '' }) => [host, host.replace(/[.].*/, '')].some((name) => isSameName(name, text))),
+    members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
+    members.filter(({ host = '' }) => isSameName(host, withoutDomain(text))),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
@@ -50,16 +51,9 @@ export function findMember<Member extends KnownMember>(text: string, members: re
   );
 }
 
-/** Like `findMember`, but not by address, because a host can claim any address. Use it to give a host a secret. */
-export function findCertifiedMember<Member extends KnownMember>(
-  text: string,
-  members: readonly Member[],
-): Member['peer'] {
-  const withoutHost = (address: string): string => `///tcp/${portOf(address)}`;
-  return findMember(
-    text,
-    members.map((member) => ({ ...member, addresses: member.addresses.map(withoutHost) })),
-  );
+/** Removes the IP addresses of a host, because it can claim any. Use it before a name gives the host a secret. */
+export function withoutClaims<Member extends NamedMember>(member: Member): Member {
+  return { ...member, addresses: member.addresses.map((address) => `///tcp/${portOf(address)}`) };
 }
 
 /**
@@ -84,6 +78,11 @@ export function hostNames(members: readonly NamedMember[]): ReadonlyMap<string, 
 /** `/ip4/10.0.0.7/tcp/4747/p2p/…` → `10.0.0.7`. Empty if the text is not such an address. */
 export function hostOfAddress(multiaddr: string): string {
   return multiaddr.split('/')[2] ?? '';
+}
+
+/** An IPv4 address stays as it is. */
+function withoutDomain(name: string): string {
+  return name.replace(/[.][a-z].*/i, '');
 }
 
 function portOf(multiaddr: string): string | undefined {

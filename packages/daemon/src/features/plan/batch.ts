@@ -1,7 +1,7 @@
 import { formatRate, parseDuration } from '@quarry/runtime';
 import { tryJson, tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { hostNames, hostOfAddress, matchMembers } from '../../cluster/member-names.ts';
+import { hostNames, matchMembers, withoutClaims } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
 
@@ -68,32 +68,28 @@ function jsonRows(text: string, where: string): Row[] {
 }
 
 /**
- * Finds the node of each unshelve.
+ * Finds the node of each unshelve. It accepts no address, because a rehearsal gives the node the secret of the image.
  * @throws DaemonError DAEMON_BAD_REQUEST, naming hosts that are unknown or ambiguous
  */
-export function resolveBatch(
-  batch: readonly NamedUnshelve[],
-  hosts: ReadonlyMap<string, NamedHost>,
-  facts: PlanFacts,
-): readonly PlannedUnshelve[] {
-  const { members } = facts;
+export function resolveBatch(batch: readonly NamedUnshelve[], facts: PlanFacts): readonly PlannedUnshelve[] {
+  const members = facts.members.map(withoutClaims);
+  const nodes = members.filter(({ role }) => role === 'node');
   const imageOf = new Map(facts.images.map(({ image }, i) => [image, i]));
   const found = new Map<string, number>();
   const problems: string[] = [];
   for (const name of new Set(batch.map(({ host }) => host))) {
-    const matches = matchHost(hosts.get(name) ?? { name, addresses: [] }, members);
+    const matches = matchMembers(name, nodes);
     const [one] = matches;
-    if (matches.length === 1 && one !== undefined) found.set(name, one);
+    if (matches.length === 1 && one !== undefined) found.set(name, members.indexOf(one));
     else problems.push(matches.length === 0 ? name : `${name} (${matches.length} hosts match)`);
   }
   if (problems.length > 0) {
-    const nodes = members.filter(({ role }) => role === 'node');
     const names = hostNames(members);
     const known = nodes.slice(0, MAX_LISTED).map(({ peer }) => names.get(peer) || peer);
     const rest = nodes.length > MAX_LISTED ? `, and ${nodes.length - MAX_LISTED} more` : '';
     throw new DaemonError(
       'DAEMON_BAD_REQUEST',
-      `unknown or ambiguous host: ${problems.join(', ')}. Use a host name, an address or a peer id` +
+      `unknown or ambiguous host: ${problems.join(', ')}. Use a host name or a peer id` +
         (nodes.length === 0 ? '. No host is connected' : `: ${known.join(', ')}${rest}`),
       { details: { hosts: problems } },
     );
@@ -106,25 +102,6 @@ export function resolveBatch(
 }
 
 const MAX_LISTED = 8;
-
-/** A host as the operator typed it, with the addresses that the local name service returns for it. */
-export interface NamedHost {
-  readonly name: string;
-  /** IP addresses. Empty if the name service does not know the name. */
-  readonly addresses: readonly string[];
-}
-
-/**
- * Finds the nodes that a name can stand for, like other commands, or by the addresses of the name.
- * @returns indexes in `members`; exactly one if the name is clear
- */
-export function matchHost({ name, addresses }: NamedHost, members: readonly PlanMember[]): readonly number[] {
-  const nodes = members.filter(({ role }) => role === 'node');
-  const named = matchMembers(name, nodes);
-  const isThere = (address: string): boolean => addresses.includes(hostOfAddress(address));
-  const found = named.length > 0 ? named : nodes.filter((node) => node.addresses.some(isThere));
-  return found.map((node) => members.indexOf(node));
-}
 
 /** One unshelve of a batch. */
 export interface PlannedUnshelve {

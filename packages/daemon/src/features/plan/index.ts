@@ -26,7 +26,7 @@ export const plan: Feature<{}, typeof metrics> = {
     await openRehearsals(all);
     const { isTrusted } = await import('@quarry/download');
     node.serve(listShelved, ({ signal }) => findShelved(node, signal));
-    const limits = () => limitsOf(swarm.rates());
+    const limits = () => limitsOf({ ...swarm.rates(), originBytesPerSecond: swarm.originLimit() });
     const ownLink = async (): Promise<MemberLink> => {
       const { uploadBytesPerSecond, downloadBytesPerSecond } = limits();
       return { linkBytesPerSecond: node.linkBytesPerSecond ?? null, uploadBytesPerSecond, downloadBytesPerSecond };

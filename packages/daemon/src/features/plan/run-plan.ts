@@ -1,16 +1,14 @@
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
-import { counted, errorCode, formatBytes, formatDuration, resolveName } from '@quarry/runtime';
+import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
 import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, durationOption } from '../../cli/cli-error.ts';
 import type { Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { cancelRehearsal, gatherFacts, startRehearsal } from './api.ts';
-import type { PlanFacts } from './api.ts';
 import type { ImageHosts } from './batch-needs.ts';
 import { pairUp, parseBatch, planLinks, resolveBatch } from './batch.ts';
-import type { NamedHost } from './batch.ts';
 import { planDefaults } from './expected-time.ts';
 import { makePlan } from './make-plan.ts';
 import type { Plan } from './make-plan.ts';
@@ -74,14 +72,7 @@ async function forecast({ send }: Session, options: PlanFlags, args: readonly st
   const images = listed?.map(({ image }) => image) ?? (await chosenImages(send, options, args));
   const facts = await send(gatherFacts, { images: [...new Set(images)] });
   const batch = listed ?? pairUp(images, chosenHosts(options, facts.members));
-  const unshelves = resolveBatch(
-    batch,
-    await lookUp(
-      batch.map(({ host }) => host),
-      facts,
-    ),
-    facts,
-  );
+  const unshelves = resolveBatch(batch, facts);
   const given = { host: options.link, origin: options.originLink, zone: options.zoneLink };
   return makePlan({ facts, unshelves }, { ...planLinks(facts, given), options: planDefaults });
 }
@@ -94,19 +85,6 @@ async function readBatch(file: string): Promise<string> {
       cause,
     });
   }
-}
-
-/** Asks the local name service, because nodes announce addresses. */
-async function lookUp(names: readonly string[], { members }: PlanFacts): Promise<ReadonlyMap<string, NamedHost>> {
-  const found = await Promise.all(
-    [...new Set(names)].map(async (name): Promise<NamedHost> => {
-      if (members.some(({ peer }) => peer === name)) return { name, addresses: [] };
-      // An unknown name has no address here. Nodes may still announce the name.
-      const addresses = await resolveName(name, { isConfigured: true }).catch(() => []);
-      return { name, addresses: addresses.map(({ address }) => address) };
-    }),
-  );
-  return new Map(found.map((host) => [host.name, host]));
 }
 
 /** Maximum number of hosts that are listed for an image. */

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { matchHost, pairUp, parseBatch, resolveBatch } from '../../../src/features/plan/batch.ts';
+import { pairUp, parseBatch, resolveBatch } from '../../../src/features/plan/batch.ts';
 import { factsOf, image, node, seeder } from './support/sample-facts.ts';
 
 describe('what is typed', () => {
@@ -39,34 +39,31 @@ describe('a host', () => {
     seeder(),
     node('12D3KooWabcdefgh1'),
     node('12D3KooWzzzzefgh1'),
-    { ...node('x9'), host: 'vm', addresses: ['/dns4/compute-9/tcp/1'] },
+    { ...node('x9'), host: 'vm', addresses: ['/dns4/compute-9/tcp/1', '/ip4/10.0.0.9/tcp/1'] },
   ];
-  const named = (name: string, ...addresses: string[]): readonly number[] => matchHost({ name, addresses }, members);
+  const facts = factsOf({ members, images: [image('i', [])] });
+  const resolve = (host: string) => resolveBatch([{ image: 'i', host, atMs: 7 }], facts);
 
-  test('is named by its peer id, the end of it, an address, or what its name stands for', () => {
-    expect(named('12D3KooWabcdefgh1')).toEqual([1]);
-    expect(named('zzefgh1')).toEqual([2]);
-    expect(named('compute-9')).toEqual([3]);
-    expect(named('vm:1')).toEqual([3]);
-    expect(named('host-9', '10.0.0.9', '10.0.0.2D3KooWzzzzefgh1')).toEqual([2]);
+  test.each([
+    ['12D3KooWabcdefgh1', 1],
+    ['defgh1', 1],
+    ['zefgh1', 2],
+    ['x9', 3],
+    ['vm', 3],
+    ['vm.example.org', 3],
+    ['vm:1', 3],
+  ])('is named %s', (name, host) => {
+    expect(resolve(name)).toEqual([{ image: 0, host, atMs: 7 }]);
   });
 
-  test('needs enough letters, can be ambiguous, and is never a seeder', () => {
-    expect(named('gh1')).toEqual([]);
-    expect(named('efgh1')).toEqual([]);
-    expect(named('Wabcdefgh1'.slice(-6))).toEqual([1]);
-    expect(named('zefgh1')).toEqual([2]);
-    expect(named('seeder')).toEqual([]);
-    expect(named('store')).toEqual([]);
-  });
+  test.each(['gh1', 'efgh1', 'seeder', 'store', 'compute-9', '10.0.0.9'])(
+    'is not found by few letters, as a seeder, or by an address that it claims: %s',
+    (name) => expect(() => resolve(name)).toThrow('unknown or ambiguous host'),
+  );
 
   test('that is unknown is an error that lists the known hosts', () => {
-    const facts = factsOf({ members, images: [image('i', [])] });
+    expect(() => resolve('compute-7')).toThrow(/compute-7.*: .*, vm$/);
     const batch = [{ image: 'i', host: 'compute-7', atMs: 0 }];
-    expect(() => resolveBatch(batch, new Map(), facts)).toThrow(/compute-7.*: .*, vm$/);
-    expect(() => resolveBatch(batch, new Map(), { ...facts, members: [seeder()] })).toThrow(/No host is connected/);
-    expect(resolveBatch([{ image: 'i', host: 'x9', atMs: 7 }], new Map(), facts)).toEqual([
-      { image: 0, host: 3, atMs: 7 },
-    ]);
+    expect(() => resolveBatch(batch, { ...facts, members: [seeder()] })).toThrow(/No host is connected/);
   });
 });
