@@ -1,7 +1,7 @@
 /** Opens libp2p, and reads the keys that it needs. Part of the composition root. */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
+import { exists, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
   addressesForNewHosts,
@@ -134,7 +134,8 @@ export interface KeyReader {
 export const keyReader: KeyReader = {
   async describe(config, role) {
     const keys = await findKeys(config, role);
-    return keys && { path: keys.path, fingerprint: fingerprintOf(keys.cluster), hasClusterKey: !keys.joined };
+    const hasClusterKey = await exists(config.network.clusterKeyFile);
+    return keys && { path: keys.path, fingerprint: fingerprintOf(keys.cluster), hasClusterKey };
   },
   async connect(addresses, config, { clock, signal }) {
     const { joined, clusterKey } = (await findKeys(config, undefined)) ?? {};

@@ -14,7 +14,7 @@ import { encodeHostKey } from '@quarry/network';
 import { newCredentials } from '../../../../network/test/nodes.ts';
 import { checkExposure } from '../../../src/features/doctor/checks/trust.ts';
 import { examine } from '../../../src/features/doctor/examine.ts';
-import type { MemberFacts } from '../../../src/features/doctor/host.ts';
+import type { DaemonFacts, MemberFacts } from '../../../src/features/doctor/host.ts';
 import { version } from '../../../src/version.ts';
 import { createWard, findingsFor, healthyDaemon } from './patients.ts';
 import type { Ward } from './patients.ts';
@@ -83,6 +83,7 @@ describe('the doctor', () => {
     await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
     const flags = {
       'node.dataDirectory': data,
+      'network.clusterKeyFile': join(data, 'cluster.key'),
       'gateway.listen': '127.0.0.1:0',
       'gateway.glance': glance,
       'limits.originBytesPerSecond': '100MB/s',
@@ -127,8 +128,12 @@ describe('the doctor', () => {
     expect(finding?.message + finding!.advice).not.toContain('whatever');
   });
 
-  test('warns about a node that has the cluster key', async () => {
-    const findings = await findingsFor(ward.patient({}, { daemon: healthyDaemon(), role: 'node' }), 'key');
+  test.each([false, true])('warns about a node that has the cluster key (it has joined: %s)', async (hasJoined) => {
+    const data = join(ward.directory, `joined-${hasJoined}`);
+    await mkdir(data, { mode: 0o700 });
+    if (hasJoined) await writeFile(join(data, 'host.key'), encodeHostKey(await newCredentials()), { mode: 0o600 });
+    const node = ward.patient({ 'node.dataDirectory': data }, { daemon: healthyDaemon(), role: 'node' });
+    const findings = await findingsFor(node, 'key');
     expect(findings.map(({ level }) => level)).toEqual(['ok', 'warning']);
   });
 
@@ -318,6 +323,19 @@ describe('the doctor', () => {
       level: 'warning',
       message: expect.stringContaining('store.maxBytes'),
     });
+  });
+
+  test.each([
+    [null, 100e6, 'ok', '95.4 MiB/s'],
+    [null, 5000, 'warning', 'may read only 4.88 KiB/s'],
+    [50e6, 100e6, 'warning', '47.7 MiB/s on this host'],
+  ])('judges the limit of the cluster on a node whose own one is %s (%i)', async (own, signed, level, text) => {
+    const budget = { bytesPerSecond: signed, reads: null };
+    const originBudget = { budget, grantor: 'seeder' } as DaemonFacts['originBudget'];
+    const daemon = healthyDaemon({ limits: { originBytesPerSecond: own, originReads: null }, originBudget });
+    expect(await checkBudget(ward.patient({}, { daemon }))).toMatchObject([
+      { level, message: expect.stringContaining(text) },
+    ]);
   });
 
   test('finds a kernel that keeps TCP windows too small for the link', async () => {

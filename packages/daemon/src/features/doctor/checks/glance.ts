@@ -191,14 +191,14 @@ const YOUNG_MS = 60_000;
 /** Checks the limit on reads from the store: whether one is set, makes sense, and is granted by a node. */
 export async function checkBudget({ config, daemon }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('budget');
-  const limits = daemon?.limits ?? config.limits;
-  const rate = limits.originBytesPerSecond ?? Infinity;
-  const reads = limits.originReads ?? Infinity;
-  const hasOrigin = config.origin.kind !== 'none' || config.gateway.glance !== '';
+  const own = daemon?.limits ?? config.limits;
   const view = daemon?.originBudget;
+  const rate = (view ? view.budget.bytesPerSecond : own.originBytesPerSecond) ?? Infinity;
+  const reads = (view ? view.budget.reads : own.originReads) ?? Infinity;
+  const hasOrigin = config.origin.kind !== 'none' || config.gateway.glance !== '';
   if (rate === Infinity && reads === Infinity && !view) {
     if (!hasOrigin) return [ok('this host reads nothing from Glance')];
-    return [ok('there is no limit on reads from Glance (limits.originBytesPerSecond, the same on all hosts)')];
+    return [ok('there is no limit on reads from Glance (limits.originBytesPerSecond on the seeders)')];
   }
   const findings: Finding[] = [];
   if (rate < TINY_BYTES_PER_SECOND)
@@ -216,13 +216,14 @@ export async function checkBudget({ config, daemon }: ExaminedHost): Promise<rea
         'A host that loses its connections may then read nothing. Raise limits.originReads to the number of hosts, or accept this.',
       ),
     );
-  if (view && daemon && daemon.uptimeMs > YOUNG_MS) findings.push(...grantFindings(view, { rate, reads }));
+  if (view && daemon && daemon.uptimeMs > YOUNG_MS)
+    findings.push(...grantFindings(view, own.originBytesPerSecond ?? Infinity));
   return findings.length > 0 ? findings : [ok(`all hosts together may read ${formatRate(rate)} from Glance`)];
 }
 
 function grantFindings(
   view: NonNullable<NonNullable<ExaminedHost['daemon']>['originBudget']>,
-  own: { readonly rate: number; readonly reads: number },
+  ownRate: number,
 ): readonly Finding[] {
   const { warning } = findingsOf('budget');
   const findings: Finding[] = [];
@@ -234,11 +235,11 @@ function grantFindings(
       ),
     );
   const granted = view.budget.bytesPerSecond ?? Infinity;
-  if (granted !== own.rate)
+  if (ownRate < Infinity && granted !== ownRate)
     findings.push(
       warning(
-        `the limit on reads from Glance is ${formatRate(own.rate)} on this host, but ${formatRate(granted)} in the cluster`,
-        'Set the same limits.originBytesPerSecond on all hosts, or run "quarry limits --cluster".',
+        `the limit on reads from Glance is ${formatRate(ownRate)} on this host, but ${formatRate(granted)} in the cluster`,
+        'Set limits.originBytesPerSecond only on the seeders, and alike on all of them. Or run "quarry limits --cluster".',
       ),
     );
   return findings;

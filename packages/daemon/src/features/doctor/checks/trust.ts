@@ -17,7 +17,7 @@ export async function checkKey({ config, role, keys }: ExaminedHost): Promise<re
       findings.push(
         warning(
           'this node has the cluster key, so an intruder on it could change any disk',
-          `Run "quarry join" on this host. Then delete ${key.path}.`,
+          `Run "quarry join" on this host, unless it has joined. Then delete ${config.network.clusterKeyFile}.`,
         ),
       );
     return [...findings, ...(key.hasClusterKey ? await identityFindings(config.node.dataDirectory) : [])];
