@@ -27,6 +27,8 @@ const CALL_NAME = 'images/seeder';
 /** Limit on the requests of one peer. A host polls each image that it waits for or offers. */
 const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
 const CHECKS = { keepMs: 60_000, maxWeight: 4096 };
+/** Maximum number of running and waiting checks of one peer. They outlast their calls, so no limit on calls covers them. */
+const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
 const NOTHING = new Uint8Array();
 /** Minimum time between two reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
@@ -132,6 +134,7 @@ export function serveSeederCalls(
   const { network, tombstones, signer, logger } = context;
   const admits = createRequestLimit(context.clock, REQUEST_LIMIT);
   const ofPeer = createKeyedSemaphore(MAX_TOKEN_CHECKS);
+  const pendingChecks = new Map<PeerId, number>();
 
   const checks = createExpiringMap<string, Promise<boolean | undefined> | undefined>(context.clock, CHECKS);
   /** A call ends after some seconds without an answer. The check goes on, so that the next call gets its result. */
@@ -139,9 +142,12 @@ export function serveSeederCalls(
     const name = `${peer} ${digestHex(seederRequest.encode({ secret: request }))}`;
     const running = checks.get(name);
     if (running) return running;
-    const check = context.limited(CHECKS.keepMs, {}, (signal) =>
-      ofPeer(peer, () => handlers.mayDownload(request, { signal }), { signal }),
-    );
+    const waiting = pendingChecks.get(peer) ?? 0;
+    if (waiting >= MAX_PENDING_CHECKS) throw new SwarmError('SWARM_REFUSED', 'too many tokens. Try again later');
+    pendingChecks.set(peer, waiting + 1);
+    const check = context
+      .limited(CHECKS.keepMs, {}, (signal) => ofPeer(peer, () => handlers.mayDownload(request, { signal }), { signal }))
+      .finally(() => pendingChecks.set(peer, (pendingChecks.get(peer) ?? 1) - 1));
     const forget = (): void => void checks.set(name, undefined);
     check.then((isAllowed) => isAllowed || forget(), forget);
     void checks.set(name, check);

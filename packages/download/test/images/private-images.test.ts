@@ -2,8 +2,10 @@ import { imageLocator, makeImageProof, makePackProof, publicDomain } from '@quar
 import { decodeManifest, deriveImageSecret, signImageRecord } from '@quarry/content';
 import type { PackDescriptor } from '@quarry/content';
 import { within } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { manifestName, topicOfRef } from '../../src/images/records.ts';
+import { seederRequest } from '../../src/images/sign-messages.ts';
 import type { SecretRequest } from '../../src/images/sign-messages.ts';
 import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve, seederSigner } from './image-world.ts';
 
@@ -99,6 +101,24 @@ describe('a private image', () => {
     requester.network.call = (peer, name, bytes, options) =>
       within(world.clock, 10_000, options.signal, ({ signal }) => call(peer, name, bytes, { ...options, signal }));
     expect(await world.run(resolve(requester, image))).toEqual(partsOf(image));
+  });
+
+  test('costs a seeder at most 64 waiting checks for each host, although the host cancels its calls', async () => {
+    const world = createImageWorld();
+    let checks = 0;
+    const mayDownload = () => world.clock.sleep(1000).then(() => (checks += 1) < 0);
+    const [seeder, { network }] = [await world.add('seeder', { mayDownload }), await world.add('asks')];
+    await world.settle();
+    await network.dial(seeder.peer, []);
+    const calls = Array.from({ length: 200 }, (_, at) => {
+      const request = seederRequest.encode({ secret: { key, tokens: { authToken: `token-${at}` } } });
+      const call = ({ signal }: Abortable) =>
+        network.call(seeder.peer, 'images/seeder', request, { signal, maxBytes: 64 });
+      return within(world.clock, 500, undefined, call);
+    });
+    await world.run(Promise.allSettled(calls));
+    await world.settle(60_000);
+    expect(checks).toBe(64);
   });
 
   test('is found without a token by a host that has its signed record, as from a pin', async () => {
