@@ -60,7 +60,8 @@ export async function runQemuImg(words: readonly string[], limits: Limits, optio
   signal.throwIfAborted();
   if (code === 0) return output.stdout;
   const detail = output.stderr.trim().slice(-MAX_REASON_CHARACTERS) || `it was ended by ${endedBy}`;
-  if (code === NO_SANDBOX_EXIT_CODE) throw noSandbox(detail);
+  // An image that has taken control of qemu-img can end it with any code.
+  if (code === NO_SANDBOX_EXIT_CODE && limits.input === undefined) throw noSandbox(detail);
   const reason = `qemu-img ${words[0]} failed: ${detail}`;
   if (/(No space left on device|Disk quota exceeded)$/.test(reason)) throw new SeederError('SEEDER_NO_ROOM', reason);
   throw refusal(reason);

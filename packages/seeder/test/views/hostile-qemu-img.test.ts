@@ -96,6 +96,12 @@ describeWith(['Landlock', 'perl-base'], 'a hostile qemu-img', () => {
     expect(await outcome).toMatchObject({ message: expect.stringContaining('writes more than') });
   });
 
+  test('cannot pretend that the sandbox does not work', async () => {
+    const { root, input } = await makeFiles();
+    await fakeQemuImg(root, '#!/bin/sh\nexit 125');
+    await expect(measureImage(input, options)).rejects.toMatchObject({ code: 'SEEDER_IMAGE_REFUSED' });
+  });
+
   test.for(['-1', '"many"', 'null'])('cannot reserve %s bytes', async (required) => {
     const { root, input } = await makeFiles();
     await fakeQemuImg(root, `#!/bin/sh\necho '{"required": ${required}}'`);
