@@ -8,7 +8,7 @@ import { hostOfAddress } from './addresses.ts';
 import { openCertificate } from './certificate.ts';
 import type { Certificate } from './certificate.ts';
 import type { Credentials } from './credentials.ts';
-import { limitHandshakeBytes, openHandshakeFrames } from './handshake-frames.ts';
+import { openHandshakeFrames } from './handshake-frames.ts';
 
 /**
  * Only hosts with a certificate can connect. Noise XX proves both identities, as everywhere in libp2p. Then the caller
@@ -64,7 +64,6 @@ export function clusterNoise(
         return secured;
       },
       async secureInbound(socket, options) {
-        const endLimit = limitHandshakeBytes(socket);
         const secured = await plain.secureInbound(socket, options).catch((error: unknown) => {
           if (isRefusal(error)) onStranger(remoteHost(socket));
           throw error;
@@ -74,7 +73,6 @@ export function clusterNoise(
           onStranger(remoteHost(socket));
           throw new Error(otherClusterMessage);
         }
-        endLimit();
         await frames.write(certificate.encoded);
         frames.release();
         return secured;

@@ -11,8 +11,6 @@ export interface HandshakeFrames {
 }
 
 const MAX_FRAME_BYTES = 512;
-/** Noise and one frame take less than 1,000 bytes. */
-const MAX_RECEIVED_BYTES = 2048;
 
 export function openHandshakeFrames(connection: MessageStream, { signal }: AbortOptions = {}): HandshakeFrames {
   const stream = lpStream(connection, { maxDataLength: MAX_FRAME_BYTES });
@@ -22,20 +20,4 @@ export function openHandshakeFrames(connection: MessageStream, { signal }: Abort
     read: async () => (await stream.read(options)).subarray(),
     release: () => void stream.unwrap(),
   };
-}
-
-/**
- * Closes a socket on which a caller sends more than a handshake needs, until the returned function is called. Call it
- * before Noise listens: Noise needs half a second of CPU time for a megabyte of empty messages.
- */
-export function limitHandshakeBytes(socket: MessageStream): () => void {
-  let receivedBytes = 0;
-  const count = (event: Event & { readonly data: { readonly byteLength: number } }): void => {
-    receivedBytes += event.data.byteLength;
-    if (receivedBytes <= MAX_RECEIVED_BYTES) return;
-    event.stopImmediatePropagation();
-    socket.abort(new Error('the host sends more than a handshake needs'));
-  };
-  socket.addEventListener('message', count);
-  return () => socket.removeEventListener('message', count);
 }

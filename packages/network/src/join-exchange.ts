@@ -14,7 +14,7 @@ import { parseAddress, peerIdOf } from './addresses.ts';
 import { closed, remoteHost } from './cluster-noise.ts';
 import { withDeadline } from './deadlines.ts';
 import { dialError } from './dialler.ts';
-import { limitHandshakeBytes, openHandshakeFrames } from './handshake-frames.ts';
+import { openHandshakeFrames } from './handshake-frames.ts';
 import type { Identity } from './identity.ts';
 import { joinAnswer, joinRequest } from './join-messages.ts';
 import type { JoinAnswer, JoinHandler, JoinRequest } from './join-messages.ts';
@@ -38,7 +38,6 @@ export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypt
       async secureInbound(socket, options) {
         const handler = findHandler();
         if (!handler) return await fail();
-        limitHandshakeBytes(socket);
         const { connection, remotePeer } = await plain.secureInbound(socket, options);
         if (remotePeer.type !== 'Ed25519') return await fail();
         const frames = openHandshakeFrames(connection, options);

@@ -17,14 +17,17 @@ import type { Clone } from './clones.ts';
 import { createStrangers } from './cluster-noise.ts';
 import type { Stranger } from './cluster-noise.ts';
 import { createConnectedPeers } from './connected-peers.ts';
-import { createConnectionGater } from './connection-limits.ts';
+import { createConnectionGater } from './connection-gater.ts';
 import { createLibp2pNode, stopNode } from './create-libp2p-node.ts';
 import type { Credentials } from './credentials.ts';
 import { withDeadline } from './deadlines.ts';
 import { bannedError, createDialler } from './dialler.ts';
 import type { Traffic } from './frames.ts';
+import { createHandshakeQueue } from './handshake-queue.ts';
+import type { HostsByAddress } from './handshake-queue.ts';
 import { createIncompatiblePeers } from './incompatible-peers.ts';
 import type { IncompatiblePeers } from './incompatible-peers.ts';
+import { createInputLimits, threadCpuMs } from './input-limits.ts';
 import type { JoinHandler } from './join-messages.ts';
 import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
@@ -63,6 +66,8 @@ export interface Libp2pNetwork extends Network {
   readonly incompatible: IncompatiblePeers['list'];
   /** Answers hosts that have a join token instead of a certificate. */
   handleJoins(handler: JoinHandler): void;
+  /** Names the addresses whose handshakes a flood must not delay. */
+  setHosts(hosts: HostsByAddress): void;
 }
 
 /** Maximum number of incoming streams of one protocol on one connection. */
@@ -87,12 +92,18 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const onStranger = (host: string): void => {
     if (strangers.add(host)) logger.warn('refused a host that has no certificate of this cluster', { host });
   };
-  const gater = createConnectionGater({ ...options, isBanned });
   let joinHandler: JoinHandler | undefined;
   const findJoinHandler = (): JoinHandler | undefined => joinHandler;
   const certificates = new Map<PeerId, Certificate>();
   const onCertificate = (shown: Certificate): void => setRecent(certificates, shown.peer, shown, MAX_CERTIFICATES);
   const certificateOf = (peer: PeerId) => (peer === identity.peerId ? deps.certificate : certificates.get(peer));
+  const handshakes = createHandshakeQueue(clock);
+  const input = createInputLimits({
+    clock,
+    cpuMs: threadCpuMs,
+    isTrusted: (peer) => certificateOf(peer)?.role === 'seeder',
+  });
+  const gater = createConnectionGater({ isBanned, handshakes, input, maxConnections: options.maxConnections });
   const node = await createLibp2pNode({ ...deps, gater, onCertificate, onStranger, findJoinHandler }, options);
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
@@ -118,6 +129,7 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const close = async (): Promise<void> => {
     closer.abort(new SwarmError('SWARM_CLOSED', 'the network is closed'));
     await stopNode(node, clock, logger);
+    handshakes.close();
     for (const peer of peers.all) peers.remove(peer);
   };
 
@@ -167,7 +179,14 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
     unreachable: () => dialler.unreachable,
     strangers: strangers.list,
     incompatible: incompatible.list,
-    handleJoins: (handler) => void (joinHandler = handler),
+    handleJoins(handler) {
+      joinHandler = async (request) => {
+        const answer = await handler(request);
+        if (answer.verdict === 'accepted') handshakes.noteCertified(request.address, request.peer);
+        return answer;
+      };
+    },
+    setHosts: (hosts) => handshakes.setHosts(hosts),
     traffic: () => ({ ...traffic }),
     close: () => (closed ??= close()),
   };

@@ -4,6 +4,8 @@ export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
 export { withDeadline, within } from './deadlines.ts';
+export { createHandshakeQueue, hostsByAddress } from './handshake-queue.ts';
+export type { HandshakeQueue, HostsByAddress } from './handshake-queue.ts';
 export { createRequestLimit } from './peer-limits.ts';
 export { headOfCertificate, openCertificate, openCertificateHead } from './certificate.ts';
 export type { Certificate, CertifiedFacts, Role } from './certificate.ts';

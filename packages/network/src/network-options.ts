@@ -19,8 +19,6 @@ export interface NetworkOptions {
   readonly idleConnectionMs: number;
   /** Maximum number of incoming connections. Two nodes that dial each other at once hold two for a while. */
   readonly maxConnections: number;
-  /** Maximum number of incoming connections whose handshake has not finished. An old one is dropped for a new one. */
-  readonly maxPending: number;
   /** Maximum number of simultaneous calls to one handler of one peer. Other calls wait. */
   readonly maxCallsPerHandler: number;
   /** Maximum number of calls of one peer that are served at once, over all handlers. Other calls wait. */
@@ -42,7 +40,6 @@ export const networkDefaults: NetworkOptions = Object.freeze({
   redialMaxMs: 3_000,
   idleConnectionMs: 60_000,
   maxConnections: 2_048,
-  maxPending: 1_024,
   maxCallsPerHandler: 8,
   maxServedPerPeer: 32,
   servedPerSecond: 250,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { createLimitedConnections } from '../src/connection-limits.ts';
+import { createLimitedConnections } from '../src/limited-connections.ts';
 
 test('an address that opens too many connections loses its own', () => {
   const connections = createLimitedConnections<string>({ max: 4, drops: 'oldest' });
@@ -12,8 +12,9 @@ test('an address that opens too many connections loses its own', () => {
     'b',
   ]);
   expect(connections.add('another member', 'other host')).toBe('c');
-  expect(connections.remove('member')).toBe(true);
-  expect(connections.remove('a')).toBe(false);
+  connections.remove('member');
+  connections.remove('a');
+  expect(connections.size).toBe(3);
   expect(connections.add('f', 'stranger')).toBeUndefined();
 });
 

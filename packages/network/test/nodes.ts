@@ -1,6 +1,6 @@
 // Real nodes on loopback for tests: each ends with its test, whatever came of it.
 import { setTimeout } from 'node:timers/promises';
-import type { Libp2p, Stream } from '@libp2p/interface';
+import type { Connection, Libp2p, Stream, StreamMuxer } from '@libp2p/interface';
 import { tcp } from '@libp2p/tcp';
 import { yamux } from '@libp2p/yamux';
 import { multiaddr } from '@multiformats/multiaddr';
@@ -84,6 +84,11 @@ export async function startRawNode(given?: Credentials): Promise<RawNode> {
   });
   onTestFinished(async () => await libp2p.stop());
   return { libp2p, open: (node, protocol) => libp2p.dialProtocol(multiaddr(node.addresses()[0]), protocol) };
+}
+
+/** Opens a stream without choosing a protocol. */
+export async function openUnnamedStream(connection: Connection): Promise<Stream> {
+  return await (connection as unknown as { readonly muxer: StreamMuxer }).muxer.createStream();
 }
 
 /** Resolves when the other side has reset the stream, or both sides have closed it. */

@@ -1,4 +1,5 @@
 // Who gets in. Strangers here are as capable as they come: they speak the same protocols with the same libraries.
+import { once } from 'node:events';
 import { connect } from 'node:net';
 import { noise } from '@chainsafe/libp2p-noise';
 import type { Libp2p } from '@libp2p/interface';
@@ -7,6 +8,7 @@ import { yamux } from '@libp2p/yamux';
 import { multiaddr } from '@multiformats/multiaddr';
 import { createLibp2p } from 'libp2p';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import type { PeerId } from '@quarry/content';
 import { errorCode, systemRandom } from '@quarry/runtime';
 import { openCertificate } from '../src/certificate.ts';
 import { certify } from '../src/credentials.ts';
@@ -19,6 +21,7 @@ import {
   disconnected,
   newClusterKey,
   newCredentials,
+  openUnnamedStream,
   startNode,
   startPair,
   startRawNode,
@@ -171,17 +174,34 @@ describe('a peer', () => {
 });
 
 test('a stranger that opens many connections and says nothing keeps no member out', async () => {
-  const node = await startNode({ maxPending: 8 });
+  const node = await startNode();
   const port = Number(/tcp\/(\d+)/.exec(address(node))?.[1]);
-  const silent = Array.from({ length: 40 }, () => connect(port, '127.0.0.1').on('error', () => {}));
+  const silent = Array.from({ length: 400 }, () => connect(port, '127.0.0.1').on('error', () => {}));
   onTestFinished(() => silent.forEach((socket) => void socket.destroy()));
-  // The node drops the oldest connections.
-  await Promise.all(
-    silent.slice(0, 32).map((socket) => new Promise((resolve) => socket.resume().on('close', resolve))),
-  );
+  await Promise.all(silent.map((socket) => once(socket, 'connect')));
   const member = await startNode();
   await member.dial(node.peerId, node.addresses());
   expect(member.peers()).toEqual([node.peerId]);
+});
+
+test('a stranger that offers protocols without end is cut off before they are read', async () => {
+  const node = await startNode();
+  const socket = connect(Number(/tcp\/(\d+)/.exec(address(node))?.[1]), '127.0.0.1').on('error', () => {});
+  socket.resume().write('\u0002a\n'.repeat(20_000));
+  await new Promise((resolve) => socket.once('close', resolve));
+  expect(socket.bytesRead).toBeLessThan(4096);
+});
+
+test('a peer that offers protocols without end on a stream loses its connection', async () => {
+  const [node, { libp2p }] = [await startNode(), await startRawNode()];
+  const connection = await libp2p.dial(multiaddr(address(node)));
+  await connected(node, libp2p.peerId.toString() as PeerId);
+  const stream = await openUnnamedStream(connection);
+  let answeredBytes = 0;
+  stream.addEventListener('message', ({ data }) => (answeredBytes += data.byteLength));
+  stream.send(Buffer.from('\u0002a\n'.repeat(20_000)));
+  await until(() => connection.status !== 'open' || answeredBytes > 4 * 3000);
+  expect(connection.status).not.toBe('open');
 });
 
 test('a node that has enough connections keeps them', async () => {

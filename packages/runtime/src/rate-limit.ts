@@ -125,6 +125,8 @@ export interface TokenBucket {
   take(nowMs: number, tokens: number): number;
   /** Takes `tokens` only if they are available at `nowMs`. Returns whether it did. */
   tryTake(nowMs: number, tokens: number): boolean;
+  /** Returns tokens that were taken. */
+  refund(tokens: number): void;
 }
 
 /** `burst`: maximum number of unused tokens. The bucket starts full. */
@@ -151,6 +153,7 @@ export function createTokenBucket(options: {
       level += tokens;
       return false;
     },
+    refund: (tokens) => void (level = Math.min(options.burst, level + tokens)),
   };
 }
 

@@ -1,3 +1,4 @@
+import type { HostsByAddress } from '@quarry/network/messages';
 import { createArrivals } from './arrivals.ts';
 import { CONNECTIONS, countOf, createCounters, IS_QUOTA_LIMITED, REFUSED } from './counters.ts';
 import { dataAddressOf, parseEndpoint } from './data-addresses.ts';
@@ -20,6 +21,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const announced = (options.announce ?? []).map(parseEndpoint);
   let listen = options.listen.map(parseEndpoint);
   let rates = checkRates(options.rates ?? NO_LIMITS);
+  let hosts: HostsByAddress = new Map();
 
   const self = identity.peerId;
   const seed = new Uint8Array(identity.privateKey.raw.subarray(0, SEED_BYTES));
@@ -34,7 +36,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const thread = createTransferThread({
     clock,
     logger,
-    start: () => ({ keys, listen, rates, host, counters }),
+    start: () => ({ keys, listen, rates, hosts, host, counters }),
     onMessage: (message) =>
       message.kind === 'received' ? client.handleResult(message.id, message.result) : server.handle(message),
     onExit() {
@@ -79,6 +81,10 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
     setRates(next) {
       rates = checkRates(next);
       thread.send({ kind: 'rates', rates });
+    },
+    setHosts(next) {
+      hosts = next;
+      thread.send({ kind: 'hosts', hosts });
     },
     figures: () => ({
       ...traffic.figures(),

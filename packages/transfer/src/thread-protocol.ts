@@ -1,6 +1,7 @@
 /** What the main thread and the transfer thread send to each other. */
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkFile, WriteTarget, PeerId } from '@quarry/content';
+import type { HostsByAddress } from '@quarry/network/messages';
 import type { Counters } from './counters.ts';
 import type { Endpoint } from './data-addresses.ts';
 import type { SegmentLayout } from './segment-layout.ts';
@@ -13,6 +14,7 @@ export interface ThreadStart {
   readonly keys: OwnKeys;
   readonly listen: readonly Endpoint[];
   readonly rates: TransferRates;
+  readonly hosts: HostsByAddress;
   readonly host: SendingHost;
   readonly counters: Counters;
 }
@@ -99,6 +101,7 @@ export type ToThread =
   | { readonly kind: 'refuse'; readonly id: number }
   | { readonly kind: 'quota'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'rates'; readonly rates: TransferRates }
+  | { readonly kind: 'hosts'; readonly hosts: HostsByAddress }
   | { readonly kind: 'disconnect'; readonly peer: PeerId };
 
 /** Asks for a grant, and returns the earlier one. */

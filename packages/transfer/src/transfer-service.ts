@@ -1,11 +1,13 @@
 import type { PackStore, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
-import type { Network } from '@quarry/network';
+import type { HostsByAddress, Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
 /** The port `Transfer`, and what the daemon needs to operate it. */
 export interface TransferService extends Transfer {
   /** The new limits also apply to running streams. */
   setRates(rates: TransferRates): void;
+  /** Names the addresses whose handshakes a flood must not delay. */
+  setHosts(hosts: HostsByAddress): void;
   figures(): TransferFigures;
   /** Requests a block of zeros on the route that a stream would take. Takes at most a few seconds, and never rejects. */
   probe(source: SegmentSource, options: Abortable): Promise<ProbeResult>;

@@ -2,6 +2,7 @@
 import { performance } from 'node:perf_hooks';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { MessagePort } from 'node:worker_threads';
+import { createHandshakeQueue } from '@quarry/network/messages';
 import { createRateLimit, systemClock as clock } from '@quarry/runtime';
 import { portStream } from './port-stream.ts';
 import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
@@ -13,7 +14,7 @@ import { probe } from './thread/probe.ts';
 import { createReceiver } from './thread/receiver.ts';
 import { createSender } from './thread/sender.ts';
 
-const { keys: ownKeys, listen, rates, host, counters } = workerData as ThreadStart;
+const { keys: ownKeys, listen, rates, hosts, host, counters } = workerData as ThreadStart;
 const main = parentPort as MessagePort;
 const post = (message: FromThread): void => main.postMessage(message);
 
@@ -25,6 +26,8 @@ const idleMs = (): number => performance.nodeTiming.idleTime;
 const receiver = createReceiver({ dialer, download, clock, idleMs, post });
 const compressor = createCompressor(clock, host);
 const sender = createSender({ targets: receiver.targets, upload, compressor, counters, clock, post });
+const handshakes = createHandshakeQueue(clock);
+handshakes.setHosts(hosts);
 
 main.on('message', (message: ToThread) => {
   switch (message.kind) {
@@ -43,6 +46,8 @@ main.on('message', (message: ToThread) => {
     case 'rates':
       upload.setRate(message.rates.uploadBytesPerSecond);
       return download.setRate(message.rates.downloadBytesPerSecond);
+    case 'hosts':
+      return handshakes.setHosts(message.hosts);
     case 'disconnect':
       dialer.disconnect(message.peer);
       return sender.disconnect(message.peer);
@@ -50,4 +55,4 @@ main.on('message', (message: ToThread) => {
       return sender.handle(message);
   }
 });
-post({ kind: 'listening', ports: await listenForData({ keys, counters, serve: sender.serve }, listen) });
+post({ kind: 'listening', ports: await listenForData({ keys, handshakes, counters, serve: sender.serve }, listen) });

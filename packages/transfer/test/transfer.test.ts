@@ -15,7 +15,7 @@ import { createSeededRandom, fileState } from '@quarry/runtime';
 import { createTransfer } from '@quarry/transfer';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { FRAME, PLAIN, withLength } from '../src/records.ts';
+import { FRAME, PLAIN, PRIORITISE, withLength } from '../src/records.ts';
 import {
   absentRecord,
   connectRaw,
@@ -480,7 +480,7 @@ describe('access', () => {
       return socket.resume().on('close', () => closed.push(socket));
     });
     onTestFinished(() => strangers.forEach((socket) => socket.destroy()));
-    await until(() => closed.length >= 80 - 64);
+    await until(() => closed.length >= 5);
     const own = newCredentials();
     for (const bytes of [
       random.bytes(5000),
@@ -495,6 +495,15 @@ describe('access', () => {
       expect(await client.read(1)).toHaveLength(0);
     }
     expect(await fetchFrom(c, pack)).toMatchObject({ outcome: 'complete' });
+  });
+
+  test('a peer that sends pieces without a request is disconnected', async () => {
+    const { socket, closed } = await rawClient(c);
+    for (let i = 0; i < 17; i += 1) await new Promise((resolve) => socket.write(PRIORITISE, resolve));
+    socket.write(withLength(Uint8Array.of(0))); // a probe, which would get an answer
+    socket.resume();
+    await closed;
+    expect((socket as Socket).bytesRead).toBe(0);
   });
 
   test('a peer that opens too many connections loses its oldest one', async () => {

@@ -1,8 +1,8 @@
 /** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
 import type { ImageCatalog, PackStore, PeerId, Signer } from '@quarry/content';
 import { createClusterImages, type Trust } from '@quarry/download';
-import { SwarmError } from '@quarry/network';
-import type { ClusterKey, Credentials, Network } from '@quarry/network';
+import { hostsByAddress, SwarmError } from '@quarry/network';
+import type { ClusterKey, Credentials, Libp2pNetwork } from '@quarry/network';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
@@ -36,7 +36,7 @@ import type { SwarmRates } from '../common/swarm-figures.ts';
 export interface SwarmDeps extends Credentials {
   readonly config: Config;
   readonly self: Pick<Member, 'peer' | 'role' | 'host' | 'zone'>;
-  readonly network: Network;
+  readonly network: Libp2pNetwork;
   readonly signer: Signer;
   /** Undefined on a node. */
   readonly clusterKey: ClusterKey | undefined;
@@ -196,9 +196,19 @@ async function openParts(
     const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses().slice(0, 4) };
     return { ...self, ...addresses, version, dataProblem: dataProblem() };
   };
+  const { savedMembers, saveMembers } = await openMemberFile(deps, lifecycle);
+  const setHosts = (members: readonly Member[]): void => {
+    const hosts = hostsByAddress(members);
+    network.setHosts(hosts);
+    transfer.setHosts(hosts);
+  };
   const opened = openTracker({
     ...base,
-    ...(await openMemberFile(deps, lifecycle)),
+    savedMembers,
+    saveMembers(members) {
+      saveMembers(members);
+      setHosts(members);
+    },
     network,
     self: describe,
     disconnectData: (peer) => transfer.disconnect(peer),
@@ -225,6 +235,7 @@ async function openParts(
     { ...transferOptions(config.network), rates, linkBytesPerSecond: deps.linkBytesPerSecond },
   );
   lifecycle.onClose('the transfer', () => transfer.close());
+  setHosts(savedMembers);
   const ban = (peer: PeerId, reason: string): void => {
     handlers.onBanned(peer, reason);
     network.ban(peer, reason);

@@ -1,6 +1,6 @@
 /** An incoming connection. */
 export interface Incoming {
-  /** The peer id, or the IP address until the handshake has proved a certificate. */
+  /** The peer id. */
   readonly owner: string;
   readonly isBusy?: boolean;
   close(): void;

@@ -33,6 +33,8 @@ const IDLE_MS = 60_000;
 const PROBES = { burst: 128, perSecond: 4 };
 /** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
 const MAX_URGENT_PER_PEER = 4;
+/** A request and its `PRIORITISE` arrive in a few pieces. Each further piece would cost time, and a peer nothing. */
+const MAX_PIECES_PER_REQUEST = 16;
 
 export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
   const deps = { ...shared, sending: new Set<Answer>() };
@@ -54,6 +56,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
     const { signal } = closed;
     const link = createLink();
     let unread = Buffer.alloc(0);
+    let pieces = 0;
     let answer: Answer | undefined;
     let cancelIdle = clock.after(IDLE_MS, connection.close);
 
@@ -73,6 +76,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
         const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
         unread = unread.subarray(end);
+        pieces = 0;
         if (bytes.length === 1) {
           if (stream.writableNeedDrain || !admitsProbe(client.peer)) return connection.close();
           stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
@@ -93,6 +97,7 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
       }
     };
     stream.on('data', (bytes: Uint8Array) => {
+      if ((pieces += 1) > MAX_PIECES_PER_REQUEST) return connection.close();
       if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
       unread = Buffer.concat([unread, bytes]);
       takePrioritise();

@@ -51,7 +51,7 @@ export function encodeRequest(request: Partial<ChunkRequest> & { readonly pack: 
 export interface RawClient {
   readonly socket: Duplex;
   /** Resolves to exactly this number of bytes, or to fewer if the connection closes. */
-  read(bytes: number): Promise<Buffer>;
+  readonly read: (bytes: number) => Promise<Buffer>;
   readonly closed: Promise<void>;
 }
 

@@ -1,0 +1,56 @@
+import type { ConnectionGater, MultiaddrConnection, PeerId as Libp2pPeerId } from '@libp2p/interface';
+import type { PeerId } from '@quarry/content';
+import { peerIdOf } from './addresses.ts';
+import { remoteHost } from './cluster-noise.ts';
+import type { HandshakeQueue } from './handshake-queue.ts';
+import type { InputLimits } from './input-limits.ts';
+import { createLimitedConnections } from './limited-connections.ts';
+
+interface GaterDeps {
+  readonly isBanned: (peer: PeerId) => boolean;
+  readonly handshakes: HandshakeQueue;
+  readonly input: InputLimits;
+  /** Maximum number of incoming connections whose handshake has finished. */
+  readonly maxConnections: number;
+}
+
+/** Checks each connection at every stage. libp2p verifies the certificate before it calls `…EncryptedConnection`. */
+export function createConnectionGater({ isBanned, handshakes, input, maxConnections }: GaterDeps): ConnectionGater {
+  const open = createLimitedConnections<MultiaddrConnection>({ max: maxConnections, drops: 'newest' });
+  // Members have Ed25519 keys. Their peer ids contain the whole key, and all signatures here are of that kind.
+  const isRefused = (peer: Libp2pPeerId): boolean => peer.type !== 'Ed25519' || isBanned(peerIdOf(peer));
+  const refuseOrCharge = (peer: Libp2pPeerId, connection: MultiaddrConnection): boolean => {
+    if (isRefused(peer)) return true;
+    input.chargeTo(peerIdOf(peer), connection);
+    return false;
+  };
+  return {
+    denyDialPeer: isRefused,
+    denyInboundConnection(connection) {
+      input.limitHandshake(connection);
+      return new Promise((resolve) =>
+        handshakes.add(remoteHost(connection), {
+          isOpen: () => connection.status === 'open',
+          begin: () => resolve(false),
+          drop: () => resolve(true),
+        }),
+      );
+    },
+    // libp2p calls this only if the address names a peer.
+    denyOutboundConnection: refuseOrCharge,
+    denyInboundEncryptedConnection(peer, connection) {
+      handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
+      return refuseOrCharge(peer, connection);
+    },
+    denyOutboundEncryptedConnection: refuseOrCharge,
+    // Checked again, because the peer may have been banned since.
+    denyInboundUpgradedConnection(peer, connection) {
+      if (isRefused(peer) || connection.status !== 'open') return true;
+      connection.addEventListener('close', () => open.remove(connection), { once: true });
+      const dropped = open.add(connection, peerIdOf(peer));
+      if (dropped !== connection) dropped?.abort(new Error('too many connections'));
+      return dropped === connection;
+    },
+    denyOutboundUpgradedConnection: isRefused,
+  };
+}
