@@ -1,66 +1,25 @@
 // A hostile host sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
-import { randomBytes } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ImageLocator, PackId } from '@quarry/content';
+import type { PackId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
-import { imageChannel } from '@quarry/tracker';
-import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
-import type { PackNeed } from '@quarry/tracker/decisions';
+import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
-import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
+import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
 import type { HostileHost, Session } from './support/hostile-host.ts';
 
 const image = newImage(4);
 const segments = range(64);
-const newId = <T extends string>(): T => randomBytes(32).toString('hex') as T;
-const needOf = (pack: PackId, wanted = segments): PackNeed => {
-  return { pack, segments: wanted, shares: wanted.map(() => 255), segmentBytes: 2 ** 24, hasOrigin: true, urgent: [] };
-};
-const noImages = { tombstones: [], announcements: [], lookups: [] };
 
 /** Processor time of the main thread. Linux counts it in hundredths of a second. */
 async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
   const fields = (await readFile(`/proc/${pid}/task/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? [];
   return 10 * (Number(fields[11]) + Number(fields[12]));
 }
-
-/** Each of them sends about a megabyte. */
-const floods: Record<string, (host: HostileHost & Session) => void> = {
-  needs: (host) =>
-    host.update(
-      segmentChannel,
-      ...range(4).map(() => ({ ...noUpdate, needs: range(2048).map(() => needOf(newId())) })),
-    ),
-  holdings(host) {
-    const holdings = () => range(2048).map(() => ({ pack: newId<PackId>(), whole: segments, partial: [] }));
-    host.update(segmentChannel, ...range(5).map(() => ({ ...noUpdate, holdings: holdings() })));
-  },
-  images(host) {
-    const announcements = () => range(1024).map(() => ({ topic: newId(), hasRecord: true }));
-    const lookups = () => range(1024).map((id) => ({ id, topic: newId(), wants: 'parent' as const }));
-    host.update(
-      imageChannel,
-      ...range(8).map(() => ({ ...noImages, announcements: announcements(), lookups: lookups() })),
-    );
-  },
-  tombstones(host) {
-    const tombstones = () => range(1024).map(() => ({ locator: newId<ImageLocator>(), signed: randomBytes(256) }));
-    host.update(imageChannel, ...range(3).map(() => ({ ...noImages, tombstones: tombstones() })));
-  },
-  quota(host) {
-    const reads = (first: number) => range(256).map((at) => ({ id: 256 * first + at, hasSlot: true }));
-    host.update(quotaChannel, ...range(400).map((at) => ({ totalBytes: 2 ** 50, isSending: true, reads: reads(at) })));
-  },
-  hellos(host) {
-    const member = { ...host.member, addresses: range(16).map(() => 'x'.repeat(255)) };
-    host.update(memberChannel, ...range(200).map((wallMs) => ({ member, wallMs })));
-  },
-};
 
 describe('the tracker of a seeder', () => {
   test('bounds what hostile hosts make it remember', async ({ expect }) => {
@@ -85,11 +44,11 @@ describe('the tracker of a seeder', () => {
       'needs that come and go',
       (host) => {
         const pack = newId<PackId>();
-        const needs = range(2048).map((at) => needOf(pack, at % 2 === 0 ? segments : [0]));
+        const needs = range(2048).map((at) => largeNeedOf(pack, at % 2 === 0 ? segments : [0]));
         const ended = [{ pack, segment: 63, source: undefined, outcome: 'failed' as const }];
-        const first = { ...noUpdate, needs: [needOf(pack)] };
+        const first = { ...noUpdate, needs: [largeNeedOf(pack)] };
         host.update(segmentChannel, first, ...range(4).map(() => ({ ...noUpdate, ended, needs })));
-        host.update(segmentChannel, { ...noUpdate, needs: [needOf(pack, [])] });
+        host.update(segmentChannel, { ...noUpdate, needs: [largeNeedOf(pack, [])] });
       },
     ],
     [
@@ -103,7 +62,7 @@ describe('the tracker of a seeder', () => {
     const host = await world.hostile.join(seeder, { role: 'seeder' });
     const packs = range(4).map(() => range(2000).map(() => newId<PackId>()));
     if (attack.length > 1)
-      for (const ids of packs) host.update(segmentChannel, { ...noUpdate, needs: ids.map((id) => needOf(id)) });
+      for (const ids of packs) host.update(segmentChannel, { ...noUpdate, needs: ids.map((id) => largeNeedOf(id)) });
     const [beganMs, cpuMs] = [performance.now(), await cpuMsOf(seeder)];
     for (let round = 0; round < 30; round += 1) {
       void Promise.allSettled([attack(host, seeder)].flat());
@@ -134,7 +93,7 @@ describe('the tracker of a seeder', () => {
       ended: some(() => ({ ...stream(), outcome: pick(outcomes) })),
       holdings: some(() => ({ pack: pick(packs), whole: some(segment), partial: some(segment) })),
       needs: some(() => ({
-        ...needOf(pick(packs), some(segment)),
+        ...largeNeedOf(pick(packs), some(segment)),
         segmentBytes: pick([0, 1, 2 ** 26]),
         urgent: some(urgentNeed),
       })),

@@ -1,28 +1,15 @@
 // A hostile host tries to make the download of another host slow. The tests count bytes: the tracker must take the
 // work away from the hostile host. The nodes are patient, so a read from Glance means that the tracker has failed.
-import type { Duplex } from 'node:stream';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { chunkLength, chunkOffset, segmentChunks, segmentCount } from '@quarry/content';
-import type { PackId } from '@quarry/content';
+import { segmentCount } from '@quarry/content';
 import { segmentChannel } from '@quarry/tracker/decisions';
-import type { Assignment, PackNeed } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { listBans } from '../../packages/daemon/src/control/control-api.ts';
-import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import type { ChunkRequest } from '../../packages/transfer/src/segment-messages.ts';
-import { PLAIN } from '../../packages/transfer/src/records.ts';
-import { record } from '../../packages/transfer/test/support/raw-peer.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import type { Session } from './support/hostile-host.ts';
+import { needOf, pretendToRead, serveAt } from './support/hostile-acts.ts';
 import { until } from './support/until.ts';
 
 const [image, other] = [newImage(16), newImage(16)];
-const SLICE_BYTES = 16_384;
-
-const needOf = (pack: PackId, segments: readonly number[], segmentBytes = 2 ** 19): PackNeed => {
-  return { pack, segments, segmentBytes, shares: [], hasOrigin: true, urgent: [] };
-};
 
 /** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */
 async function prepare(bytesPerSecond: number, { bytes = image.bytes } = {}) {
@@ -30,23 +17,7 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes } = {}) {
   const victim = await world.startNode('victim');
   const scout = await world.hostile.start();
   const { pack, descriptor } = await learn(scout, world.seeder, image);
-  const sent = { requests: 0, bytes: 0, freeAtMs: 0 };
-  const serve = async ({ segment, mask }: ChunkRequest, socket: Duplex): Promise<void> => {
-    sent.requests += 1;
-    for (const offset of bytesPerSecond > 0 ? chunksOfMask(mask) : []) {
-      const chunk = segmentChunks(descriptor.chunkCount, segment).first + offset;
-      const body = bytes.subarray(chunkOffset(descriptor, chunk)).subarray(0, chunkLength(descriptor, chunk));
-      const answer = record(PLAIN, 1, body);
-      for (let at = 0; at < answer.length; at += SLICE_BYTES) {
-        if (socket.destroyed) return;
-        const slice = answer.subarray(at, at + SLICE_BYTES);
-        sent.freeAtMs = Math.max(sent.freeAtMs, performance.now()) + (1000 * slice.length) / bytesPerSecond;
-        await sleep(Math.max(0, sent.freeAtMs - performance.now()), undefined, { ref: false });
-        socket.write(slice);
-        sent.bytes += slice.length;
-      }
-    }
-  };
+  const { serve, sent } = serveAt(bytesPerSecond, descriptor, bytes);
   const segments = range(segmentCount(descriptor.chunkCount));
   const join = () => world.hostile.join(world.seeder, { serve });
   return {
@@ -65,22 +36,6 @@ async function prepare(bytesPerSecond: number, { bytes = image.bytes } = {}) {
   };
 }
 
-/** Reads nothing, and reports for each assigned stream the progress that `permilleAt` invents. */
-function pretendToRead(host: Session, permilleAt: (ms: number) => number, running: readonly Assignment[] = []) {
-  const streams = new Map(running.map((one) => [one.pack + one.segment, { ...one, atMs: performance.now() }]));
-  host.onNotice(segmentChannel, ({ cancelled, assigned }) => {
-    for (const one of cancelled) streams.delete(one.pack + one.segment);
-    for (const one of assigned) streams.set(one.pack + one.segment, { ...one, atMs: performance.now() });
-  });
-  host.every(200, () => {
-    const all = [...streams.values()].map((one) => ({ ...one, permille: permilleAt(performance.now() - one.atMs) }));
-    const ended = all.filter(({ permille }) => permille >= 1000).map((one) => ({ ...one, outcome: 'whole' as const }));
-    for (const one of ended) streams.delete(one.pack + one.segment);
-    host.update(segmentChannel, { ...noUpdate, ended, progress: all.filter(({ permille }) => permille < 1000) });
-  });
-  return streams;
-}
-
 describe('a source', { retry: 1 }, () => {
   test.for([0, 30e3, 600e3])('that sends %i bytes per second is replaced', async (rate, { expect }) => {
     await using world = await prepare(rate);
@@ -89,6 +44,30 @@ describe('a source', { retry: 1 }, () => {
     expect(world.sent.requests).toBeGreaterThan(0);
     expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
     expect(await originBytesOf(world.victim)).toBe(0);
+  });
+
+  test('that is silent, and comes back after each request, delays no read of a guest by 10 s', async ({ expect }) => {
+    await using world = await prepare(0);
+    // The slow link keeps the image incomplete, so each read needs a source.
+    const { url } = await world.startNode('guest', '--public-images', '--download-rate', '500kB/s');
+    const { credentials } = world.scout;
+    await world.scout.network.close();
+    let requests = 0;
+    for (const round of range(6)) {
+      const host = await world.hostile.join(world.seeder, { credentials, address: `127.0.0.${2 + round}` });
+      host.update(segmentChannel, {
+        ...noUpdate,
+        holdings: [{ pack: world.pack, whole: world.segments, partial: [] }],
+      });
+      await learn(host, world.seeder, image); // the seeder has then received the offer
+      const first = image.bytes.length - (round + 1) * 2 ** 21;
+      const options = { headers: { range: `bytes=${first}-${first + 4095}` }, signal: AbortSignal.timeout(10_000) };
+      const answer = await fetch(`${url}/images/${image.id}`, options);
+      expect(image.bytes.subarray(first, first + 4096).equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
+      requests += host.dataRequests.length;
+      await host.network.close();
+    }
+    expect(requests).toBeGreaterThan(0);
   });
 
   test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {

@@ -1,0 +1,215 @@
+// What one compromised host can do to delay the downloads of others. It has one certificate, and any number of
+// connections, addresses and uncertified keys. Each attack goes on until the signal aborts.
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { chunkOffset, segmentCount } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
+import { certify, createIdentity, parseAddress } from '@quarry/network';
+import type { Credentials } from '@quarry/network';
+import { systemRandom } from '@quarry/runtime';
+import { segmentChannel } from '@quarry/tracker/decisions';
+import { openUnnamedStream, startRawNode } from '../../../packages/network/test/nodes.ts';
+import { PRIORITISE } from '../../../packages/transfer/src/records.ts';
+import { connectRaw, encodeRequest } from '../../../packages/transfer/test/support/raw-peer.ts';
+import { learn, noUpdate, range } from './attacked-cluster.ts';
+import type { AttackedCluster, GlanceImage } from './attacked-cluster.ts';
+import type { Member } from './cluster.ts';
+import { floods, needOf, pretendToRead, serveAt } from './hostile-acts.ts';
+import type { HostileOptions } from './hostile-host.ts';
+
+export interface Scene {
+  readonly world: AttackedCluster;
+  /** The seeder and the honest nodes. */
+  readonly daemons: readonly Member[];
+  /** All daemons have this image. */
+  readonly stored: GlanceImage;
+  /** The nodes are about to download this image. */
+  readonly wanted: GlanceImage;
+  /** Speed of the link of an honest host. */
+  readonly bytesPerSecond: number;
+  readonly signal: AbortSignal;
+}
+
+/** Resolves when the attack runs. The returned function counts its acts that have reached a daemon. */
+export type Attack = (scene: Scene) => Promise<() => number>;
+
+const RETRY_MS = 20;
+
+export const attacks: Readonly<Record<string, Attack>> = {
+  async 'reads from all hosts over many connections, and calls it urgent'(scene) {
+    const { host, ports, pack, descriptor } = await spy(scene, scene.stored);
+    const answerBytes = chunkOffset(descriptor, 8);
+    let reads = 0;
+    for (const port of ports)
+      repeat(scene, 12, async () => {
+        const { socket, read } = await connectRaw(host.credentials, port);
+        while (!socket.destroyed && !scene.signal.aborted) {
+          socket.write(encodeRequest({ pack, isUrgent: true }));
+          reads += Number((await read(answerBytes)).length > 0);
+        }
+        socket.destroy();
+      });
+    return () => reads;
+  },
+
+  async 'asks all hosts for packs that they lack, in the smallest pieces'(scene) {
+    const { host, ports } = await spy(scene, scene.stored);
+    let answers = 0;
+    for (const port of ports)
+      repeat(scene, 12, async () => {
+        const { socket, read } = await connectRaw(host.credentials, port);
+        const pack = randomBytes(32).toString('hex') as PackId;
+        for (let round = 0; round < 1000 && !scene.signal.aborted && !socket.destroyed; round += 1) {
+          socket.write(encodeRequest({ pack, skipsMissing: true }));
+          answers += Number((await read(4)).length > 0);
+        }
+        for (let piece = 0; piece < 100_000 && !socket.destroyed; piece += 1)
+          await new Promise((resolve) => socket.write(PRIORITISE, resolve));
+        socket.destroy();
+      });
+    return () => answers;
+  },
+
+  'offers the image, sends nothing, and comes back from a new address': (scene) => offer(scene, 0, 2000),
+  'offers the image, and sends at a tenth of the speed': (scene) => offer(scene, scene.bytesPerSecond / 10),
+  'offers the image, and sends at a third of the speed': (scene) => offer(scene, scene.bytesPerSecond / 3),
+
+  async 'has the tracker assign the image, and passes nothing on'(scene) {
+    const { credentials, pack, segments } = await spyAndLeave(scene);
+    let streams = 0;
+    inSessions(scene, { credentials }, 3000, (host) => {
+      const running = pretendToRead(host, (ms) => Math.min(999, ms / 4));
+      host.every(200, () => (streams += running.size));
+      host.update(segmentChannel, { ...noUpdate, needs: [needOf(pack, segments)] });
+    });
+    return () => streams;
+  },
+
+  async 'floods the tracker, and comes back from a new address'(scene) {
+    const { credentials } = await spyAndLeave(scene);
+    const kinds = Object.values(floods);
+    let sent = 0;
+    inSessions(scene, { credentials }, 3000, (host) => host.every(200, () => kinds[sent++ % kinds.length]?.(host)));
+    return () => sent;
+  },
+
+  async 'begins handshakes on all ports, from ever new addresses and with new keys'(scene) {
+    const { host, ports } = await spy(scene, scene.stored);
+    const invented = await inventCredentials(host.credentials);
+    const openings = [
+      ...scene.daemons.map(({ address }) => ({ port: Number(address.split('/')[4]), bytes: noiseOpening() })),
+      ...(await Promise.all(ports.map((port) => recordTlsOpening(host.credentials, port)))),
+      ...(await Promise.all(ports.map((port) => recordTlsOpening(invented, port)))),
+    ];
+    let answers = 0;
+    for (const { port, bytes } of openings)
+      repeat(scene, 300, async () => {
+        const socket = connect({ host: '127.0.0.1', port, localAddress: newAddress() });
+        const timer = setTimeout(() => socket.destroy(), 5000);
+        socket.on('error', () => {}).write(bytes);
+        // The first short answer of libp2p only confirms the protocol.
+        socket.on('data', () => socket.bytesRead > 64 && ((answers += 1), socket.resetAndDestroy()));
+        await new Promise((resolve) => socket.once('close', resolve));
+        clearTimeout(timer);
+      });
+    return () => answers;
+  },
+
+  async 'offers unknown protocols without end, before and after its handshakes'(scene) {
+    const { credentials } = await spyAndLeave(scene);
+    const { libp2p } = await startRawNode(credentials);
+    const offers = Buffer.from('\u0002a\n'.repeat(80_000));
+    let streams = 0;
+    for (const { address } of scene.daemons) {
+      repeat(scene, 4, async () => {
+        const socket = connect({ host: '127.0.0.1', port: Number(address.split('/')[4]), localAddress: newAddress() });
+        socket.on('error', () => {}).write(offers);
+        await sleep(500);
+        socket.destroy();
+      });
+      repeat(scene, 8, async () => {
+        const connection = await libp2p.dial(parseAddress(address), { force: true });
+        (await openUnnamedStream(connection)).send(offers);
+        streams += 1;
+        await sleep(2000);
+        connection.abort(new Error('the next one'));
+      });
+    }
+    return () => streams;
+  },
+};
+
+/** Runs `width` loops until the scene ends. */
+function repeat({ signal }: Scene, width: number, act: () => Promise<unknown>): void {
+  const loop = async (): Promise<void> => {
+    while (!signal.aborted) await act().catch(() => sleep(RETRY_MS)); // the daemons refuse much of it
+  };
+  for (const _ of range(width)) void loop();
+}
+
+const newAddress = (): string => `127.${[...randomBytes(3)].map((byte) => 1 + (byte % 254)).join('.')}`;
+
+/** Joins the tracker from a new address each time that a session has ended, or has lasted `lifeMs`. */
+function inSessions(
+  scene: Scene,
+  options: HostileOptions,
+  lifeMs: number,
+  act: (host: Awaited<ReturnType<AttackedCluster['hostile']['join']>>) => void,
+): void {
+  repeat(scene, 1, async () => {
+    const host = await scene.world.hostile.join(scene.world.seeder, { ...options, address: newAddress() });
+    act(host);
+    await Promise.race([host.closed, sleep(lifeMs, undefined, { ref: false })]);
+    await host.network.close();
+  });
+}
+
+async function offer(scene: Scene, bytesPerSecond: number, lifeMs = 2 ** 30): ReturnType<Attack> {
+  const { credentials, pack, descriptor, segments } = await spyAndLeave(scene);
+  const { serve, sent } = serveAt(bytesPerSecond, descriptor, scene.wanted.bytes);
+  const joined = Promise.withResolvers<void>();
+  inSessions(scene, { credentials, serve }, lifeMs, (host) => {
+    host.update(segmentChannel, { ...noUpdate, holdings: [{ pack, whole: segments, partial: [] }] });
+    joined.resolve();
+  });
+  await joined.promise;
+  return () => sent.requests;
+}
+
+/** What each host may know: the chunks of a public image, and the data ports of all hosts. */
+async function spy({ world, daemons }: Scene, image: GlanceImage) {
+  const host = await world.hostile.join(world.seeder);
+  const { pack, descriptor } = await learn(host, world.seeder, image);
+  const portOf = (id: string): number => Number(host.members.get(id)?.dataAddresses[0]?.split(':').at(-1));
+  const ports = daemons.map(({ id }) => ({ peer: id as PeerId, port: portOf(id) }));
+  return { host, ports, pack, descriptor, segments: range(segmentCount(descriptor.chunkCount)) };
+}
+
+async function spyAndLeave(scene: Scene) {
+  const { host, ...known } = await spy(scene, scene.wanted);
+  await host.network.close();
+  return { ...known, credentials: host.credentials };
+}
+
+async function inventCredentials({ certificate, cluster }: Credentials): Promise<Credentials> {
+  const identity = await createIdentity(systemRandom);
+  return { ...(await certify(identity, certificate, identity)), cluster };
+}
+
+/** Chooses Noise, and sends its first message. The listener must answer with two key agreements and a signature. */
+function noiseOpening(): Buffer {
+  return Buffer.concat([Buffer.from('\u0013/multistream/1.0.0\n\u0007/noise\n\u0000\u0020'), randomBytes(32)]);
+}
+
+/** The first message of TLS for this data port. Sending it again costs the sender nothing. */
+async function recordTlsOpening(own: Credentials, { peer, port }: Parameters<typeof connectRaw>[1]) {
+  const recorded = Promise.withResolvers<Buffer>();
+  const server = createServer((socket) => socket.once('data', recorded.resolve).once('data', () => socket.destroy()));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  await connectRaw(own, { peer, port: (server.address() as AddressInfo).port }).catch(() => {}); // it gets no answer
+  server.close();
+  return { port, bytes: await recorded.promise };
+}
