@@ -4,7 +4,7 @@ set -uo pipefail
 umask 022
 . "$(dirname "${BASH_SOURCE[0]}")/lib/all.sh"
 
-SHORT=(lifecycle rebuild-poisons-cache shelve-kill-node shelved-copy-is-used whole-base-file lazy-boot-kill-all)
+SHORT=(rebuild-poisons-cache shelve-kill-node shelved-copy-is-used whole-base-file lazy-boot-kill-all)
 BUILD_LIMIT_SECONDS=2400
 SCENARIO_LIMIT_SECONDS=1200
 TIMINGS_LIMIT_SECONDS=4800
@@ -19,8 +19,11 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
   --short     run the scenarios of CI:
               ${SHORT[*]}
   --timings   compare shelves and unshelves of 2 GiB and more with those of Nova alone
+  --volume-timings
+              measure the unshelve of an instance that boots from a volume
   --boot-timings[=PART,...]
               measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
+  --json FILE write the measured times to this file, in seconds
   --kolla HOST
               the compute host that runs Nova and Quarry in containers: c1, c2 or none. Default: c2, or none for timings
   --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file. It implies --kolla none
@@ -100,7 +103,7 @@ finish() {
   exit "$status"
 }
 
-selected=() passed=0 keeps=false reuses=false stops=false instances=plain kolla=
+selected=() passed=0 keeps=false reuses=false stops=false instances=plain kolla='' json=''
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -113,11 +116,16 @@ while [ $# -gt 0 ]; do
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
     --timings) selected+=(timings) ;;
+    --volume-timings) selected+=(volume-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;
     --kolla)
       [[ ${2:-} =~ ^(c1|c2|none)$ ]] || refuse "--kolla needs c1, c2 or none."
       kolla=$2
+      shift ;;
+    --json)
+      json=${2:-}
+      echo '{}' > "$json" || refuse "--json needs a file that can be written."
       shift ;;
     --xfs) instances=xfs ;;
     --keep) keeps=true ;;
@@ -170,3 +178,4 @@ for name in "${selected[@]}"; do
   if step "$name" "$limit" run_scenario "$name"; then passed=$((passed + 1)); fi
   sed -n 's/^TIMING /         /p' "$CLOUD/logs/$name.log"
 done
+[ -z "$json" ] || figures_as_json "${selected[@]}" > "$json"

@@ -5,7 +5,6 @@ ALL_BOOT_PARTS='whole shelve lazy sparse login reads cold'
 LAZY_LINK=100mbit
 
 wants() { [[ " $BOOT_PARTS " =~ \ ($1)\  ]]; }
-now_ms() { date +%s%3N; }
 median() { printf '%s\n' "$@" | sort -n | sed -n "$((($# + 1) / 2))p"; }
 
 # row LABEL VALUE REFERENCE UNIT DIVISOR x|+ LIMIT: compares the ratio, or the difference in that unit, with the limit.
@@ -154,6 +153,7 @@ measure_cold() {
   slow_link c2 $LAZY_LINK
   timed_login "$debian" c2
   measured[$1-active]=$active_ms measured[$1-login]=$login_ms
+  figure "$1.login" "$login_ms"
   [ "$1" = off ] || check_lazy c2 "$debian"
   fast_link c2
   delete_server "$server"

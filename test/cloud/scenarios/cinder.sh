@@ -7,19 +7,35 @@ volume_status() { api GET "$CINDER/volumes/$1" | jq -r .volume.status; }
 is_volume_idle() { [[ $(volume_status "$1") =~ available|error ]]; }
 is_volume_gone() { ! api GET "$CINDER/volumes/$1" > /dev/null 2>&1; }
 
+start_cinder() {
+  on controller /shared/inside/cinder.sh api
+  on c1 /shared/inside/cinder.sh volume
+  wait_until 300 has_pool
+}
+
+# create_volume IMAGE: prints the id.
+create_volume() {
+  local volume
+  volume=$(api POST "$CINDER/volumes" "{volume: {size: 1, imageRef: \"$1\"}}" | jq -er .volume.id)
+  wait_until 300 is_volume_idle "$volume"
+  [ "$(volume_status "$volume")" = available ] || fail "the volume is $(volume_status "$volume")"
+  echo "$volume"
+}
+
+delete_volume() {
+  wait_until 120 is_volume_idle "$1"
+  api DELETE "$CINDER/volumes/$1"
+  wait_until 120 is_volume_gone "$1"
+}
+
 scenario cinder
 scenario lazy-cinder cinder
 cinder() {
   local volume image since POLL_SECONDS=2
-  on controller /shared/inside/cinder.sh api
-  on c1 /shared/inside/cinder.sh volume
-  wait_until 300 has_pool
-
+  start_cinder
   since=$(log_position)
   image=$(seeded_image tiny.qcow2)
-  volume=$(api POST "$CINDER/volumes" "{volume: {size: 1, imageRef: \"$image\"}}" | jq -er .volume.id)
-  wait_until 300 is_volume_idle "$volume"
-  [ "$(volume_status "$volume")" = available ] || fail "the volume is $(volume_status "$volume")"
+  volume=$(create_volume "$image")
   on c1 sh -c "qemu-img compare /shared/tiny.qcow2 /var/lib/cinder/mnt/*/volume-$volume"
   node_log c1 "$since" | grep -q "$image" || missed "Cinder did not use the gateway"
 
@@ -29,7 +45,25 @@ cinder() {
     '{"os-volume_upload_image": {image_name: "from-volume", disk_format: "qcow2"}}' | jq -er '.[].image_id')
   wait_until 300 is_active_image "$image"
   on controller qemu-img compare /shared/tiny.qcow2 "/var/lib/glance/images/$image"
-  wait_until 120 is_volume_idle "$volume"
-  api DELETE "$CINDER/volumes/$volume"
-  wait_until 120 is_volume_gone "$volume"
+  delete_volume "$volume"
+}
+
+# Measures the unshelve of an instance that boots from a volume. Nova copies no disk, so a small image is enough.
+volume_timings() {
+  local volume disk id unshelve_ms
+  start_cinder
+  on c2 /shared/inside/cinder.sh share
+  volume=$(create_volume "$(image_id tiny)")
+  disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$volume\"}"
+  # The instance starts on the host that unshelves it later, because the first volume of a host takes longer.
+  id=$(create '' c2 small "block_device_mapping_v2: [$disk]")
+  stop_guest "$id"
+  shelve "$id"
+  unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
+  settle "$id" ACTIVE
+  check_guest "$id"
+  figure volume.unshelve "$unshelve_ms"
+  echo "TIMING An instance on a volume: unshelve $unshelve_ms ms"
+  delete_server "$id"
+  delete_volume "$volume"
 }

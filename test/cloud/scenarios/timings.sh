@@ -10,7 +10,6 @@ TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared whole lacking}
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
 has_view() { on controller journalctl -u quarry-seeder -o cat | grep 'guest view published' | grep -q "$1"; }
 await_view() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_view "$1"; }
-now_ms() { date +%s%3N; }
 
 build_large_image() {
   local raw=$CLOUD/shared/large.raw
@@ -75,11 +74,16 @@ measure_way() {
   echo "$shelve_ms $unshelve_ms $start_ms"
 }
 
-# print_times LABEL TIMES TIMES_OF_NOVA_ALONE
+# print_times WAY CHANGED_MIB TIMES TIMES_OF_NOVA_ALONE
 print_times() {
-  awk -v label="$1" '{
+  local shelve_ms unshelve_ms start_ms
+  read -r shelve_ms unshelve_ms start_ms <<< "$3"
+  figure "$1.$2.shelve" "$shelve_ms"
+  figure "$1.$2.unshelve" "$unshelve_ms"
+  figure "$1.$2.start" "$start_ms"
+  awk -v label="$2 MiB, ${1/off/Nova alone}" '{
     printf "TIMING %-22s shelve %5.1f s (%.2f), unshelve %5.1f s, beyond server start %5.1f s (%.2f)\n",
-      label, $1 / 1000, $1 / $4, $2 / 1000, ($2 - $3) / 1000, ($2 - $3) / ($5 - $6) }' <<< "$2 $3"
+      label, $1 / 1000, $1 / $4, $2 / 1000, ($2 - $3) / 1000, ($2 - $3) / ($5 - $6) }' <<< "$3 $4"
 }
 
 timings() {
@@ -92,7 +96,7 @@ timings() {
   image=$(new_image large.qcow2)
   for mib in $TIMING_SIZES; do
     alone[$mib]=$(measure_way off "$image" "$mib")
-    print_times "$mib MiB, Nova alone" "${alone[$mib]}" "${alone[$mib]}"
+    print_times off "$mib" "${alone[$mib]}" "${alone[$mib]}"
   done
   on controller systemctl start quarry-seeder
   on_each "${COMPUTES[*]}" wait_for_node
@@ -101,7 +105,7 @@ timings() {
     use_warm_mode "${way/lacking/prepared}"
     for mib in $TIMING_SIZES; do
       times=$(measure_way "$way" "$image" "$mib")
-      print_times "$mib MiB, $way" "$times" "${alone[$mib]}"
+      print_times "$way" "$mib" "$times" "${alone[$mib]}"
     done
   done
 }
