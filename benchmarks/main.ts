@@ -8,6 +8,7 @@ import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
+import { joins } from './joins.ts';
 import { memory } from './memory.ts';
 import { offers } from './offers.ts';
 import { storms } from './storms.ts';
@@ -18,6 +19,7 @@ import { unshelve } from './unshelve/unshelve.ts';
 const benches: Readonly<Record<string, Bench>> = {
   transfer,
   tracker,
+  joins,
   ingest,
   rebuild,
   gateway,

@@ -40,10 +40,10 @@ export async function credentialsOf(role: Member['role'], clusterKey: string): P
   return await certify(await createIdentity(systemRandom), { role, name: role, zone: '' }, parseClusterKey(clusterKey));
 }
 
-export async function startScriptedHost(options: { clusterKey: string; address: string; counts: Counts }) {
+export async function startScriptedHost(options: { credentials: Credentials; address: string; counts: Counts }) {
   const { counts } = options;
   const base = { clock, random: systemRandom, logger: silentLogger };
-  const network = await createLibp2pNetwork({ ...base, ...(await credentialsOf('node', options.clusterKey)) }, {});
+  const network = await createLibp2pNetwork({ ...base, ...options.credentials }, {});
   const stream = await network.openMessages(await network.dialAddress(options.address), TRACKER_PROTOCOL, streamLimits);
   const running = new Map<string, { assignment: Assignment; beganMs: number; cancel: () => void }>();
   const keyOf = ({ pack, segment }: SegmentId): string => `${segment} ${pack}`;

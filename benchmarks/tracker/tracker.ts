@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { generateClusterKey } from '@quarry/network';
 import { createSemaphore, systemClock, systemRandom } from '@quarry/runtime';
 import type { Bench } from '../bench.ts';
-import { LINK_BYTES_PER_SECOND, packsOf, SEGMENT_BYTES, startScriptedHost } from './scripted-host.ts';
+import { credentialsOf, LINK_BYTES_PER_SECOND, packsOf, SEGMENT_BYTES, startScriptedHost } from './scripted-host.ts';
 import type { Counts } from './scripted-host.ts';
 
 const HOSTS = 1000;
@@ -28,7 +28,10 @@ export const tracker: Bench = {
       notify(`connecting ${HOSTS} hosts`);
       const counts: Counts = { messages: 0, segments: 0, lostSessions: 0 };
       const slots = createSemaphore(STARTS_AT_ONCE);
-      const start = async (): Promise<number> => hosts.push(await startScriptedHost({ clusterKey, address, counts }));
+      const start = async (): Promise<void> => {
+        const credentials = await credentialsOf('node', clusterKey);
+        hosts.push(await startScriptedHost({ credentials, address, counts }));
+      };
       await Promise.all(Array.from({ length: HOSTS }, () => slots.run(start, { signal })));
       await systemClock.sleep(3000, { signal });
       notify('all hosts download');

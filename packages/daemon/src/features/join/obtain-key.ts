@@ -53,7 +53,7 @@ export async function obtainKey(
 }
 
 /** Tries again while the port of the seeder is open, but the seeder does not answer in time. */
-async function waitForAdmission(
+export async function waitForAdmission(
   token: JoinToken,
   host: Parameters<typeof fetchAdmission>[1],
   options: Abortable & { readonly clock: Clock },

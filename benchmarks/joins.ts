@@ -1,0 +1,62 @@
+// How long do 1,000 new hosts take to get their certificates from one seeder, and to become members of its cluster?
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { createIdentity, parseJoinToken } from '@quarry/network';
+import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
+import { pollUntilSolved, runToEnd } from '@quarry/storm';
+import { showStatus } from '../packages/daemon/src/control/control-api.ts';
+import { waitForAdmission } from '../packages/daemon/src/features/join/obtain-key.ts';
+import type { Bench } from './bench.ts';
+import { prepareQuarry } from './processes.ts';
+import { startScriptedHost } from './tracker/scripted-host.ts';
+
+const HOSTS = 1000;
+/** All hosts share one thread here. With more at once, they would miss their own timeouts. */
+const JOINS_AT_ONCE = 50;
+const POLL = { everyMs: 250, limitMs: 60_000 };
+
+export const joins: Bench = {
+  about: `time until ${HOSTS} scripted hosts have joined a real seeder`,
+  parts: [],
+  async run({ directory, notify, signal }) {
+    const lifecycle = createLifecycle();
+    try {
+      const quarry = await prepareQuarry(directory, signal);
+      const images = join(directory, 'images');
+      await mkdir(images);
+      const seeder = await quarry.start(['seed', images, `--data=${join(directory, 'seeder')}`]);
+      lifecycle.onClose('the seeder', () => seeder.stop());
+      const shown = await runToEnd([...quarry.command, 'join', '--show', `--socket=${seeder.socket}`], { signal });
+      const token = parseJoinToken(shown.stdout.trim().replace('quarry join ', ''));
+
+      const counts = { messages: 0, segments: 0, lostSessions: 0 };
+      const joinHost = async (name: string): Promise<void> => {
+        const identity = await createIdentity(systemRandom);
+        const credentials = await waitForAdmission(token, { identity, name, zone: '' }, { clock, signal });
+        if ('clusterKey' in credentials) throw new Error('the seeder has sent the cluster key to a node');
+        const host = await startScriptedHost({ credentials, address: seeder.address, counts });
+        lifecycle.onClose(name, () => host.close());
+      };
+      notify(`${HOSTS} hosts join, ${JOINS_AT_ONCE} at a time`);
+      const before = await seeder.usage();
+      const beganMs = clock.now();
+      const slots = createSemaphore(JOINS_AT_ONCE);
+      const names = Array.from({ length: HOSTS }, (_, number) => `host-${number}`);
+      const outcomes = await Promise.allSettled(names.map((name) => slots.run(() => joinHost(name), { signal })));
+      for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
+      await pollUntilSolved({ clock, signal }, POLL, async () => {
+        const { members } = await seeder.client.call(showStatus, {}, { signal });
+        return members > HOSTS ? undefined : `the cluster has only ${members} hosts`;
+      });
+      const seconds = (clock.now() - beganMs) / 1000;
+      const seederCpuSeconds = (await seeder.usage()).cpuSeconds - before.cpuSeconds;
+      const cost = `The seeder used ${seederCpuSeconds.toFixed(1)} s of CPU time.`;
+      return {
+        text: `${HOSTS} hosts joined in ${seconds.toFixed(1)} s. ${cost}`,
+        figures: { seconds, seederCpuSeconds },
+      };
+    } finally {
+      await lifecycle.close();
+    }
+  },
+};
