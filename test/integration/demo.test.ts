@@ -12,7 +12,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-test('the demo brings every image unchanged, reads less from the store, and removes its files', async () => {
+test('the demo unshelves from other hosts while the store stays idle, and removes its files', async () => {
   const json = join(directory, 'results.json');
   const env = { ...process.env, TMPDIR: directory };
   const script = resolve(import.meta.dirname, '../../tools/demo.ts');
@@ -22,8 +22,10 @@ test('the demo brings every image unchanged, reads less from the store, and remo
   const { imageBytes, withoutQuarry, withQuarry, ...report } = JSON.parse(await readFile(json, 'utf8')) as DemoReport;
   expect(report).toMatchObject({ hosts: 3, images: 9, wrongBytes: 0 });
   expect(withoutQuarry.storeBytes).toBeGreaterThanOrEqual(imageBytes);
-  // Each image has 4 MiB of data, so less than that can only be compressed.
-  expect(withQuarry.storeBytes).toBeLessThan(4 * 2 ** 20);
-  expect(withQuarry.hosts.every(({ peers, store }) => peers + store > 0)).toBe(true);
+  expect(withQuarry.storeBytes).toBeLessThan(imageBytes / 50);
+  for (const { disk, peers, store } of withQuarry.hosts) {
+    expect(peers).toBeGreaterThan(store);
+    expect(disk).toBeGreaterThan(peers);
+  }
   expect(await readdir(directory)).toEqual(['results.json']);
 });

@@ -1,7 +1,6 @@
 /** The parts for other packages: clients for a running daemon. */
 export { createTerminal } from './cli/terminal.ts';
 export type { Terminal } from './cli/terminal.ts';
-export { fetchImage } from './commands/fetch-image.ts';
 export * from './control/control-api.ts';
 export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';

@@ -22,6 +22,7 @@ export interface DemoResult {
   readonly seconds: number;
   /** Bytes that crossed the link of the store. */
   readonly storeBytes: number;
+  readonly wrongBytes: number;
   readonly hosts: readonly HostSummary[];
 }
 
@@ -33,7 +34,7 @@ export interface DemoReport {
   readonly linkBytesPerSecond: number;
   readonly withoutQuarry: DemoResult;
   readonly withQuarry: DemoResult;
-  /** Bytes that differ from the original, in all images that Quarry brought. */
+  /** Bytes that differ from the shelved disks, in both runs. */
   readonly wrongBytes: number;
 }
 
@@ -98,12 +99,12 @@ export function demoText(report: DemoReport): string {
   const link = `${Math.round((linkBytesPerSecond * 8) / 1e6)} Mbit/s`;
   return [
     '',
-    `${hosts} hosts read ${images} images, ${formatBytes(imageBytes)} in all. The link of the store carries ${link}.`,
+    `${hosts} hosts unshelved ${images} instances, ${formatBytes(imageBytes)} in all. The link of the store carries ${link}.`,
     '',
     row('', 'time', 'read from the store', 'saved'),
     step('without Quarry', withoutQuarry),
     step('with Quarry', withQuarry, withoutQuarry),
     '',
-    `${report.wrongBytes} wrong bytes: all images were compared with their originals.`,
+    `${report.wrongBytes} wrong bytes: each snapshot was compared with the disk that was shelved.`,
   ].join('\n');
 }

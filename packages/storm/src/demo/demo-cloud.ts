@@ -1,0 +1,124 @@
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, writeFile } from 'node:fs/promises';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { showStatus } from '@quarry/daemon';
+import { systemClock as clock } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
+import { findFreePort } from '../toolkit/free-port.ts';
+import type { MadeImage } from '../toolkit/images.ts';
+import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
+import { createShapedLink } from '../toolkit/shaped-link.ts';
+import { startDaemon } from '../toolkit/start-daemon.ts';
+import type { RunningDaemon } from '../toolkit/start-daemon.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import { createImageClient } from './image-client.ts';
+import type { ImageClient } from './image-client.ts';
+
+/** Compute hosts on loopback. They reach Glance and the seeder over one link of limited speed. */
+export interface DemoCloud {
+  readonly glance: ImageClient;
+  readonly seeder: RunningDaemon;
+  readonly hosts: readonly DemoHost[];
+  /** The public image in Glance. */
+  readonly originalId: string;
+  /** All bytes that Glance and the seeder have sent so far, including messages. */
+  readonly storeBytes: () => number;
+}
+
+export interface DemoHost {
+  readonly node: RunningDaemon;
+  readonly gateway: ImageClient;
+}
+
+interface CloudPlan {
+  /** The `quarry` program. */
+  readonly script: string;
+  readonly directory: string;
+  readonly original: MadeImage;
+  readonly hosts: number;
+  readonly linkBytesPerSecond: number;
+  readonly signal: AbortSignal;
+}
+
+const MEETING = { everyMs: 50, limitMs: 120_000 };
+
+const addressOf = (port: number | undefined): string => `/ip4/127.0.0.1/tcp/${port}`;
+const urlOf = (port: number | undefined): string => `http://127.0.0.1:${port}`;
+
+/**
+ * Resolves when each node knows all others. The lifecycle stops all parts.
+ * @throws StormError STORM_PART_FAILED
+ */
+export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Promise<DemoCloud> {
+  const { script, directory, linkBytesPerSecond, signal } = plan;
+  const token = randomUUID();
+  const tokenFile = join(directory, 'token');
+  await writeFile(tokenFile, token, { mode: 0o600 });
+  const keyFile = join(directory, 'cluster.key');
+  await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
+  const storeDirectory = join(directory, 'glance');
+  const glancePort = await startGlance(storeDirectory, token, lifecycle);
+  const originalId = await createImageClient(urlOf(glancePort), token).publish(plan.original, { signal });
+
+  const controlPort = await findFreePort();
+  const dataPort = await findFreePort();
+  const targets = [glancePort, controlPort, dataPort];
+  const link = await createShapedLink({ clock }, { rateBytesPerSecond: linkBytesPerSecond, targets });
+  lifecycle.onClose('the link', () => link.close());
+  const [linkedGlance, linkedControl, linkedData] = link.ports;
+
+  const start = (name: string, words: readonly string[]): Promise<RunningDaemon> => {
+    const own = [`--data=${join(directory, name)}`, `--cluster-key-file=${keyFile}`];
+    const common = ['--log-level=warn', '--json', '--store-size=100GiB', '--min-free=0'];
+    return startDaemon(name, nodeCommand(script, ...words, ...own, ...common), {
+      signal,
+      onStart: (daemon) => lifecycle.onClose(name, () => daemon.kill()),
+    });
+  };
+  const seeder = await start('seeder', [
+    'seed',
+    '--origin=glance-store',
+    `--origin-path=${storeDirectory}`,
+    `--origin-url=${urlOf(glancePort)}`,
+    `--origin-token-file=${tokenFile}`,
+    '--watch=1m',
+    '--guest-views=false',
+    // With so few hosts, the second copy would often be on the host that unshelves.
+    '--shelved-copies=1',
+    `--link-rate=${linkBytesPerSecond * 8}bit/s`,
+    `--listen=${addressOf(controlPort)}`,
+    `--announce=${addressOf(linkedControl)}`,
+    `--bulk-listen=${addressOf(dataPort)}`,
+    `--bulk-announce=${addressOf(linkedData)}`,
+  ]);
+  const startHost = async (number: number): Promise<DemoHost> => {
+    const port = await findFreePort();
+    const node = await start(`host-${number}`, [
+      'node',
+      `--listen=${addressOf(0)}`,
+      `--bootstrap=${addressOf(linkedControl)}/p2p/${seeder.nodeId}`,
+      `--gateway=127.0.0.1:${port}`,
+      `--glance=${urlOf(linkedGlance)}`,
+    ]);
+    return { node, gateway: createImageClient(urlOf(port), token) };
+  };
+  const hosts = await Promise.all(Array.from({ length: plan.hosts }, (_, index) => startHost(index + 1)));
+  await pollUntilSolved({ clock, signal }, MEETING, async () => {
+    const statuses = await Promise.all(hosts.map(({ node }) => node.client.call(showStatus, {}, { signal })));
+    return statuses.every(({ members }) => members > hosts.length) ? undefined : 'The nodes did not find each other.';
+  });
+  const glance = createImageClient(urlOf(linkedGlance), token);
+  return { glance, seeder, hosts, originalId, storeBytes: () => link.stats().downstreamBytes };
+}
+
+/** Resolves to the port of an empty Glance. */
+async function startGlance(storeDirectory: string, token: string, lifecycle: Lifecycle): Promise<number> {
+  await mkdir(storeDirectory);
+  const { server } = createEmbeddedGlance({ clock }, { token, storeDirectory, readDelayMs: 0, images: [] });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
+  return (server.address() as AddressInfo).port;
+}

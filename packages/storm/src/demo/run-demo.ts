@@ -1,0 +1,182 @@
+import { mkdtemp, rm, statfs } from 'node:fs/promises';
+import { availableParallelism, freemem, loadavg } from 'node:os';
+import { join } from 'node:path';
+import { listFetches, showStatus } from '@quarry/daemon';
+import { createLifecycle, formatBytes, systemClock as clock } from '@quarry/runtime';
+import { StormError } from '../storm-error.ts';
+import { countWrongBytes, makeImages } from '../toolkit/images.ts';
+import type { MadeImage } from '../toolkit/images.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import { startDemoCloud } from './demo-cloud.ts';
+import type { DemoCloud, DemoHost } from './demo-cloud.ts';
+import type { DemoDisplay, DemoReport, DemoResult, HostSummary, StormSummary } from './demo-report.ts';
+
+interface DemoOptions {
+  /** The `quarry` program. */
+  readonly script: string;
+  /** Data of the image that all instances were made from. */
+  readonly baseBytes: number;
+  readonly linkBytesPerSecond: number;
+  readonly signal: AbortSignal;
+}
+
+interface Stage extends DemoDisplay, DemoCloud {
+  readonly signal: AbortSignal;
+}
+
+interface Snapshot extends MadeImage {
+  readonly id: string;
+  /** The host that unshelves it. Another one has shelved it. */
+  readonly target: DemoHost;
+}
+
+/** Downloads a snapshot into a file, and reports what it has received so far. */
+type Download = (snapshot: Snapshot, file: string, onReceived: (received: HostSummary) => void) => Promise<void>;
+
+const HOSTS = 3;
+const INSTANCES_PER_HOST = 3;
+const SIGNING = { everyMs: 200, limitMs: 600_000 };
+const LISTING = { everyMs: 20, limitMs: 60_000 };
+const REDRAW_MS = 200;
+/** Space for the snapshots, their copies in Glance and on the hosts, and the stores, as a multiple of one image. */
+const ROOM = 40;
+const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
+
+/**
+ * Hosts shelve instances, and other hosts unshelve all of them at once: first from Glance, then through Quarry.
+ * Removes all its files.
+ * @throws StormError
+ */
+export async function runDemo(display: DemoDisplay, options: DemoOptions): Promise<DemoReport> {
+  const { note } = display;
+  const { script, baseBytes, linkBytesPerSecond, signal } = options;
+  const directory = await makeDirectory(baseBytes * ROOM);
+  const lifecycle = createLifecycle();
+  lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
+  try {
+    if ((loadavg()[0] ?? 0) > availableParallelism())
+      note('This machine is busy, so the demo takes longer than a real cluster.');
+    note(`Starting a small Glance with a seeder, and ${HOSTS} compute hosts …`);
+    const count = HOSTS * INSTANCES_PER_HOST;
+    const made = await makeImages({ dir: join(directory, 'disks'), seed: 1, baseBytes, snapshots: count, signal });
+    const [original, ...disks] = made as [MadeImage, ...MadeImage[]];
+    const plan = { script, directory, original, hosts: HOSTS, linkBytesPerSecond, signal };
+    const stage: Stage = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
+
+    note(`Each host starts ${INSTANCES_PER_HOST} instances of one public image, and shelves them …`);
+    const snapshots = await shelveAll(stage, disks);
+    note(`Now all ${count} instances are unshelved, each on another host.`);
+    const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
+    const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
+    return {
+      hosts: HOSTS,
+      images: count,
+      imageBytes: sizeOf(snapshots),
+      linkBytesPerSecond,
+      withoutQuarry,
+      withQuarry,
+      wrongBytes: withoutQuarry.wrongBytes + withQuarry.wrongBytes,
+    };
+  } finally {
+    await lifecycle.close();
+  }
+}
+
+/** Resolves when the seeder has signed all snapshots. In a cloud, that happens long before the unshelve. */
+async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<readonly Snapshot[]> {
+  const { hosts, seeder, originalId, signal } = stage;
+  const snapshots: Snapshot[] = [];
+  const shelveOn = async ({ gateway }: DemoHost, index: number): Promise<void> => {
+    const target = hosts[(index + 1) % HOSTS] as DemoHost;
+    await gateway.download(originalId, '/dev/null', { signal });
+    for (const disk of disks.filter((_, number) => number % HOSTS === index))
+      snapshots.push({ ...disk, target, id: await gateway.shelve(disk, originalId, { signal }) });
+  };
+  await Promise.all(hosts.map(shelveOn));
+  await pollUntilSolved({ clock, signal }, SIGNING, async () => {
+    const { readiness } = await seeder.client.call(showStatus, {}, { signal });
+    return readiness?.readySnapshots === disks.length ? undefined : 'The seeder has not signed all snapshots.';
+  });
+  return snapshots;
+}
+
+/** All hosts download at the same time. Shows their progress, and then compares each file with its source. */
+async function unshelveAll(
+  { hosts, storeBytes, show, signal }: Stage,
+  snapshots: readonly Snapshot[],
+  title: string,
+  download: Download,
+): Promise<DemoResult> {
+  const copyOf = ({ path }: Snapshot): string => `${path}.unshelved`;
+  const byHost = hosts.map((host) => snapshots.filter(({ target }) => target === host));
+  const received = new Map<Snapshot, HostSummary>();
+  const bytesBefore = storeBytes();
+  const startMs = clock.now();
+  let isComplete = false;
+  const summary = (): StormSummary => ({
+    title,
+    isComplete,
+    seconds: (clock.now() - startMs) / 1000,
+    hosts: byHost.map((own) => own.map((snapshot) => received.get(snapshot) ?? NOTHING).reduce(addSummaries)),
+    hostBytes: sizeOf(snapshots) / HOSTS,
+  });
+  const downloadEach = async (own: readonly Snapshot[]): Promise<void> => {
+    for (const snapshot of own) await download(snapshot, copyOf(snapshot), (now) => received.set(snapshot, now));
+  };
+  const all = Promise.all(byHost.map(downloadEach)).then(() => (isComplete = true));
+  while (!isComplete) {
+    show(summary());
+    await Promise.race([all, clock.sleep(REDRAW_MS, { signal })]);
+  }
+  const last = summary();
+  show(last);
+  const result = { seconds: last.seconds, storeBytes: storeBytes() - bytesBefore, hosts: last.hosts, wrongBytes: 0 };
+  for (const snapshot of snapshots) {
+    result.wrongBytes += await countWrongBytes(snapshot.path, copyOf(snapshot), { signal });
+    await rm(copyOf(snapshot));
+  }
+  return result;
+}
+
+function directDownload({ glance, signal }: Stage): Download {
+  return ({ id }, file, onReceived) =>
+    glance.download(id, file, { signal, onProgress: (store) => onReceived({ ...NOTHING, store }) });
+}
+
+function quarryDownload({ signal }: Stage): Download {
+  return async ({ id, target }, file, onReceived) => {
+    await target.gateway.download(id, file, { signal });
+    // The node lists a download shortly after its last byte.
+    await pollUntilSolved({ clock, signal }, LISTING, async () => {
+      const downloads = await target.node.client.call(listFetches, {}, { signal });
+      const sources = downloads.find(({ image }) => image === id)?.bytesBySource;
+      if (!sources) return `${target.node.name} does not list its download.`;
+      onReceived({ disk: sources.local, peers: sources.peer, store: sources.seeder + sources.origin });
+      return undefined;
+    });
+  };
+}
+
+function sizeOf(images: readonly MadeImage[]): number {
+  return images.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
+}
+
+function addSummaries(a: HostSummary, b: HostSummary): HostSummary {
+  return { disk: a.disk + b.disk, peers: a.peers + b.peers, store: a.store + b.store };
+}
+
+/**
+ * All hosts would share one disk here, and its speed would limit them. So their files are in memory if there is enough
+ * of it.
+ * @throws StormError STORM_IMPOSSIBLE_HERE
+ */
+async function makeDirectory(neededBytes: number): Promise<string> {
+  const { TMPDIR } = process.env;
+  const candidates = TMPDIR ? [TMPDIR] : [...(freemem() > 2 * neededBytes ? ['/dev/shm'] : []), '/var/tmp'];
+  for (const candidate of candidates) {
+    const { bavail, bsize } = await statfs(candidate).catch(() => ({ bavail: 0, bsize: 0 }));
+    if (bavail * bsize >= neededBytes) return await mkdtemp(join(candidate, 'quarry-demo-'));
+  }
+  const space = `${formatBytes(neededBytes)} of free space in ${candidates.at(-1)}`;
+  throw new StormError('STORM_IMPOSSIBLE_HERE', `The demo needs ${space}. Set TMPDIR to a directory on another disk.`);
+}
