@@ -19,6 +19,8 @@ const cases: readonly (readonly [source: string, rule: string | undefined])[] = 
   ['[a, b] = [b, a];', undefined],
   ['export const [a, b] = await Promise.all([x, y]);', undefined],
   ['export const a = b ? 1 : c ? 2 : 3;', 'eslint(no-nested-ternary)'],
+  ['export const f = () => void (a || work());', 'quarry(no-hidden-if)'],
+  ["set[a ? 'add' : 'delete'](b);", 'quarry(no-hidden-if)'],
   ['try { work(); } catch {}', SILENT_ERROR],
   ['export function f() { try { return work(); } catch { return []; } }', SILENT_ERROR],
   ['work().catch(() => undefined);', SILENT_ERROR],

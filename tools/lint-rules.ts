@@ -1,4 +1,4 @@
-// Two rules of the house style that the linter lacks. `.oxlintrc.json` loads them as the plug-in `quarry`.
+// Rules of the house style that the linter lacks. `.oxlintrc.json` loads them as the plug-in `quarry`.
 import type { RuleTester } from 'oxlint/plugins-dev';
 
 type Rule = Extract<Parameters<RuleTester['run']>[1], { create: unknown }>;
@@ -96,7 +96,23 @@ const noSilentError: Rule = {
   },
 };
 
+/** Refuses `void (a && act())` and `set[a ? 'add' : 'delete'](item)`. */
+const noHiddenIf: Rule = {
+  create(context) {
+    const message = 'Write an if statement.';
+    return {
+      UnaryExpression(node) {
+        if (node.operator === 'void' && node.argument.type === 'LogicalExpression') context.report({ node, message });
+      },
+      CallExpression({ callee: node }) {
+        if (node.type === 'MemberExpression' && node.property.type === 'ConditionalExpression')
+          context.report({ node, message });
+      },
+    };
+  },
+};
+
 export default {
   meta: { name: 'quarry' },
-  rules: { 'one-assignment': oneAssignment, 'no-silent-error': noSilentError },
+  rules: { 'one-assignment': oneAssignment, 'no-silent-error': noSilentError, 'no-hidden-if': noHiddenIf },
 };

@@ -26,7 +26,7 @@ export interface GlanceRecord {
   readonly isOfUser: boolean;
   /** Id of the project. */
   readonly owner: string | undefined;
-  /** The text fields of the record, including those that users have added. Very long ones may be cut or missing. */
+  /** The text fields of the record, including those that users have added. Very long ones may be truncated or missing. */
   readonly properties: Readonly<Record<string, string>>;
   /** The property `base_image_ref`, if it is an id in lower case. That image has most of the data of a snapshot. */
   readonly baseImage: ImageRef | undefined;

@@ -161,8 +161,9 @@ export class Driver {
     if (!source) return undefined;
     if (this.#stored?.source === source && this.#stored.at === at) return this.#stored.step;
     const stored: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
-    const onError = (error: unknown): void =>
-      void (this.source === source && this.#stored === stored && this.#drop(error));
+    const onError = (error: unknown): void => {
+      if (this.source === source && this.#stored === stored) this.#drop(error);
+    };
     void source
       .read(at)
       .then((step) => (stored.step = step), onError)

@@ -31,7 +31,8 @@ export class Meter {
     const originBytes = now.originBytes - before.originBytes;
     const hasMoved = Math.floor(now.swarmBytes / MOVE_BYTES) > Math.floor(before.swarmBytes / MOVE_BYTES);
     if (!isQueued && source !== 'seeder') this.silentMs += waitedMs;
-    this[isQueued ? 'queuedMs' : 'originMs'] += waitedMs;
+    if (isQueued) this.queuedMs += waitedMs;
+    else this.originMs += waitedMs;
     if (originBytes > 0) {
       this.originMs = 0;
       this.queuedMs = 0;

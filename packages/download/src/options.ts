@@ -10,7 +10,7 @@ export interface DownloadNumbers extends StateNumbers {
   readonly originStallMs: number;
   /**
    * Time without data from any source after which a download fails. It is long because a full link can starve a
-   * connection (RFC 6298), and a download that is cut is a failed unshelve.
+   * connection (RFC 6298), and an aborted download is a failed unshelve.
    */
   readonly cutMs: number;
   /** How long a download that has begun may wait for the limit on reads from the origin, beside `cutMs`. */

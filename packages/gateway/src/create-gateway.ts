@@ -28,9 +28,10 @@ export interface Gateway {
   /** May be called for several addresses. @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED */
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
   /**
-   * Lets requests under way end for `graceMs`, then cuts them. Until they have ended, new requests are accepted:
-   * nothing else listens for Nova. On a socket of systemd, new requests wait for the next process instead. So
-   * that Nova does not wait long for clients without a token, these are then cut after `stallMs`.
+   * Waits up to `graceMs` for running requests, and then aborts them.
+   * - The gateway's own sockets accept new requests meanwhile, because nothing else listens for Nova.
+   * - A socket of systemd queues new requests for the next process. Nova must not wait long there, so requests without
+   *   a token are aborted after `stallMs`.
    */
   close(options: { readonly graceMs: number }): Promise<void>;
 }
@@ -115,27 +116,28 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     async close({ graceMs }) {
       isClosing = true;
       const closed: Promise<void>[] = [];
-      const stopListening = (which: (isInherited: boolean) => boolean): void => {
+      const stopListening = (which: { readonly isInherited: boolean }): void => {
         for (const [server, isInherited] of servers)
-          if (which(isInherited)) closed.push(new Promise((resolve) => server.close(() => resolve())));
+          if (isInherited === which.isInherited) closed.push(new Promise((resolve) => server.close(() => resolve())));
       };
-      stopListening((isInherited) => isInherited);
-      let isCut = false;
+      stopListening({ isInherited: true });
+      const hasSystemdSocket = closed.length > 0;
+      let isGraceOver = false;
       const reason = new GatewayError('GATEWAY_CLOSED', 'the gateway was closed');
-      const cut = (): void => {
-        isCut = true;
+      const abortAll = (): void => {
+        isGraceOver = true;
         for (const ending of running.keys()) ending.abort(reason);
       };
-      const cutAnonymous = (): void => {
+      const abortAnonymous = (): void => {
         for (const ending of running.keys()) if (anonymous.has(ending)) ending.abort(reason);
-        cancelAnonymous = clock.after(numbers.stallMs, cutAnonymous);
+        cancelAnonymous = clock.after(numbers.stallMs, abortAnonymous);
       };
-      let cancelAnonymous = upstream && closed.length > 0 ? clock.after(numbers.stallMs, cutAnonymous) : undefined;
-      const cancel = clock.after(graceMs, cut);
-      if (graceMs <= 0) cut();
+      let cancelAnonymous = upstream && hasSystemdSocket ? clock.after(numbers.stallMs, abortAnonymous) : undefined;
+      const cancel = clock.after(graceMs, abortAll);
+      if (graceMs <= 0) abortAll();
       await Promise.allSettled(running.values());
-      stopListening((isInherited) => !isInherited);
-      if (isCut) cut(); // also the requests that arrived meanwhile
+      stopListening({ isInherited: false });
+      if (isGraceOver) abortAll(); // also the requests that arrived meanwhile
       await Promise.allSettled(running.values());
       cancel();
       cancelAnonymous?.();
@@ -172,7 +174,7 @@ function glanceHandlers(deps: GatewayDeps, upstream: Upstream, numbers: GatewayN
 const withoutGlance: Handler = async ({ response }) =>
   answerError(response, 404, 'this gateway has no Glance (gateway.glance). It answers only GET and HEAD /images/NAME');
 
-/** Runs a handler and answers its errors. A response that has begun is cut, so that it never looks complete. */
+/** Runs a handler and answers its errors. A response that has begun is aborted, so that it never looks complete. */
 async function answer(handler: Handler, exchange: Exchange, logger: Logger): Promise<void> {
   const { request, response, route: requested, signal } = exchange;
   const method = request.method ?? '';

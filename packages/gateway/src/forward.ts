@@ -39,7 +39,7 @@ export function requestFromGlance(
   });
 }
 
-/** Sends an answer of Glance to the client. If it rejects, the connection must be cut. */
+/** Sends an answer of Glance to the client. If it rejects, the connection must be aborted. */
 export async function relayAnswer(
   { clock, numbers, images }: GlanceDeps & Pick<HandlerDeps, 'images'>,
   exchange: Exchange,

@@ -3,9 +3,9 @@ export const gatewayDefaults = {
   /** How long Glance may send nothing of a small answer, or not accept a connection. */
   stallMs: 30_000,
   /**
-   * How long Glance may send nothing of an answer that is passed on, before the connection is cut. Default: ten times
+   * How long Glance may send nothing of an answer that is passed on, before the gateway aborts it. Default: ten times
    * stallMs. It is long because a full link can starve a connection for longer than `stallMs` (TCP doubles its pause
-   * each time that a repeated segment is lost, RFC 6298), and a download that is cut is a failed unshelve.
+   * each time that a repeated segment is lost, RFC 6298), and an aborted download is a failed unshelve.
    */
   cutMs: 300_000,
   /**

@@ -118,7 +118,7 @@ export interface PublicImage {
   ): Promise<OpenedPublicImage>;
 }
 
-/** Blocks are not recycled: that would use shared memory, and each cut download would leave some of it behind. */
+/** Blocks are not recycled: that would use shared memory, and each aborted download would leak some of it. */
 export type OpenedPublicImage = Omit<OpenedImage, 'recycle'>;
 
 /** Prepares base files and the disks of unshelved instances, so that Nova need not download their images. */
@@ -152,7 +152,7 @@ export interface Preparation {
    * - The caller runs it only after Glance has allowed the download.
    * - True: the files are in place. Nova must get an empty body.
    * - False: `beginAnswer` was not called, and the image may follow.
-   * - If it rejects, the download must be cut.
+   * - If it rejects, the download must be aborted.
    */
   run(options: {
     /** Sends the headers, after which Nova opens and empties its file. */
@@ -196,9 +196,9 @@ export interface ServedDownload {
   readonly durationMs: number;
   /** Time spent waiting for the client to read. Not measured if Glance's answer was passed on unchanged. */
   readonly readerMs?: number | undefined;
-  /** Why it was passed on, or cut: an error's code. */
+  /** Why it was passed on, or aborted: an error's code. */
   readonly reason: string | undefined;
-  /** Message of the error that cut the download. */
+  /** Message of the error that aborted the download. */
   readonly message?: string | undefined;
 }
 

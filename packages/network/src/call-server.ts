@@ -86,7 +86,9 @@ export function createCallServer(deps: ServerDeps, options: NetworkOptions): Cal
       if (handlers.has(name)) throw new TypeError(`${name} already has a handler`);
       const entry = { maxRequestBytes, handler };
       handlers.set(name, entry);
-      return () => void (handlers.get(name) === entry && handlers.delete(name));
+      return () => {
+        if (handlers.get(name) === entry) handlers.delete(name);
+      };
     },
     serve: (peer, stream) => serveCall(serving, peer, stream),
     answer,

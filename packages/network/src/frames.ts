@@ -32,7 +32,7 @@ export function frames(...parts: readonly Uint8Array[]): Uint8Array {
 }
 
 /**
- * Returns a function that takes the bytes of a stream, cut in any way. It throws what the events throw, and
+ * Returns a function that takes the bytes of a stream, split in any way. It throws what the events throw, and
  * SWARM_BAD_MESSAGE. libp2p's decoder drops empty frames, has one limit for all frames, and keeps each received part.
  */
 export function createFrameDecoder({ onLength, onFrame }: FrameEvents): (chunk: Uint8Array) => void {

@@ -29,7 +29,9 @@ export function createIncompatiblePeers({ clock, logger }: { clock: Clock; logge
         logger.warn('a host does not speak a protocol of this version of Quarry', { peer, protocol });
       peers.set(peer, { ...before, lastMs, isLasting });
     },
-    accepted: (peer, protocol) => void (peers.get(peer)?.protocol === protocol && peers.delete(peer)),
+    accepted: (peer, protocol) => {
+      if (peers.get(peer)?.protocol === protocol) peers.delete(peer);
+    },
     forget: (peer) => void peers.delete(peer),
     list: () => [...peers].flatMap(([peer, { protocol }]) => (recent(peer)?.isLasting ? [{ peer, protocol }] : [])),
   };

@@ -178,7 +178,9 @@ export function optional<T>(type: FieldType<T>): FieldType<T | undefined> {
   return {
     proto: `optional ${type.proto}`,
     inner: type,
-    write: (to, field, value) => void (value !== undefined && type.write(to, field, value, true)),
+    write: (to, field, value) => {
+      if (value !== undefined) type.write(to, field, value, true);
+    },
     read: (from, wireType, before) => type.read(from, wireType, before),
     missing: () => undefined,
   };

@@ -47,7 +47,9 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
     },
   });
   readStream(stream, traffic, {
-    onChunk: (chunk) => void (isClosed || decode(chunk)),
+    onChunk: (chunk) => {
+      if (!isClosed) decode(chunk);
+    },
     onEnd: (error) => close(error === ENDED ? undefined : error),
   });
   return {

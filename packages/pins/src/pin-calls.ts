@@ -79,7 +79,7 @@ function serveCalls({ network, trustsPeer, clock }: PinCallsDeps, answer: Answer
   });
 }
 
-/** Replaces control characters by spaces, and cuts the text between two characters. */
+/** Replaces control characters by spaces, and truncates the text between two characters. */
 function withShortReason(status: PinStatus): PinStatus {
   const line = status.reason.replace(/\p{Cc}/gu, ' ').toWellFormed();
   const { read } = new TextEncoder().encodeInto(line, new Uint8Array(MAX_REASON_BYTES));

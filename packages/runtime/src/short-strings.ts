@@ -5,7 +5,7 @@ const BACKSLASH = 0x5c;
 const LETTER_U = 0x75;
 
 /**
- * Passes on JSON, but cuts each string after 2 KiB. Users of the cloud can write texts of any length into the record of
+ * Passes on JSON, but truncates each string after 2 KiB. Users can write texts of any length into the record of
  * an image, and Quarry needs none of the long ones. Valid JSON stays valid, and JSON that breaks off stays invalid.
  */
 export async function* withShortStrings(json: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {

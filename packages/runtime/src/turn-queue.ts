@@ -2,10 +2,10 @@ import { setRecent } from './expiring-map.ts';
 
 /** Urgent callers get this many turns in a row while others wait. So they get three quarters, and starve no caller. */
 const URGENT_TURNS = 3;
-/** While other owners wait, one owner may go first in one of this many turns. */
-const TURNS_PER_PRECEDENCE = 8;
-/** An owner can save this many such turns. */
-const MAX_SAVED_TURNS = 64;
+/** Each owner has a token bucket, and pays one token to go before other owners. Turns in which it earns a token. */
+const TURNS_PER_TOKEN = 8;
+/** Capacity of an owner's token bucket. */
+const MAX_TOKENS = 64;
 const MAX_OWNERS = 8192;
 
 export interface TurnOptions {
@@ -15,17 +15,17 @@ export interface TurnOptions {
 }
 
 /**
- * Callers that wait for a turn. Urgent ones come first, and each kind is served in the order of arrival. An owner has
- * one place for each kind, and goes first only in a part of the turns. So it gains little with more callers, or if it
- * calls them all urgent.
+ * Callers that wait for a turn, in two lines: urgent ones before the others. Only the oldest urgent and the oldest
+ * ordinary caller of an owner have a place in a line. An owner without tokens waits in the second line. So it gains
+ * little with more callers, or if it marks them all as urgent.
  */
 export class TurnQueue<Caller extends TurnOptions> {
   readonly #first = new Set<Caller>();
   readonly #others = new Set<Caller>();
   /** All callers, also those without a place, in the order of arrival. */
   readonly #callersOf = new Map<string | Caller, Set<Caller>>();
-  /** The turn from which an owner has all its saved turns again. */
-  readonly #savedAt = new Map<string, number>();
+  /** The turn at which the token bucket of an owner is full again. */
+  readonly #fullAtTurn = new Map<string, number>();
   #size = 0;
   #turns = 0;
   #urgentTurns = 0;
@@ -61,8 +61,8 @@ export class TurnQueue<Caller extends TurnOptions> {
     this.#turns += 1;
     this.#urgentTurns = wentFirst ? this.#urgentTurns + 1 : 0;
     if (!wentFirst || owner === undefined || this.#callersOf.size === 1) return;
-    const savedAt = Math.max(this.#turns, this.#savedAt.get(owner) ?? 0) + TURNS_PER_PRECEDENCE;
-    setRecent(this.#savedAt, owner, savedAt, MAX_OWNERS);
+    const fullAtTurn = Math.max(this.#turns, this.#fullAtTurn.get(owner) ?? 0) + TURNS_PER_TOKEN;
+    setRecent(this.#fullAtTurn, owner, fullAtTurn, MAX_OWNERS);
   }
 
   /** Yields each caller with a place once, in the order of their turns. Callers may be deleted meanwhile. */
@@ -83,8 +83,9 @@ export class TurnQueue<Caller extends TurnOptions> {
     const first = this.#first.values();
     const others = this.#others.values();
     for (;;) {
-      const isUrgentNext = this.#urgentTurns < URGENT_TURNS;
-      const caller = (isUrgentNext ? first : others).next().value ?? (isUrgentNext ? others : first).next().value;
+      const preferred = this.#urgentTurns < URGENT_TURNS ? first : others;
+      const fallback = preferred === first ? others : first;
+      const caller = preferred.next().value ?? fallback.next().value;
       if (caller === undefined) return;
       yield caller;
     }
@@ -100,6 +101,6 @@ export class TurnQueue<Caller extends TurnOptions> {
 
   #goesFirst({ isUrgent = false, owner }: Caller): boolean {
     if (owner === undefined || this.#callersOf.size === 1) return isUrgent;
-    return isUrgent && (this.#savedAt.get(owner) ?? 0) - this.#turns < MAX_SAVED_TURNS * TURNS_PER_PRECEDENCE;
+    return isUrgent && (this.#fullAtTurn.get(owner) ?? 0) - this.#turns < MAX_TOKENS * TURNS_PER_TOKEN;
   }
 }

@@ -126,7 +126,11 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
       if (slot.store) return packs().reference(ids);
       const early: { readonly packs: PackId[]; reference?: PackReference } = { packs: [...ids] };
       slot.references.add(early);
-      return { release: () => void (slot.references.delete(early) && early.reference?.release()) };
+      return {
+        release: () => {
+          if (slot.references.delete(early)) early.reference?.release();
+        },
+      };
     },
     inventory: () => slot.store?.packs.inventory() ?? [],
     present: (pack) => slot.store?.packs.present(pack),

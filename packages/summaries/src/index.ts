@@ -73,7 +73,7 @@ export interface AuditEntry {
   /** `limits`, `ban`, `purge`, ... */
   readonly action: string;
   readonly who: Caller;
-  /** The request without secrets. A long one is cut. */
+  /** The request without secrets. A long one is truncated. */
   readonly what: unknown;
   /** The value that was changed, if there is one. */
   readonly before?: unknown;

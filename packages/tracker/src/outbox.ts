@@ -28,7 +28,9 @@ export function createOutbox(stream: MessageStream, clock: Clock): Outbox {
       bytes += part.body.length;
       if (bytes >= MAX_PART_BYTES || parts.length >= MAX_PARTS) send();
     },
-    flush: () => void (parts.length > 0 && send()),
+    flush: () => {
+      if (parts.length > 0) send();
+    },
     tick() {
       if (clock.now() - sentAtMs >= HEARTBEAT_MS) send();
     },
@@ -46,7 +48,9 @@ export function createStreamPair(): readonly [MessageStream, MessageStream] {
     for (const { promise } of listeners) void promise.then((events) => events.onClose());
   };
   const end = (own: 0 | 1, other: 0 | 1): MessageStream => ({
-    send: (message) => void (isClosed || listeners[other].promise.then((events) => events.onMessage(message))),
+    send: (message) => {
+      if (!isClosed) void listeners[other].promise.then((events) => events.onMessage(message));
+    },
     listen: (events) => listeners[own].resolve(events),
     close,
   });

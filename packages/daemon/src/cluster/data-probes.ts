@@ -24,7 +24,7 @@ export interface DataProbesDeps {
     figures(): Pick<TransferFigures, 'receivedPlainBytes' | 'receivedStreams' | 'fallbacks'>;
   };
   readonly self: Pick<Member, 'peer' | 'host' | 'zone'>;
-  /** The other hosts with which this one may exchange data. Each call of another host calls this. */
+  /** The other hosts with which this one may exchange data. It runs for each incoming probe. */
   readonly hosts: () => readonly Member[];
   /** Whether this daemon lacks CPU time. Its probes would then time out, which says nothing about the network. */
   readonly isBusy: () => boolean;
@@ -51,7 +51,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
   const { signal } = closing;
   let finding: DataFinding | undefined;
   let lastGood: PeerId | undefined;
-  /** A host with a problem continues, because only a probe can show the repair. */
+  /** A busy host skips its probes, unless it has a problem: only a probe can show the repair. */
   const isPaused = (): boolean => !finding && deps.isBusy();
 
   /** Resolves to whether data moved in both directions. */
@@ -63,7 +63,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     for (const group of probeGroups(hosts, { zone: self.zone, lastGood }, random)) {
       if (passes('received') && passes('sent')) break;
       if (isPaused()) return false;
-      // Data moves, so the closed port is no reason to load the link of a seeder.
+      // The data port is closed, but data moves over the control port. Later groups would load the link of a seeder.
       if (exchanges.filter(usesControlPort).length > 2) break;
       exchanges.push(...(await Promise.all(group.map((member) => exchange(deps, member, { signal })))));
     }
@@ -79,12 +79,14 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
     let endedAtMs = -Infinity;
     let pauseMs = 0;
     let retryMs = RETRY.firstMs;
-    for (let last = transfer.figures(), { fallbacks } = last; ; ) {
+    let last = transfer.figures();
+    let fallbacksAtLastRound = last.fallbacks;
+    for (;;) {
       await clock.sleep(TICK_MS, { signal });
       const now = transfer.figures();
-      const isStuck =
-        Math.min(last.receivedStreams, now.receivedStreams) > 0 && now.receivedPlainBytes === last.receivedPlainBytes;
-      const isEarly = !finding && (isStuck || now.fallbacks > fallbacks);
+      const isReceiving = last.receivedStreams > 0 && now.receivedStreams > 0;
+      const isStuck = isReceiving && now.receivedPlainBytes === last.receivedPlainBytes;
+      const isEarly = !finding && (isStuck || now.fallbacks > fallbacksAtLastRound);
       last = now;
       if (clock.now() - endedAtMs < Math.min(pauseMs, isEarly ? EARLY_MS : Infinity)) continue;
       if (isPaused() || (!finding && deps.hosts().length === 0)) continue;
@@ -94,7 +96,7 @@ export function createDataProbes(deps: DataProbesDeps): DataProbes {
         return false;
       });
       endedAtMs = clock.now();
-      fallbacks = now.fallbacks;
+      fallbacksAtLastRound = now.fallbacks;
       pauseMs = isGood ? PAUSE_MS * (0.5 + random.next()) : retryMs;
       retryMs = isGood ? RETRY.firstMs : Math.min(RETRY.maxMs, 2 * retryMs);
     }

@@ -42,7 +42,9 @@ export class ForwardReader {
     const wholeBlocks = new WeakSet<Uint8Array>();
     return {
       bytes: this.#read(offset + length, wholeBlocks),
-      recycle: (bytes) => void (wholeBlocks.delete(bytes) && download.recycle(bytes)),
+      recycle: (bytes) => {
+        if (wholeBlocks.delete(bytes)) download.recycle(bytes);
+      },
     };
   }
 

@@ -1,5 +1,5 @@
 /**
- * A node offers each image that it has cut to the seeders. An offer is a record in the catalog with the node's own
+ * A node cuts each upload, and offers it to the seeders. An offer is a record in the catalog with the node's own
  * signature, so it survives a restart and keeps its packs, but no host believes it. It ends when the image is signed.
  */
 import { imageKeyOf, isOfImage } from '@quarry/content';
@@ -41,7 +41,9 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     const signal = AbortSignal.any([ending.signal, lifecycle.signal]);
     running.set(ref, { ending, record });
     const task = offer(deps, key, record, { signal })
-      .catch((error: unknown) => void (signal.aborted || logger.error('an offer failed', { image: ref, error })))
+      .catch((error: unknown) => {
+        if (!signal.aborted) logger.error('an offer failed', { image: ref, error });
+      })
       .finally(() => tasks.delete(task));
     tasks.add(task);
   };

@@ -28,7 +28,9 @@ export function createRequestFromPeer(
     const dialled = network.dial(peer, tracker.members().get(peer)?.addresses ?? [], { signal: closing });
     const answer = await unlessAborted(dialled, { signal })
       .then(() => network.call(peer, `images/${name}`, bytes, { maxBytes, signal }))
-      .catch((error: unknown) => void (signal.aborted || logger.debug('a host did not answer', { peer, name, error })));
+      .catch((error: unknown) => {
+        if (!signal.aborted) logger.debug('a host did not answer', { peer, name, error });
+      });
     try {
       return answer?.length ? open(answer) : undefined;
     } catch (error) {

@@ -101,7 +101,9 @@ export function createSecrets(
       return known.get(imageLocator(image));
     },
     keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),
-    noteCaller: (ref, tokens) => void (closing.aborted || callers.set(ref, tokens)),
+    noteCaller: (ref, tokens) => {
+      if (!closing.aborted) callers.set(ref, tokens);
+    },
     async ofContent({ manifest: id }) {
       const cached = ofContents.get(id);
       const manifest = cached ? undefined : await context.catalog.findManifest(id);

@@ -1,4 +1,4 @@
-/** Keeps the `ReaderReport` of a mount true. */
+/** Keeps the `ReaderReport` of a mount up to date. */
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import process from 'node:process';
@@ -11,7 +11,7 @@ import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
 import { asOwnerOf } from './as-owner.ts';
 import { replaceFileNow } from './replace-file-now.ts';
 
-/** A guest is reported until its QEMU ends. Other programs end at their first error, and are reported for this time. */
+/** How long a program that has ended after an error stays in the report. A guest stays until its QEMU ends. */
 const REPORT_ENDED_MS = 15 * 60_000;
 const MAX_ENDED = 16;
 
@@ -71,7 +71,7 @@ export async function openReaderTable(
   };
 }
 
-/** A loop device or a child keeps a handle after its opener has ended. This server stands for such readers. */
+/** A loop device or a child keeps a handle after its opener has ended. The report then has the pid of this server. */
 function describeOpener(pid: number): Reader[] {
   const known = describe(pid);
   if (known.length > 0) return known;
@@ -87,7 +87,7 @@ function isRunning({ pid, startTicks }: Reader): boolean {
   return describeTask(pid)?.startTicks === startTicks;
 }
 
-/** Linux can block a read of the arguments while that process waits for this server. So another thread reads them. */
+/** Adds the instance of a QEMU. The read is asynchronous, because it can block while QEMU waits for this server. */
 async function withInstance<Known extends Reader>(reader: Known): Promise<Known> {
   if (reader.instance !== undefined || !/qemu|kvm/.test(reader.program)) return reader;
   const words = await readFile(`/proc/${reader.pid}/cmdline`, 'utf8').catch(() => ''); // it may have ended

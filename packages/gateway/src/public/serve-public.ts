@@ -111,7 +111,7 @@ export function createPublicHandler(
     const answer = decideAnswer(request.headers, file);
     if (!isGet) remember(historyKey, (history) => afterHead(history, image.version));
     if (!isGet || !answer.range?.length) return await sendAnswer(exchange, file, answer);
-    // In a crowd a download would soon be cut, and Nova would wait behind it.
+    // In a crowd a download would soon be aborted, and Nova would wait behind it.
     const begin = async (): Promise<void> => {
       if (!clients.isHalfFull()) return await send(exchange, { image, answer, historyKey });
       response.shouldKeepAlive = false;

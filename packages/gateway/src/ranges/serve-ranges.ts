@@ -33,7 +33,7 @@ const REFUSALS = {
 } as const;
 
 /**
- * Answers a request for a file: see `decide-answer.ts`. If it rejects, the caller sends an error, or cuts the
+ * Answers a request for a file: see `decide-answer.ts`. If it rejects, the caller sends an error, or aborts the
  * connection if the headers were sent.
  * @throws GatewayError GATEWAY_CLIENT_GONE; the errors of the file; the signal's reason
  */

@@ -25,7 +25,7 @@ export interface BodyListener {
   readonly onWait?: () => () => void;
 }
 
-/** Sends a body as fast as the client reads, and ends the response. If it rejects, the connection must be cut. */
+/** Sends a body as fast as the client reads, and ends the response. If it rejects, the connection must be aborted. */
 export async function writeBody(
   reply: Reply,
   bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,

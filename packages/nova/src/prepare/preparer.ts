@@ -74,7 +74,8 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       },
       onFailed(error, isCut) {
         if (isCut) failures.add(image.ref);
-        declines[disk ? 'disk' : 'base'](image, error);
+        if (disk) declines.disk(image, error);
+        else declines.base(image, error);
       },
     }).finally(() => clients.delete(image.ref));
   }

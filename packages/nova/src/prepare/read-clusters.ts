@@ -17,7 +17,9 @@ export async function* readClusters(
   const onStall = (): void => stalled.abort(new ImageError('IMAGE_STALLED', message, { canRetry: true }));
   const watch = createStallWatch(clock, stallMs, onStall);
   let isWaiting = true;
-  const touch = (): void => void (isWaiting && watch.touch());
+  const touch = (): void => {
+    if (isWaiting) watch.touch();
+  };
   const listener = { onBytes: touch, onSpread: touch, onQueued: touch, onCounts: touch };
   const ranges = rangesOf(clusters, file.manifest.imageBytes);
   try {

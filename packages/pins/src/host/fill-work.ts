@@ -87,7 +87,7 @@ function createFillWork(deps: FillDeps, { choosePacks, maxDownloads, fill }: Fil
   };
 }
 
-/** Groups ranges into lists of at most `maxBytes`, and cuts the ranges that cross such a border. */
+/** Groups ranges into lists of at most `maxBytes`, and splits the ranges that cross such a border. */
 export function* sliceRanges(ranges: readonly ImageRange[], maxBytes: number): Generator<readonly ImageRange[]> {
   let slice: ImageRange[] = [];
   let leftBytes = maxBytes;

@@ -17,7 +17,7 @@ export interface RunningPinDeps {
   readonly logger: Logger;
 }
 
-/** The pause after a failed download doubles between these times. */
+/** The first pause after a failed download. It doubles up to `MAX_RETRY_MS`. */
 const FIRST_RETRY_MS = 10_000;
 const MAX_RETRY_MS = 3_600_000;
 /** A renewal is saved only if it moves the end by more than this part of the time that is left. */
@@ -52,7 +52,7 @@ export class RunningPin {
     this.#stateAtMs = deps.clock.now();
   }
 
-  /** Whether the pin was refused or removed. It keeps nothing then, and only its status remains. */
+  /** Whether the pin was refused or removed, or the daemon stops. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
@@ -95,7 +95,7 @@ export class RunningPin {
     const { table, clock } = this.#deps;
     this.pin = { ...this.pin, untilMs };
     const saved = table.find(this.key);
-    // A rehearsal ends at the next start, whatever its time.
+    // A rehearsal does not survive a restart of the daemon, so its new end is not saved.
     if (!saved || saved.pin.untilMs === untilMs || this.#hasEnded || this.pin.owner === 'rehearsal') return;
     const leftMs = Math.min(saved.pin.untilMs, untilMs) - clock.wallMs();
     if (Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE * leftMs) await table.save(this.pin, saved.packs);

@@ -77,7 +77,7 @@ const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
 /** Inspections run on the main thread, and each has two manifests in memory. */
 const MAX_INSPECTIONS = 2;
-/** A view from tables has at most this much data of its own. Deleting it is no gain. */
+/** Maximum size of the new chunks in a view that only reorders its image. Deleting such a view gains nothing. */
 const NEGLIGIBLE_BYTES = 2 * limits.fixedChunkBytes;
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
@@ -111,8 +111,14 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     const attempt = { ref, source: source.id, image, project, signal, reserved: undefined, isConverting: false };
     const ended = provideView(deps, queues, attempt)
       .then(
-        (view) => !ending.signal.aborted && view && retain(kept, outlineOf(view)),
-        (error: unknown) => !ending.signal.aborted && report(deps, kept, error) && retry(kept),
+        (view) => {
+          if (!ending.signal.aborted && view) retain(kept, outlineOf(view));
+        },
+        (error: unknown) => {
+          if (ending.signal.aborted) return;
+          const canRetry = report(deps, kept, error);
+          if (canRetry) retry(kept);
+        },
       )
       .catch((error: unknown) => logger.error('could not keep a guest view', { image: ref, error }))
       .then(() => {
@@ -175,10 +181,12 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
       const source = outlineOf(manifest);
       const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), references: 0, setbacks: 0 };
       all.set(ref, kept);
-      const isDue = kept !== earlier || kept.cancelRetry || (image && !kept.image);
+      const isNew = kept !== earlier;
+      const awaitsRetry = kept.cancelRetry !== undefined;
+      const hasNewMetadata = image !== undefined && !kept.image;
       kept.image = image ?? kept.image;
       kept.references += 1;
-      if (isDue) begin(kept);
+      if (isNew || awaitsRetry || hasNewMetadata) begin(kept);
       return {
         release() {
           kept.references -= 1;

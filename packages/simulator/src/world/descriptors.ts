@@ -27,7 +27,10 @@ export function findDescriptors(host: Host, packs: readonly SimPack[], onDone: (
   let left = missing.length;
   for (const [at, pack] of missing.entries()) {
     const bytes = pack.descriptorBytes + (at === 0 ? MANIFEST_BYTES : 0);
-    const found = (): void => void ((left -= 1) === 0 && onDone());
+    const found = (): void => {
+      left -= 1;
+      if (left === 0) onDone();
+    };
     host.after(LOOKUP_HOPS * wire.hopMs(host.endpoint), () => findDescriptor(host, pack, bytes, found));
   }
 }
@@ -57,7 +60,9 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
     const source = parent ?? candidates.find((other) => isUsable(other) && other.store.descriptors.has(pack));
     // The model assumes that a host can always get a signed manifest from somewhere.
     if (!source || host.store.descriptors.has(pack)) return arrive();
-    const answer = (): void => void (source.isAlive && wire.send(source.endpoint, host.endpoint, bytes, arrive));
+    const answer = (): void => {
+      if (source.isAlive) wire.send(source.endpoint, host.endpoint, bytes, arrive);
+    };
     wire.send(host.endpoint, source.endpoint, LOOKUP_BYTES, () => {
       if (source.store.descriptors.has(pack)) answer();
       else waiting.set(source, [...(waiting.get(source) ?? []), answer]);

@@ -120,8 +120,9 @@ export class Client implements TrackerClient {
     this.#own = { ...this.#own, role: self().role };
     if (expectsPeers && this.#own.role === 'node') this.#aloneNotBeforeMs = this.#aloneAtLatestMs;
     // A tracker hears from its members by itself.
-    const peerConnected = (): void =>
-      void (this.current()?.peer === this.self || this.#discovery.sendQuery(this.#members));
+    const peerConnected = (): void => {
+      if (this.current()?.peer !== this.self) this.#discovery.sendQuery(this.#members);
+    };
     this.#stop.push(network.listen({ peerConnected }));
     this.#tick();
   }
@@ -210,7 +211,9 @@ export class Client implements TrackerClient {
         { peer, stream, verify, credit: isTrusted ? undefined : this.#credit },
         {
           onReady: () => this.#adopt(connection, this.#candidateOf(candidate)),
-          onJoined: (member) => void (this.#admitsMembers() && this.#deps.roster.add(member)),
+          onJoined: (member) => {
+            if (this.#admitsMembers()) this.#deps.roster.add(member);
+          },
           onPart: ({ channel, body }) => this.#listeners.get(channel)?.receive(body),
           onClose: () => {
             this.#connections.delete(connection);

@@ -25,7 +25,9 @@ export function createReadOpener(clock: Clock, demand: Demand, requests: Request
   const newReads = createKeyedSemaphore(1);
   const continuing = createKeyedSemaphore(1);
   let lastId = 0;
-  const leave = (read: Read): void => void (demand.reads.delete(read) && requests.refresh());
+  const leave = (read: Read): void => {
+    if (demand.reads.delete(read)) requests.refresh();
+  };
   const requestSlot = async (caller: string | undefined, options: AbortOptions): Promise<Read> => {
     const read: Read = { id: (lastId += 1), hasSlot: false };
     callers.set(read, caller);

@@ -66,7 +66,9 @@ export function createQuotaClient(
       if (isClosed) resolve(0);
       else demand.takers.add(taker);
       requests.refresh();
-      return () => void (demand.takers.delete(taker) && requests.refresh());
+      return () => {
+        if (demand.takers.delete(taker)) requests.refresh();
+      };
     });
     if (isClosed) throw new SwarmError('SWARM_CLOSED', 'this host has left the cluster');
     return taken;

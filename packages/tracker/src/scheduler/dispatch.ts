@@ -1,3 +1,4 @@
+import { setMembership } from '../set-membership.ts';
 import { refill } from './backlog.ts';
 import { choose, firstSource, otherSource, takesWhole } from './choose.ts';
 import { STREAMS, URGENT_STREAMS, canFeed, isFree } from './model.ts';
@@ -64,7 +65,7 @@ export function dispatch(table: StreamTable, isSettling: boolean, nowMs: number)
     const streams = host.receiving.size - Math.min(URGENT_STREAMS, countUrgentStreams(host));
     const hasRoom = host.queue.length > 0 && streams < maxStreams;
     const choice = hasRoom ? choose(host, origin) : undefined;
-    blocked[lacksUrgentSource || (hasRoom && choice === undefined) ? 'add' : 'delete'](host);
+    setMembership(blocked, host, lacksUrgentSource || (hasRoom && choice === undefined));
     if (choice === undefined) return;
     start(table, choice, nowMs);
     changed.add(host);

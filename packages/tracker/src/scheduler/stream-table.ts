@@ -2,6 +2,7 @@ import { MAX_SEGMENTS_PER_PACK } from '@quarry/content';
 import type { PackId, PeerId } from '@quarry/content';
 import { WHOLE_SHARE } from '../segments/segment-messages.ts';
 import type { PackNeed } from '../segments/segment-messages.ts';
+import { setMembership } from '../set-membership.ts';
 import { Host, Need, PARTIAL, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree, isUrgentPart } from './model.ts';
 import type { Pack, Pool } from './model.ts';
 
@@ -26,9 +27,11 @@ export class StreamTable {
   readonly packs: Map<PackId, Pack> = new Map();
   /** Hosts that have a free slot and found no source, longest waiting first. */
   readonly blocked: Set<Host> = new Set();
-  /** The work of the next decision. `opened` and `freedRoots` have a free slot again. */
+  /** Hosts that the next decision must look at. */
   readonly changed: Set<Host> = new Set();
+  /** Pools in which a source has a free slot again. */
   readonly opened: Set<Pool> = new Set();
+  /** Seeders and the origin, if they have a free slot again. */
   readonly freedRoots: Set<Host> = new Set();
   readonly broken: Set<Stream> = new Set();
   /** Needs whose stream has started or was cancelled since the last notice. */
@@ -54,12 +57,14 @@ export class StreamTable {
     const difference = BigInt.asUintN(64, mask ^ (host.holdings.get(id) ?? 0n));
     const pack = this.packs.get(id);
     const counts = this.packCounts.get(id) ?? { id, nodes: 0, seeders: 0 };
-    counts[host.isRoot ? 'seeders' : 'nodes'] += Number(mask !== 0n) - Number(host.holdings.has(id));
+    const role = host.isRoot ? 'seeders' : 'nodes';
+    const isHeld = mask !== 0n;
+    if (isHeld !== host.holdings.has(id)) counts[role] += isHeld ? 1 : -1;
     if (counts.nodes + counts.seeders === 0) this.packCounts.delete(id);
     else this.packCounts.set(counts.id, counts);
     if (mask === 0n) host.holdings.delete(id);
     else host.holdings.set(counts.id, mask);
-    pack?.holders[mask === 0n ? 'delete' : 'add'](host);
+    if (pack) setMembership(pack.holders, host, isHeld);
     for (let rest = difference; pack !== undefined && rest !== 0n; rest &= rest - 1n) {
       const segment = pack.segments.get(Math.round(Math.log2(Number(rest & -rest))));
       if (segment === undefined) continue;
@@ -75,9 +80,10 @@ export class StreamTable {
   setNeed(host: Host, wanted: PackNeed): void {
     const { pack, segments } = wanted;
     const before = [...(this.packs.get(pack)?.segments.values() ?? [])].flatMap((each) => host.needs.get(each) ?? []);
-    const hasRoom = before.length > 0 && host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK;
+    const isActive = before.length > 0;
+    const hasRoom = host.needs.size < MAX_ACTIVE_NEEDS + MAX_SEGMENTS_PER_PACK;
     const isUrgent = wanted.urgent.length > 0 && host.needs.size < MAX_NEEDS_WITH_URGENT;
-    if (hasRoom || isUrgent) this.#activate(host, wanted);
+    if ((isActive && hasRoom) || isUrgent) this.#activate(host, wanted);
     else if (segments.length === 0) host.backlog.delete(pack);
     else if (host.backlog.size < MAX_PACKS || host.backlog.has(pack)) host.backlog.set(pack, wanted);
     for (const need of before) if (!segments.includes(need.segment.index)) this.removeNeed(need);
@@ -102,7 +108,7 @@ export class StreamTable {
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);
       if (!host.needs.has(segment)) {
         need.storedShare = (storedShares?.[position] ?? 0) / WHOLE_SHARE;
-        this.#setWaiting(need, true);
+        this.#enqueue(need);
       }
       host.needs.set(segment, need);
       const share = Math.max(1, shares[position] ?? WHOLE_SHARE) / WHOLE_SHARE;
@@ -124,7 +130,7 @@ export class StreamTable {
     host.urgentNeeds.add(need);
     if (position === 0) return;
     need.streamPosition = 0;
-    // The report has crossed an ordinary assignment, whose source may not have reached the urgent chunks.
+    // The stream was assigned before the urgent report arrived, so its source may not have reached the urgent chunks.
     if (before === undefined && stream?.parent !== undefined) this.break(stream);
   }
 
@@ -140,19 +146,26 @@ export class StreamTable {
     return segment;
   }
 
-  #setWaiting(need: Need, isWaiting: boolean): void {
+  #enqueue(need: Need): void {
     const { host, segment, zonePool } = need;
-    zonePool.waiting[isWaiting ? 'add' : 'delete'](need);
-    segment.all.waiting[isWaiting ? 'add' : 'delete'](need);
-    segment.demand += isWaiting ? need.share : -need.share;
-    if (isWaiting) host.queue.splice(host.queue.findLastIndex(({ rank }) => rank < need.rank) + 1, 0, need);
-    else host.queue.splice(host.queue.indexOf(need), 1);
+    zonePool.waiting.add(need);
+    segment.all.waiting.add(need);
+    segment.demand += need.share;
+    host.queue.splice(host.queue.findLastIndex(({ rank }) => rank < need.rank) + 1, 0, need);
+  }
+
+  #dequeue(need: Need): void {
+    const { host, segment, zonePool } = need;
+    zonePool.waiting.delete(need);
+    segment.all.waiting.delete(need);
+    segment.demand -= need.share;
+    host.queue.splice(host.queue.indexOf(need), 1);
   }
 
   removeNeed(need: Need): void {
     const { host, segment } = need;
-    if (need.stream === undefined) this.#setWaiting(need, false);
-    this.#stop(need, false);
+    if (need.stream === undefined) this.#dequeue(need);
+    this.#stop(need, { isStillNeeded: false });
     host.needs.delete(segment);
     host.urgentNeeds.delete(need);
     if (segment.all.waiting.size + segment.streams.size > 0) return;
@@ -180,13 +193,13 @@ export class StreamTable {
   /** Makes the host a source of the segment, or no source, as its state demands. */
   refresh(host: Host, segment: Segment): void {
     const isWhole = holds(host, segment.pack.id, segment.index);
-    if (host.isRoot) return void segment.seeders[isWhole ? 'add' : 'delete'](host);
+    if (host.isRoot) return setMembership(segment.seeders, host, isWhole);
     const stream = segment.streams.get(host.peer);
     const isRelay = stream?.isWhole === true && host.leafUntilMs === 0 && stream.need.failures < MAX_FAILURES;
     const isSource = !host.isSetAside && (isWhole || isRelay);
     if (isSource === segment.all.sources.has(host)) return;
     for (const pool of [segment.poolOf(host), segment.all]) {
-      pool.sources[isSource ? 'add' : 'delete'](host);
+      setMembership(pool.sources, host, isSource);
       if (isSource) this.#open(pool, host);
       else if (!pool.open.delete(host)) host.parkedIn.delete(pool);
     }
@@ -210,7 +223,7 @@ export class StreamTable {
   start(need: Need, from: PeerId | undefined, isWhole: boolean, nowMs: number): Stream {
     const { host, segment } = need;
     if (need.stream?.isWhole === true && !isWhole) this.breakReaders(host, segment);
-    if (need.stream === undefined) this.#setWaiting(need, false);
+    if (need.stream === undefined) this.#dequeue(need);
     else this.#detach(need.stream);
     const stream = new Stream(need, from, isWhole, nowMs);
     need.stream = stream;
@@ -249,15 +262,15 @@ export class StreamTable {
 
   /** Stops the stream of the need, and notifies the host. The need waits again. */
   cancel(need: Need): void {
-    this.#stop(need, true);
+    this.#stop(need, { isStillNeeded: true });
     this.unannounced.add(need);
   }
 
-  #stop(need: Need, isStillNeeded: boolean): void {
+  #stop(need: Need, { isStillNeeded }: { readonly isStillNeeded: boolean }): void {
     const { host, segment } = need;
     if (need.stream === undefined) return;
     this.#detach(need.stream);
-    if (isStillNeeded) this.#setWaiting(need, true);
+    if (isStillNeeded) this.#enqueue(need);
     this.changed.add(host);
     if (!holds(host, segment.pack.id, segment.index)) this.breakReaders(host, segment);
     this.refresh(host, segment);

@@ -2,6 +2,7 @@
 import { addAll, createChunkSet, hasChunk, segmentCount } from '@quarry/content';
 import type { ChunkSet, FetchPriority, PackDescriptor, PackId, PieceWant, VerifiedPiece } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
+import { setMembership } from '../set-membership.ts';
 import { PRIORITIES } from './priority-gate.ts';
 import type { SegmentLack } from './stream-request.ts';
 import { LOCAL, type Provenance, type RunningFetch } from './running-fetch.ts';
@@ -79,7 +80,7 @@ export class FetchTable {
 
   setUnavailable({ pack, segment }: SegmentId, isUnavailable: boolean): void {
     const segments = this.#unavailable.get(pack) ?? new Set<number>();
-    segments[isUnavailable ? 'add' : 'delete'](segment);
+    setMembership(segments, segment, isUnavailable);
     if (segments.size > 0) this.#unavailable.set(pack, segments);
     else this.#unavailable.delete(pack);
   }

@@ -27,7 +27,10 @@ export async function probe(
         cancel();
         resolve(outcome);
       };
-      connection.onBytes = (_, length) => void ((bytes += length) >= probeAnswerBytes(units) && end('complete'));
+      connection.onBytes = (_, length) => {
+        bytes += length;
+        if (bytes >= probeAnswerBytes(units)) end('complete');
+      };
       connection.onClose = () => end('failed');
       connection.stream.write(withLength(Uint8Array.of(units)));
     });

@@ -49,7 +49,7 @@ export interface HostReport {
   readonly ended: readonly Ended[];
 }
 
-/** The sender cuts a text to fit, because an invalid message would end its session. */
+/** The sender truncates a text to fit, because an invalid message would end its session. */
 function shortText(length: number): FieldType<string> {
   return pb.mapped<string, string>(pb.text(3 * length), {
     encode: (text) => text.replaceAll(/\p{Cc}/gu, ' ').slice(0, length),

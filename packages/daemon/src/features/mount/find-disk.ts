@@ -91,7 +91,7 @@ export async function isRawDisk(node: ImageFileDeps, image: SignedImage, options
   const formats = findFormats(await read(0, Math.min(imageBytes, SIGNATURE_BYTES)));
   if (!formats.every(isRaw)) return false;
   if (image.format !== undefined) return true;
-  // A VHD of fixed size that was cut off has lost its footer, and looks like a raw disk.
+  // A VHD of fixed size that was truncated has lost its footer, and looks like a raw disk.
   if (/[.]vhd$/i.test(image.record.ref)) return false;
   // The seeder has chosen fixed chunks if it has found a partition table or a file system.
   const isDisk = formats.includes('iso') || cutter.name === fixed64k.name || image.record.ref.endsWith('.raw');
