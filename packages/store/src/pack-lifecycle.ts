@@ -131,7 +131,10 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       }
     },
     isInUse: (id) => known.findAny(id) !== undefined || locks.isBusy(id),
-    whileUnknown: (id, work) => locks.run(id, async () => void (known.findAny(id) ?? (await work()))),
+    whileUnknown: (id, work) =>
+      locks.run(id, async () => {
+        if (known.findAny(id) === undefined) await work();
+      }),
     descriptorOf: (pack) => descriptors.peek(pack.id) ?? load(pack),
     remove: (pack) => locks.run(pack.id, () => removal.remove(pack, { isForced: false })),
     discard: (pack) => locks.run(pack.id, () => removal.discard(pack)),

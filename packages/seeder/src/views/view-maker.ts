@@ -181,12 +181,10 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
       const source = outlineOf(manifest);
       const kept = all.get(ref) ?? { ref, source, image, ending: new AbortController(), references: 0, setbacks: 0 };
       all.set(ref, kept);
-      const isNew = kept !== earlier;
-      const awaitsRetry = kept.cancelRetry !== undefined;
-      const hasNewMetadata = image !== undefined && !kept.image;
+      const isDue = kept !== earlier || needsNewAttempt(kept, image);
       kept.image = image ?? kept.image;
       kept.references += 1;
-      if (isNew || awaitsRetry || hasNewMetadata) begin(kept);
+      if (isDue) begin(kept);
       return {
         release() {
           kept.references -= 1;
@@ -194,13 +192,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
         },
       };
     },
-    async awaitOriginal(image, options) {
-      const original = image.baseImage && all.get(image.baseImage);
-      if (!original?.making) return;
-      const { attempt, ended } = original.making;
-      const isPublic = original.source.domain === publicDomain;
-      if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
-    },
+    awaitOriginal: (image, options) => awaitOriginal(image.baseImage && all.get(image.baseImage), image, options),
     isMaking: (ref) => all.get(ref)?.making !== undefined,
     obstacleOf: (ref, manifestId) => obstacleOf(all.get(ref), manifestId),
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
@@ -242,4 +234,17 @@ function report({ logger }: ViewMakerDeps, kept: Kept, error: unknown): boolean 
   if (setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
     logger.warn('cannot make a guest view now. Quarry tries again later', { image: ref, error });
   return true;
+}
+
+function needsNewAttempt(kept: Kept, image: Kept['image']): boolean {
+  const awaitsRetry = kept.cancelRetry !== undefined;
+  const hasNewMetadata = image !== undefined && kept.image === undefined;
+  return awaitsRetry || hasNewMetadata;
+}
+
+async function awaitOriginal(original: Kept | undefined, image: OriginImage, options: Abortable): Promise<void> {
+  if (!original?.making) return;
+  const { attempt, ended } = original.making;
+  const isPublic = original.source.domain === publicDomain;
+  if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
 }
