@@ -1,20 +1,15 @@
 // The memory of a host that unshelves many large disks at once, with Nova's own code. The disks are sparse.
-import { randomBytes, randomUUID } from 'node:crypto';
-import { mkdir, mkdtemp, readFile, realpath, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { randomBytes } from 'node:crypto';
+import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { createLifecycle } from '@quarry/runtime';
-import { daemonEnvironment, daemonFlags, runToEnd, startProcess } from '@quarry/storm';
+import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/storm';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { measureHostMemory } from '../../packages/storm/src/run/host-memory.ts';
-import { startGlance } from '../glance/start-glance.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
-import { startNovaClient } from '../openstack/nova-client.ts';
-import { startNovaApi } from '../openstack/start-nova-api.ts';
-import { createCluster, daemonScript } from './support/cluster.ts';
-import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { hasSigned } from './support/gateway-node.ts';
+import { startUnshelveSite } from './support/unshelve-site.ts';
+import type { Shelved } from './support/unshelve-site.ts';
 
 const INSTANCES = 20;
 const DISK_GIB = 20;
@@ -31,56 +26,25 @@ async function writeEverywhere(disk: string, offsetMiB: number): Promise<void> {
 
 describeWithOpenStack(`a host with ${INSTANCES} unshelves of ${DISK_GIB} GiB at once`, () => {
   test('stays below the memory that the README names', { timeout: 900_000 }, async () => {
-    const lifecycle = createLifecycle();
-    const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
-      lifecycle.onClose('a service', () => service.stop());
-      return service;
-    };
-    const root = await realpath(await mkdtemp(join(tmpdir(), 'quarry-memory-')));
-    onTestFinished(async () => {
-      await lifecycle.close();
-      vi.unstubAllEnvs();
-      await rm(root, { recursive: true });
-    });
     for (const [name, value] of Object.entries(daemonEnvironment)) vi.stubEnv(name, value);
-    const command = [...daemonFlags, daemonScript];
-    const glance = started(await startGlance({ dir: join(root, 'glance'), signal }));
-    const nova = started(await startNovaClient(root));
-    const cluster = started(await createCluster({ command, directory: root }));
-    const snapshots = new Map<string, string>();
-    const api = started(await startNovaApi((instance) => snapshots.get(instance)));
-    const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const site = await startUnshelveSite({ nodeFlags: daemonFlags });
+    const { root, node, placer } = site;
 
     const original = join(root, 'original');
     await run('qemu-img', 'create', '-f', 'qcow2', original, `${DISK_GIB}G`);
     await writeEverywhere(original, 1);
-    const { id: base } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path: original });
-    const seeder = await startGlanceSeeder(cluster, glance.url, { token: identity.token });
-    await seeder.seed(base, { getsView: true });
-    const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
+    const base = await site.publish(original);
+    const shelved: Shelved[] = [];
     for (let number = 0; number < INSTANCES; number += 1) {
-      const instance = randomUUID();
-      const path = join(root, instance);
+      const path = join(root, `disk-${number}`);
       await run('cp', original, path);
       await writeEverywhere(path, 2 + number);
-      const snapshot = { path, base, instance, name: 'web-shelved', format: 'qcow2' } as const;
-      snapshots.set(instance, await nova.at(shelving.url, identity).shelve(snapshot));
+      shelved.push(await site.shelve(path, base));
     }
-    await hasSigned(shelving, [...snapshots.values()]);
-
-    const instances = join(root, 'instances');
-    const socket = join(root, 'placer.sock');
-    await mkdir(join(instances, '_base'), { recursive: true });
-    const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
-    const placer = started(startProcess('the placer', [process.execPath, ...command, ...words]));
-    const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
-    const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags]);
-    const compute = nova.at(node.url, identity, { DEFAULT: { instances_path: instances } });
-    const unshelves = [...snapshots].map(async ([instance, snapshot]) => {
-      const disk = await compute.unshelveDisk({ instance, snapshot, base, diskBytes: DISK_GIB * 2 ** 30 });
-      await run('qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, join(root, instance));
-    });
-    await Promise.all(unshelves);
+    const snapshots = shelved.map(({ snapshot }) => snapshot);
+    await hasSigned(site.shelving, snapshots);
+    await Promise.all(shelved.map((instance) => site.unshelve(instance, DISK_GIB * 2 ** 30)));
 
     const peakMiB = await measureHostMemory([placer, node.process].map(({ pid }) => ({ pid, host: 0 })));
     process.stdout.write(`node and placer had at most ${Math.round(peakMiB)} MiB\n`);

@@ -1,0 +1,93 @@
+// Real Glance, Nova's own code, a seeder, a host that shelves, and a host that prepares disks. It ends with the test.
+import { randomUUID } from 'node:crypto';
+import { mkdir, mkdtemp, realpath, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle } from '@quarry/runtime';
+import { runToEnd, startProcess } from '@quarry/storm';
+import { onTestFinished } from 'vitest';
+import { startGlance } from '../../glance/start-glance.ts';
+import { startNovaClient } from '../../openstack/nova-client.ts';
+import { startNovaApi } from '../../openstack/start-nova-api.ts';
+import { createCluster, daemonScript } from './cluster.ts';
+import { createFuseHost } from './fuse-host.ts';
+import { startGatewayNode } from './gateway-node.ts';
+import { startGlanceSeeder } from './glance-seeder.ts';
+
+interface SiteOptions {
+  /** Options of Node.js for all daemons and the placer. */
+  readonly nodeFlags: readonly string[];
+  /** Whether `quarry files` runs. That needs root. */
+  readonly hasFuse?: boolean;
+}
+
+export interface Shelved {
+  readonly instance: string;
+  readonly snapshot: string;
+  readonly base: string;
+  /** The qcow2 file that was uploaded. */
+  readonly path: string;
+}
+
+export async function startUnshelveSite({ nodeFlags, hasFuse = false }: SiteOptions) {
+  const lifecycle = createLifecycle();
+  const { signal } = new AbortController();
+  const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
+    lifecycle.onClose('a service', () => service.stop());
+    return service;
+  };
+  const root = await realpath(await mkdtemp(join(tmpdir(), 'quarry-site-')));
+  onTestFinished(async () => {
+    await lifecycle.close();
+    await rm(root, { recursive: true });
+  });
+  const fuse = hasFuse ? await createFuseHost() : undefined;
+  lifecycle.onClose('the mounts', () => fuse?.close());
+  const prefix = fuse?.prefix ?? [];
+  const command = [...nodeFlags, daemonScript];
+  const glance = started(await startGlance({ dir: join(root, 'glance'), signal }));
+  const nova = started(await startNovaClient(root, {}, prefix));
+  const cluster = started(await createCluster({ command, directory: root }));
+  const snapshots = new Map<string, string>();
+  const api = started(await startNovaApi((instance) => snapshots.get(instance)));
+  const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  // The host that unshelves must not get a copy in advance.
+  const seeder = await startGlanceSeeder(cluster, glance.url, { token: identity.token, flags: ['--shelved-copies=1'] });
+  const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
+
+  const instances = join(root, 'instances');
+  const socket = join(root, 'placer.sock');
+  await mkdir(join(instances, '_base'), { recursive: true });
+  const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+  const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
+  const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
+  const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags]);
+  await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
+  const compute = nova.at(node.url, identity, { DEFAULT: { instances_path: instances } });
+  return {
+    root,
+    seeder,
+    shelving,
+    node,
+    placer,
+    compute,
+    /** Uploads a public qcow2 image. Resolves to its id when it has a guest view. */
+    async publish(path: string): Promise<string> {
+      const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path });
+      await seeder.seed(id, { getsView: true });
+      return id;
+    },
+    async shelve(path: string, base: string): Promise<Shelved> {
+      const instance = randomUUID();
+      const upload = { path, base, instance, name: 'web-shelved', format: 'qcow2' } as const;
+      const snapshot = await nova.at(shelving.url, identity).shelve(upload);
+      snapshots.set(instance, snapshot);
+      return { instance, snapshot, base, path };
+    },
+    /** Rejects if the disk differs from the shelved one. */
+    async unshelve({ path, ...shelved }: Shelved, diskBytes: number): Promise<void> {
+      const disk = await compute.unshelveDisk({ ...shelved, diskBytes });
+      await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, path], { signal, prefix });
+    },
+  };
+}

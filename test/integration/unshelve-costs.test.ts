@@ -1,0 +1,94 @@
+// Counts the work of one unshelve on a host that has the original image. No count depends on the speed of the machine.
+// Each has a lower bound too: it shows that the counter works, and makes a change that saves work lower the number.
+import { randomBytes, randomUUID } from 'node:crypto';
+import { copyFile, readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { runToEnd } from '@quarry/storm';
+import type { RunningProcess } from '@quarry/storm';
+import { expect, test } from 'vitest';
+import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import type { Member } from './support/cluster.ts';
+import { missingForFuse } from './support/fuse-host.ts';
+import { startUnshelveSite } from './support/unshelve-site.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+/** For tables, manifests, messages and logs. */
+const OVERHEAD_MIB = 3;
+const SIZES = [
+  { originalMiB: 16, changedMiB: 8, diskGiB: 1 },
+  { originalMiB: 96, changedMiB: 8, diskGiB: 20 },
+  { originalMiB: 16, changedMiB: 24, diskGiB: 1 },
+];
+
+async function writeRandom(disk: string, offsetMiB: number, lengthMiB: number): Promise<void> {
+  await writeFile(`${disk}.data`, randomBytes(lengthMiB * MIB));
+  await runToEnd(['qemu-io', '-f', 'qcow2', '-c', `write -s ${disk}.data ${offsetMiB}M ${lengthMiB}M`, disk]);
+}
+
+async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
+  process.signal('SIGUSR2');
+  const line = await process.findLine((text) => text.startsWith(`hashed ${report} `));
+  return Number(line.split(' ')[2]);
+}
+
+/** To files and sockets, as the kernel counts them. */
+async function writtenBytesOf({ pid }: RunningProcess): Promise<number> {
+  return Number(/^wchar: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1]);
+}
+
+async function storeBytesOf({ client }: Member): Promise<number> {
+  return Number(/^quarry_origin_egress_bytes_total (\S+)$/m.exec(await client.call(showMetrics))?.[1]);
+}
+
+async function sumInMiB(counts: readonly Promise<number>[]): Promise<number> {
+  return (await Promise.all(counts)).reduce((sum, bytes) => sum + bytes) / MIB;
+}
+
+function expectAbout(what: string, countedMiB: number, expectedMiB: number): void {
+  expect.soft(countedMiB, what).toBeGreaterThanOrEqual(expectedMiB);
+  expect.soft(countedMiB, what).toBeLessThan(expectedMiB + OVERHEAD_MIB);
+}
+
+describeWithOpenStack('an unshelve', () => {
+  describeIf(missingForFuse, 'with a lazy base file', () => {
+    test('spares the store, writes only what has changed, and hashes the original once', async () => {
+      const hook = join(import.meta.dirname, 'support/count-hashes.ts');
+      const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
+      const processes = [site.node.process, site.placer];
+      let reports = 0;
+      const count = async () => {
+        reports += 1;
+        return {
+          store: await sumInMiB([site.seeder.member(), site.node].map(storeBytesOf)),
+          written: await sumInMiB(processes.map(writtenBytesOf)),
+          hashed: await sumInMiB(processes.map((process) => hashedBytesOf(process, reports))),
+        };
+      };
+      for (const { originalMiB, changedMiB, diskGiB } of SIZES) {
+        const original = join(site.root, randomUUID());
+        await runToEnd(['qemu-img', 'create', '-f', 'qcow2', original, `${diskGiB}G`]);
+        await writeRandom(original, 1, originalMiB);
+        const base = await site.publish(original);
+        await site.compute.spawnDisk({ instance: randomUUID(), image: base });
+        const disk = `${original}.changed`;
+        await copyFile(original, disk);
+        await writeRandom(disk, 1 + originalMiB, changedMiB);
+        const shelved = await site.shelve(disk, base);
+        await until(() => site.seeder.hasView(shelved.snapshot));
+
+        const before = await count();
+        await site.unshelve(shelved, diskGiB * 1024 * MIB);
+        const after = await count();
+
+        const sizes = `with an original of ${originalMiB} MiB and ${changedMiB} MiB of changes`;
+        expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
+        // The changes go to the store of the host, to the socket of the placer, and to the disk.
+        expectAbout(`MiB written ${sizes}`, after.written - before.written, 3 * changedMiB);
+        expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, originalMiB + changedMiB);
+      }
+    });
+  });
+});

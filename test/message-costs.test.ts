@@ -1,0 +1,58 @@
+// Counts the messages of a download. Hosts and tracker are the real code on a virtual clock, so the counts do not depend
+// on the speed of the machine. If a change saves messages, lower the numbers.
+import { describe, expect, test } from 'vitest';
+import { createImageWorld, give, imageOf, partsOf, resolve } from '../packages/download/test/images/image-world.ts';
+import { createFetchCluster, wholePack } from '../packages/tracker/test/support/fetch-cluster.ts';
+import type { MemoryNetworks } from '../packages/tracker/test/support/memory-network.ts';
+
+/** Another order of the same decisions changes a count a little. */
+const TOLERANCE = 0.05;
+const PEER_IDS = 'ABCDEFGHJKLMNPQRSTUV';
+const SETTLE_MS = 4000;
+const FETCH_MS = 10_000;
+
+/** Returns a function that returns the number of messages since this call. Empty heartbeats count too. */
+function countMessages(networks: MemoryNetworks): () => number {
+  let messages = 0;
+  networks.onSend = () => void (messages += 1);
+  return () => messages;
+}
+
+function expectAbout(counted: number, expected: number): void {
+  expect(counted).toBeLessThanOrEqual(expected * (1 + TOLERANCE));
+  expect(counted).toBeGreaterThanOrEqual(expected * (1 - TOLERANCE));
+}
+
+describe('each host', () => {
+  test.for([
+    { hosts: 1, isPrivate: false, messages: 14 },
+    { hosts: 1, isPrivate: true, messages: 16 },
+    { hosts: 40, isPrivate: false, messages: 14 },
+  ])('of $hosts finds the chunks of an image with $messages messages (private: $isPrivate)', async (row) => {
+    const world = createImageWorld();
+    const seeder = await world.add('seeder');
+    const nodes = await world.addNodes(row.hosts);
+    const image = imageOf('debian', { packs: 4, isPrivate: row.isPrivate });
+    await give(seeder, image);
+    await world.settle();
+    const count = countMessages(world.networks);
+    const found = await world.run(Promise.all(nodes.map((node) => resolve(node, image))));
+    expect(found).toEqual(nodes.map(() => partsOf(image)));
+    expectAbout(count() / row.hosts, row.messages);
+  });
+
+  test.for([
+    { hosts: 1, messages: 34 },
+    { hosts: 20, messages: 35 },
+  ])('of $hosts gets 16 segments with $messages messages to and from the tracker', async ({ hosts, messages }) => {
+    const cluster = createFetchCluster();
+    await cluster.start('seeder', { role: 'seeder', isFull: true });
+    const nodes = await Promise.all(Array.from(PEER_IDS.slice(0, hosts), (name) => cluster.start(name)));
+    await cluster.clock.advance(SETTLE_MS);
+    const count = countMessages(cluster.networks);
+    const counted = Promise.all(nodes.map(({ fetcher }) => fetcher.fetch(wholePack))).then(count);
+    await cluster.clock.advance(FETCH_MS);
+    expect(nodes.every((node) => cluster.isComplete(node))).toBe(true);
+    expectAbout((await counted) / hosts, messages);
+  });
+});
