@@ -39,6 +39,7 @@ const slow = [
   'packages/seeder/test/signing/{false-offers,sign-image}.test.ts',
   'packages/tracker/test/priorities/urgent-reads.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full}.test.ts',
+  'packages/network/test/buffer-limits.test.ts',
   'packages/nova/test/killed-placer.test.ts',
   'packages/daemon/test/{commands/read-only,scan/scan-images}.test.ts',
   'test/dedup/*.test.ts',

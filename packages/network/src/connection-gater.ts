@@ -37,9 +37,12 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
       );
     },
     // libp2p calls this only if the address names a peer.
-    denyOutboundConnection: refuseOrCharge,
+    denyOutboundConnection(peer, connection) {
+      input.limitHandshake(connection);
+      return isRefused(peer);
+    },
     denyInboundEncryptedConnection(peer, connection) {
-      handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
+      if (!isRefused(peer)) handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
       return refuseOrCharge(peer, connection);
     },
     denyOutboundEncryptedConnection: refuseOrCharge,

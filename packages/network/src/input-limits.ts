@@ -6,7 +6,7 @@ import { createTokenBucket, setRecent } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
 
 export interface InputLimits {
-  /** Closes the connection if the caller sends more than a handshake needs, until `chargeTo` is called. */
+  /** Closes the connection if the other side sends or requests more than a handshake needs, until `chargeTo` is called. */
   limitHandshake(connection: MultiaddrConnection): void;
   /**
    * Reads the connection only while the peer has time left. All connections of a peer share its time.
@@ -15,8 +15,9 @@ export interface InputLimits {
   chargeTo(peer: PeerId, connection: MultiaddrConnection): void;
 }
 
-/** The choice of the protocol, Noise and one frame take less than 1,000 bytes. */
-const MAX_HANDSHAKE_BYTES = 2048;
+/** The choice of the protocol, Noise and one frame take less than 1,000 bytes. A listener may add its first streams. */
+const MAX_HANDSHAKE_BYTES = { inbound: 2048, outbound: 16_384 };
+const MAX_HANDSHAKE_WRITES = 16;
 /** A peer may use a quarter of the main thread. A token is a millisecond of CPU time. */
 const TIME = { tokensPerSecond: 250, burst: 1000 };
 /** Eight calls for each handler cause a few hundred writes. A read of tiny questions could cause 20,000, in one go. */
@@ -24,6 +25,7 @@ const MAX_WRITES_PER_READ = 2000;
 const MAX_PEERS = 8192;
 
 interface Account {
+  readonly peer: PeerId;
   readonly time: TokenBucket;
   /** Whether a read of the peer is being handled or paid for. */
   isBusy: boolean;
@@ -38,6 +40,8 @@ interface InputDeps {
   readonly cpuMs: () => number;
   /** Whether the time of a peer is not limited. */
   readonly isTrusted: (peer: PeerId) => boolean;
+  /** Called when a read of a peer with limited time is handled. The peer pays for this call too. */
+  readonly afterRead: (peer: PeerId) => void;
 }
 
 export function threadCpuMs(): number {
@@ -45,11 +49,12 @@ export function threadCpuMs(): number {
   return (user + system) / 1000;
 }
 
-export function createInputLimits({ clock, cpuMs, isTrusted }: InputDeps): InputLimits {
+export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputDeps): InputLimits {
   const accounts = new Map<PeerId, Account>();
 
   const accountOf = (peer: PeerId): Account => {
     const account = accounts.get(peer) ?? {
+      peer,
       time: createTokenBucket({ ...TIME, nowMs: clock.now() }),
       isBusy: false,
       writes: undefined,
@@ -64,6 +69,7 @@ export function createInputLimits({ clock, cpuMs, isTrusted }: InputDeps): Input
     account.writes = 0;
     afterMicrotasks(() => {
       account.writes = undefined;
+      afterRead(account.peer);
       const waitMs = account.time.take(clock.now(), Math.max(0, cpuMs() - cpuBeforeMs));
       if (waitMs > 0) clock.after(waitMs, () => resumeNext(account));
       else resumeNext(account);
@@ -73,15 +79,24 @@ export function createInputLimits({ clock, cpuMs, isTrusted }: InputDeps): Input
   const resumeNext = (account: Account): void => {
     const next = account.paused.shift();
     account.isBusy = false;
-    if (next) runCharged(account, () => streamOf(next).readStatus === 'paused' && next.resume());
+    if (!next) return;
+    runCharged(account, () => {
+      if (streamOf(next).readStatus === 'paused') next.resume();
+    });
   };
   return {
     limitHandshake(connection) {
+      const abort = (): void => connection.abort(new Error('the host sends more than a handshake needs'));
       let receivedBytes = 0;
+      let writes = 0;
+      watchWrites(connection, () => {
+        writes += 1;
+        if (writes > MAX_HANDSHAKE_WRITES) queueMicrotask(abort);
+      });
       interceptReads(connection, (byteLength, deliver) => {
         receivedBytes += byteLength;
-        if (receivedBytes <= MAX_HANDSHAKE_BYTES) deliver();
-        else connection.abort(new Error('the host sends more than a handshake needs'));
+        if (receivedBytes <= MAX_HANDSHAKE_BYTES[connection.direction]) deliver();
+        else abort();
       });
     },
     chargeTo(peer, connection) {

@@ -8,6 +8,7 @@ import type { PeerId } from '@quarry/content';
 import { setRecent } from '@quarry/runtime';
 import type { Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import { hostOfAddress, parseAddress, peerIdOf, toLibp2pPeerId } from './addresses.ts';
+import { createBufferLimits } from './buffer-limits.ts';
 import { createCallClient } from './call-client.ts';
 import { CALL_PROTOCOL } from './call-messages.ts';
 import { createCallServer } from './call-server.ts';
@@ -98,13 +99,16 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const onCertificate = (shown: Certificate): void => setRecent(certificates, shown.peer, shown, MAX_CERTIFICATES);
   const certificateOf = (peer: PeerId) => (peer === identity.peerId ? deps.certificate : certificates.get(peer));
   const handshakes = createHandshakeQueue(clock);
+  const buffers = createBufferLimits();
   const input = createInputLimits({
     clock,
     cpuMs: threadCpuMs,
     isTrusted: (peer) => certificateOf(peer)?.role === 'seeder',
+    afterRead: (peer) => buffers.check(peer),
   });
   const gater = createConnectionGater({ isBanned, handshakes, input, maxConnections: options.maxConnections });
   const node = await createLibp2pNode({ ...deps, gater, onCertificate, onStranger, findJoinHandler }, options);
+  node.addEventListener('connection:open', ({ detail }) => buffers.add(detail));
   node.addEventListener('peer:connect', ({ detail }) => peers.add(peerIdOf(detail)));
   node.addEventListener('peer:disconnect', ({ detail }) => peers.remove(peerIdOf(detail)));
 

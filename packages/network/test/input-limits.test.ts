@@ -14,7 +14,12 @@ async function flood(peer: string, connectionCount: number) {
   const virtual = createVirtualClock();
   let workMs = 0;
   const clock = { ...virtual, now: () => virtual.now() + workMs };
-  const limits = createInputLimits({ clock, cpuMs: () => workMs, isTrusted: (one) => one === 'seeder' });
+  const limits = createInputLimits({
+    clock,
+    cpuMs: () => workMs,
+    isTrusted: (one) => one === 'seeder',
+    afterRead() {},
+  });
   const connections = Array.from({ length: connectionCount }, () => {
     const [, connection] = multiaddrConnectionPair() as [unknown, MultiaddrConnection & AbstractMessageStream];
     const state = { connection, sent: 0, received: [] as number[] };

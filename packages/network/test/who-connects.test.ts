@@ -184,12 +184,12 @@ test('a stranger that opens many connections and says nothing keeps no member ou
   expect(member.peers()).toEqual([node.peerId]);
 });
 
-test('a stranger that offers protocols without end is cut off before they are read', async () => {
+test.for([600, 20_000])('a stranger that offers %i protocols gets few answers', async (count) => {
   const node = await startNode();
   const socket = connect(Number(/tcp\/(\d+)/.exec(address(node))?.[1]), '127.0.0.1').on('error', () => {});
-  socket.resume().write('\u0002a\n'.repeat(20_000));
+  socket.resume().write('\u0002a\n'.repeat(count));
   await new Promise((resolve) => socket.once('close', resolve));
-  expect(socket.bytesRead).toBeLessThan(4096);
+  expect(socket.bytesRead).toBeLessThan(100);
 });
 
 test('a peer that offers protocols without end on a stream loses its connection', async () => {

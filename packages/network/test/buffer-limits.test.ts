@@ -1,0 +1,89 @@
+// A host with a certificate writes the frames of yamux and Noise by itself.
+import type { Socket } from 'node:net';
+import { setImmediate } from 'node:timers/promises';
+import { multiaddr } from '@multiformats/multiaddr';
+import { systemClock } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { MAX_CONNECTIONS_PER_PEER } from '../src/buffer-limits.ts';
+import { startNode, startRawNode } from './nodes.ts';
+
+const DATA = 0;
+const PING = 2;
+const SYN = 1;
+const UNKNOWN_STREAM = 99;
+
+function header(type: number, flags: number, stream: number, length: number): Buffer {
+  const bytes = Buffer.alloc(12);
+  bytes.writeUInt8(type, 1);
+  bytes.writeUInt16BE(flags, 2);
+  bytes.writeUInt32BE(stream, 4);
+  bytes.writeUInt32BE(length, 8);
+  return bytes;
+}
+
+interface Noise {
+  readonly stream: { readonly socket: Socket };
+  encrypt(bytes: Uint8Array): { subarray(): Uint8Array };
+}
+
+async function connectHostile() {
+  // On this clock, the host does not have to wait for its share of the CPU time.
+  const node = await startNode({}, { clock: { ...systemClock, now: () => 10 * systemClock.now() } });
+  const { libp2p } = await startRawNode();
+  const connection = await libp2p.dial(multiaddr(node.addresses()[0]));
+  const noise = (connection as unknown as { readonly muxer: { readonly maConn: Noise } }).muxer.maConn;
+  const { socket } = noise.stream;
+  socket.pause();
+  return {
+    encrypt: (bytes: Uint8Array): Uint8Array => noise.encrypt(bytes).subarray(),
+    /** Resolves to whether the node has closed the connection before the last write. */
+    async isClosedWithin(writes: number, bytesOf: (write: number) => Uint8Array): Promise<boolean> {
+      for (let write = 0; write < writes && !socket.destroyed; write += 1) {
+        await new Promise((resolve) => socket.write(bytesOf(write), resolve));
+        await setImmediate();
+      }
+      const isClosed = socket.destroyed;
+      socket.destroy();
+      return isClosed;
+    },
+  };
+}
+
+test.for([
+  { pieceBytes: 1, writes: 20_000 },
+  { pieceBytes: 2 ** 20, writes: 128 },
+])('an endless frame in pieces of $pieceBytes bytes ends the connection', async ({ pieceBytes, writes }) => {
+  const host = await connectHostile();
+  const start = header(DATA, 0, UNKNOWN_STREAM, 2 ** 32 - 1);
+  const bytesOf = (write: number) => host.encrypt(write === 0 ? start : Buffer.alloc(pieceBytes));
+  expect(await host.isClosedWithin(writes, bytesOf)).toBe(true);
+});
+
+test('a message of Noise that comes byte by byte ends the connection', async () => {
+  const host = await connectHostile();
+  const message = host.encrypt(Buffer.alloc(60_000));
+  expect(await host.isClosedWithin(50_000, (write) => message.subarray(write, write + 1))).toBe(true);
+});
+
+test('whole frames of any number do not', async () => {
+  const host = await connectHostile();
+  const frame = Buffer.concat([header(DATA, 0, UNKNOWN_STREAM, 1), Buffer.alloc(1)]);
+  expect(await host.isClosedWithin(10_000, () => host.encrypt(frame))).toBe(false);
+});
+
+test('a host that reads no answers loses its connection', async () => {
+  const host = await connectHostile();
+  const pings = Array.from({ length: 400 }, (_, id) => header(PING, SYN, 0, id));
+  // The padding keeps each read below the limit on its answers.
+  const batch = Buffer.concat([...pings, header(DATA, 0, UNKNOWN_STREAM, 54_000), Buffer.alloc(54_000)]);
+  expect(await host.isClosedWithin(2500, () => host.encrypt(batch))).toBe(true);
+});
+
+test('a host keeps only its newest connections', async () => {
+  const node = await startNode();
+  const { libp2p } = await startRawNode();
+  const ids: string[] = [];
+  while (ids.length < MAX_CONNECTIONS_PER_PEER + 3)
+    ids.push((await libp2p.dial(multiaddr(node.addresses()[0]), { force: true })).id);
+  await expect.poll(() => libp2p.getConnections().map(({ id }) => id)).toEqual(ids.slice(3));
+});
