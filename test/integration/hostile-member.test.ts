@@ -75,7 +75,7 @@ describe('a hostile host', { retry: 1 }, () => {
       granted.slots = Math.max(granted.slots, slots.length);
     });
     const reads = range(256).map((id) => ({ id, hasSlot: true }));
-    host.update(quotaChannel, { totalBytes: 2 ** 50, isSending: true, reads });
+    host.update(quotaChannel, { totalBytes: 2 ** 50, reads });
     await until(() => granted.slots > 0 && granted.bytes > 0);
     expect(await boots(node, unseeded)).toBe(true);
     expect(granted.slots).toBeLessThanOrEqual(2);

@@ -92,7 +92,7 @@ export const floods: Record<string, (host: HostileHost & Session) => void> = {
   },
   quota(host) {
     const reads = (first: number) => range(256).map((at) => ({ id: 256 * first + at, hasSlot: true }));
-    host.update(quotaChannel, ...range(400).map((at) => ({ totalBytes: 2 ** 50, isSending: true, reads: reads(at) })));
+    host.update(quotaChannel, ...range(400).map((at) => ({ totalBytes: 2 ** 50, reads: reads(at) })));
   },
   hellos(host) {
     const member = { ...host.member, addresses: range(16).map(() => 'x'.repeat(255)) };

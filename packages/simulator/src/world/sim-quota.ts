@@ -79,7 +79,7 @@ export class SimQuota implements Quota {
   }
 
   #request(): void {
-    const { client, world, isSeeder } = this.#host;
+    const { client, world } = this.#host;
     const isActive = world.queue.nowMs - this.#usedAtMs < ACTIVE_MS;
     this.#advance();
     if (this.link) this.#totalBytes = this.#credit.request(this.#waitingBytes, isActive) ?? this.#totalBytes;
@@ -94,7 +94,7 @@ export class SimQuota implements Quota {
     if (state === this.#reported) return;
     this.#reported = state;
     const reads = Array.from(this.#reads, ([{ hasSlot }, id]) => ({ id, hasSlot }));
-    const update = { totalBytes: this.#totalBytes, isSending: isSeeder, reads };
+    const update = { totalBytes: this.#totalBytes, reads };
     client.send(quotaChannel.update.encode(update).length, (session) => session.tracker.updateQuota(session, update));
   }
 }

@@ -21,8 +21,6 @@ export const MAX_READS = 256;
 export interface QuotaUpdate {
   /** The sum of all bytes that this tracker has granted to the host, and of those that the host wants now. */
   readonly totalBytes: number;
-  /** The host is a seeder that wants bytes in order to send them. */
-  readonly isSending: boolean;
   /** The reads that have a slot or wait for one. A host never uses an id twice. */
   readonly reads: readonly { readonly id: number; readonly hasSlot: boolean }[];
 }
@@ -41,7 +39,6 @@ export const quotaChannel: Channel<QuotaUpdate, QuotaNotice> = {
   number: channelNumbers.quota,
   update: pb.message<QuotaUpdate>('QuotaUpdate', {
     totalBytes: [1, pb.uint()],
-    isSending: [2, pb.bool],
     reads: [3, pb.repeated(read, MAX_READS)],
   }),
   notice: pb.message<QuotaNotice>('QuotaNotice', {

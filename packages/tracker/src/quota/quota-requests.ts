@@ -107,7 +107,7 @@ export function createQuotaRequests(
     const state = `${totalBytes} ${reads.map((read) => read.id).join()}`;
     if (state !== reported && (isLimit(limit) || reported !== '')) {
       reported = state;
-      send({ totalBytes, isSending, reads: reads.map((read) => ({ ...read })) });
+      send({ totalBytes, reads: reads.map((read) => ({ ...read })) });
     }
     lacksSlot = slots < Math.min(reads.length, Math.max(1, ownSlots()));
     // With fewer slots than members, an honest tracker can have a long queue.

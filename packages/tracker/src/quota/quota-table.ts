@@ -26,14 +26,16 @@ const MAX_WANTED_BYTES = 2 ** 30;
 
 interface Host {
   readonly peer: PeerId;
-  /** The peer id, or `SENDERS`. All hosts of one group have one turn together. */
-  group: string;
+  /** The peer id, or `SEEDERS`. All hosts of one group have one turn together. */
+  readonly group: string;
   grantedBytes: number;
   wantedBytes: number;
   hasReads: boolean;
 }
 
-const SENDERS = '';
+const SEEDERS = '';
+/** Seeders work for all hosts. With this weight, one node cannot take more than a quarter of the limit from them. */
+const MIN_SEEDER_WEIGHT = 3;
 
 /** Bytes are shared by start-time fair queueing (Goyal et al., SIGCOMM 1996), behind a token bucket. */
 export function createQuotaTable(): QuotaTable {
@@ -51,7 +53,7 @@ export function createQuotaTable(): QuotaTable {
   const grantBytes = (nowMs: number, bytesPerMs: number): number | undefined => {
     const addedBytes = bytesPerMs === Infinity ? Infinity : (nowMs - (bucket?.atMs ?? nowMs)) * bytesPerMs;
     bucket = { bytes: Math.min((bucket?.bytes ?? 0) + addedBytes, Math.max(2, BURST_MS * bytesPerMs)), atMs: nowMs };
-    const readers = new Set([...waiting].map((host) => host.group).filter((group) => group !== SENDERS)).size;
+    const readers = new Set([...waiting].map((host) => host.group).filter((group) => group !== SEEDERS)).size;
     const grantMs = Math.min(GRANT_MS, ROUND_MS / Math.max(1, readers));
     const maxBytes = bytesPerMs === Infinity ? Infinity : Math.min(MAX_GRANT_BYTES, Math.ceil(grantMs * bytesPerMs));
     while (waiting.size > 0) {
@@ -62,8 +64,8 @@ export function createQuotaTable(): QuotaTable {
       if (bytes > bucket.bytes) return nowMs + Math.max(MIN_WAIT_MS, (bytes - bucket.bytes) / bytesPerMs);
       bucket.bytes -= bytes;
       virtualTime = turnOf(host);
-      // The senders weigh as much as all hosts that read.
-      turns.set(host.group, virtualTime + (host.group === SENDERS ? bytes / Math.max(1, readers) : bytes));
+      const weight = host.group === SEEDERS ? Math.max(MIN_SEEDER_WEIGHT, readers) : 1;
+      turns.set(host.group, virtualTime + bytes / weight);
       host.grantedBytes += bytes;
       host.wantedBytes -= bytes;
       due.set(host.peer, (due.get(host.peer) ?? 0) + bytes);
@@ -75,10 +77,10 @@ export function createQuotaTable(): QuotaTable {
   };
 
   return {
-    update({ peer, role }, { totalBytes, isSending, reads }, nowMs) {
-      const host = hosts.get(peer) ?? { peer, group: peer, grantedBytes: 0, wantedBytes: 0, hasReads: false };
+    update({ peer, role }, { totalBytes, reads }, nowMs) {
+      const group = role === 'seeder' ? SEEDERS : peer;
+      const host = hosts.get(peer) ?? { peer, group, grantedBytes: 0, wantedBytes: 0, hasReads: false };
       hosts.set(peer, host);
-      host.group = isSending && role === 'seeder' ? SENDERS : peer;
       host.wantedBytes = Math.min(MAX_WANTED_BYTES, totalBytes - host.grantedBytes);
       host.hasReads = reads.length > 0;
       if (host.wantedBytes > 0) waiting.add(host);

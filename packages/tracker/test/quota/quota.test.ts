@@ -205,13 +205,13 @@ describe('the limit on reads', () => {
 });
 
 describe('a hostile host', () => {
-  /** A node requests everything, and claims to be a seeder with running reads. */
+  /** A node requests everything, and claims to have running reads. */
   function attack(world: WiredHosts, seeder: Host): void {
     const host = world.add();
     const reads = Array.from({ length: MAX_READS }, (_, id) => ({ id, hasSlot: true }));
     const send = host.client.open(quotaChannel, { onNotice: () => {} });
     host.use(seeder);
-    send({ totalBytes: Number.MAX_SAFE_INTEGER, isSending: true, reads });
+    send({ totalBytes: Number.MAX_SAFE_INTEGER, reads });
   }
 
   test.each([2, 3, 16])('gets one share of the bytes, and cannot keep all of %i slots', async (slots) => {
@@ -221,6 +221,14 @@ describe('a hostile host', () => {
     const reads = nodes.map((node) => read(node, 100_000));
     await clock.advance(10_500);
     expect(sum(reads)).toBeGreaterThan(0.9 * 25 * MB);
+  });
+
+  test.each([MB, 100 * MB])('leaves a seeder more than two thirds of %i bytes per second', async (limit) => {
+    const { world, clock, seeder } = await startCluster(rate(limit), 4);
+    attack(world, seeder);
+    const reading = read(seeder, limit / 100);
+    await clock.advance(10_000);
+    expect(reading.bytes).toBeGreaterThan(0.7 * 10 * limit);
   });
 
   test('loses the only slot after ten minutes', async () => {
