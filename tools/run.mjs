@@ -37,6 +37,7 @@ const TASKS = {
     here: true,
     about: 'storms with real processes on shaped links; root',
   },
+  figures: { command: ['benchmarks/figures/main.ts'], about: 'measure the figures of the README; root' },
   pictures: { command: ['tools/storm-pictures.ts'], about: 'the screenshots in docs/, from a storm; root, Chromium' },
   quarry: { command: ['packages/daemon/src/main.ts'], here: true, about: 'the command line' },
   bundle: { command: ['tools/bundle.ts'], about: 'make dist/quarry.mjs, which takes less memory: what hosts run' },

@@ -18,7 +18,8 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
 
   --short     run the scenarios of CI:
               ${SHORT[*]}
-  --timings   compare shelves and unshelves of 2 GiB and more with those of Nova alone
+  --timings[=MIB,...]
+              compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
   --volume-timings
               measure the unshelve of an instance that boots from a volume
   --boot-timings[=PART,...]
@@ -116,6 +117,10 @@ while [ $# -gt 0 ]; do
       exit ;;
     --short) selected+=("${SHORT[@]}") ;;
     --timings) selected+=(timings) ;;
+    --timings=*)
+      export TIMING_SIZES=${1#*=}
+      [[ $TIMING_SIZES =~ ^[0-9]+(,[0-9]+)*$ ]] || refuse "--timings takes sizes in MiB, such as 128,2048."
+      selected+=(timings) ;;
     --volume-timings) selected+=(volume-timings) ;;
     --boot-timings) selected+=(boot-timings) ;;
     --boot-timings=*) selected+=(boot-timings); select_boot_parts "${1#*=}" ;;

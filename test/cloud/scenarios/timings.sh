@@ -3,7 +3,7 @@
 # the ratio depends on the machine.
 
 # MiB that the guest has changed, and the ways that are compared with Nova alone.
-TIMING_SIZES=${QUARRY_TIMING_SIZES:-128 2048}
+: "${TIMING_SIZES:=128,2048}"
 TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared whole lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
@@ -94,7 +94,7 @@ timings() {
   use_warm_mode off
   on controller systemctl stop quarry-seeder
   image=$(new_image large.qcow2)
-  for mib in $TIMING_SIZES; do
+  for mib in ${TIMING_SIZES//,/ }; do
     alone[$mib]=$(measure_way off "$image" "$mib")
     print_times off "$mib" "${alone[$mib]}" "${alone[$mib]}"
   done
@@ -103,7 +103,7 @@ timings() {
   await_view "$image"
   for way in $TIMING_WAYS; do
     use_warm_mode "${way/lacking/prepared}"
-    for mib in $TIMING_SIZES; do
+    for mib in ${TIMING_SIZES//,/ }; do
       times=$(measure_way "$way" "$image" "$mib")
       print_times "$way" "$mib" "$times" "${alone[$mib]}"
     done

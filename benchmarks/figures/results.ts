@@ -1,0 +1,37 @@
+// The content of results.json. Pure.
+import { commandOf, partNames } from './parts.ts';
+import type { PartName } from './parts.ts';
+
+/** What a figure depends on, besides its command. */
+export interface Setup {
+  /** The last commit that has changed more than pages and results. */
+  readonly commit: string;
+  readonly machine: string;
+}
+
+export interface PartResult extends Setup {
+  readonly command: string;
+  readonly values: Readonly<Record<string, number>>;
+}
+
+export type Results = Readonly<Partial<Record<PartName, PartResult>>>;
+
+const SIGNIFICANT_DIGITS = 5;
+
+/** The parts that have no result for this setup and their present command. */
+export function findOutdated(results: Results, { commit, machine }: Setup): readonly PartName[] {
+  return partNames.filter((name) => {
+    const result = results[name];
+    return result?.commit !== commit || result.machine !== machine || result.command !== commandOf(name);
+  });
+}
+
+/** The numbers in the JSON of a command. Those of a storm's contestants get names such as `aria2.originBytes`. */
+export function valuesOf(json: object): PartResult['values'] {
+  const { contestants = [] } = json as { readonly contestants?: readonly { readonly name: string }[] };
+  const numbersOf = (object: object, prefix: string) =>
+    Object.entries(object)
+      .filter(([, value]) => typeof value === 'number')
+      .map(([key, value]) => [prefix + key, Number(Number(value).toPrecision(SIGNIFICANT_DIGITS))] as const);
+  return Object.fromEntries([...numbersOf(json, ''), ...contestants.flatMap((one) => numbersOf(one, `${one.name}.`))]);
+}

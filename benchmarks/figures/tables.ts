@@ -1,0 +1,184 @@
+// Turns results into the tables of the pages. Pure.
+import { formatBytes } from '@quarry/runtime';
+import { partNames } from './parts.ts';
+import type { PartName } from './parts.ts';
+import type { Results } from './results.ts';
+
+export const pages: readonly string[] = ['README.md', 'benchmarks/README.md'];
+/** A page has each table between `<!-- figures: NAME -->` and `<!-- end -->`. */
+export const TABLE_PATTERN = /<!-- figures: (\S+) -->\n.*?<!-- end -->/gs;
+
+type Cells = readonly string[];
+type ValueOf = (key: string) => number;
+type Row = readonly [label: string, part: PartName, cellsOf: (value: ValueOf) => Cells];
+type Table = (results: Results) => string;
+
+const seconds = (value: number): string => `${value.toFixed(value < 20 ? 1 : 0)} s`;
+const mebibytes = (value: number): string => `${value.toFixed(0)} MiB`;
+const ratio = (value: number): string => value.toFixed(2);
+
+/** Two cells of a storm: that of the other contestant, and that of Quarry. */
+const versus = (other: string, key: string, format: (value: number) => string) => (value: ValueOf) =>
+  [other, 'quarry'].map((name) => format(value(`${name}.${key}`)));
+const times =
+  (...keys: readonly string[]) =>
+  (value: ValueOf) =>
+    keys.map((key) => seconds(value(key)));
+
+const gains = tableOf(
+  ['', 'Nova and Glance alone', 'with Quarry'],
+  ['**unshelve 300 instances** on 25 hosts (the picture)', 'mission', versus('direct', 'makespanSeconds', seconds)],
+  ['… bytes from the store', 'mission', versus('direct', 'originBytes', formatBytes)],
+  [
+    '**unshelve one instance** in OpenStack: image of 2 GiB, 128 MiB changed',
+    'unshelve',
+    times('off.128.unshelve', 'prepared.128.unshelve'),
+  ],
+  ['**boot a new image** to its login, at 100 Mbit/s', 'boot', times('off.login', 'lazy.login')],
+);
+
+const losses = tableOf(
+  ['if', 'without Quarry', 'with Quarry'],
+  [
+    'instances can boot from volumes: one unshelve from a volume, and from a local disk',
+    'unshelve',
+    times('volume.unshelve', 'prepared.128.unshelve'),
+  ],
+  ['your store is as fast as all hosts together', 'fast-store', versus('direct', 'makespanSeconds', seconds)],
+  [
+    'snapshots share nothing, and no host has kept them: bytes from the store',
+    'unrelated',
+    versus('direct', 'originBytes', formatBytes),
+  ],
+  [
+    'all hosts need one image, CPU time is scarce, and you can use BitTorrent',
+    'four-hosts',
+    versus('aria2', 'makespanSeconds', seconds),
+  ],
+);
+
+function unshelveRow(label: string, way: string, changedMiB: number): Row {
+  const cellsOf = (value: ValueOf): Cells => {
+    const beyondStart = (of: string): number =>
+      value(`${of}.${changedMiB}.unshelve`) - value(`${of}.${changedMiB}.start`);
+    const steps = ['shelve', 'unshelve', 'start'].map((step) => seconds(value(`${way}.${changedMiB}.${step}`)));
+    return [...steps, ratio(beyondStart(way) / beyondStart('off'))];
+  };
+  return [label, changedMiB === 128 ? 'unshelve' : 'large-unshelve', cellsOf];
+}
+
+const unshelves = tableOf(
+  ['original of 2 GiB, flavor of 20 GiB', 'shelve', 'unshelve', '`server start`', 'ratio'],
+  ...[128, 2048].flatMap((changedMiB) => [
+    unshelveRow(`**${mebibytes(changedMiB)} changed:** Nova alone`, 'off', changedMiB),
+    unshelveRow('Quarry', 'prepared', changedMiB),
+    unshelveRow('… without FUSE', 'whole', changedMiB),
+    unshelveRow('… on a host that lacks the original', 'lacking', changedMiB),
+  ]),
+);
+
+function stormRow(label: string, part: PartName, other: 'direct' | 'aria2'): Row {
+  const columns = [
+    versus(other, 'makespanSeconds', seconds),
+    versus(other, 'originBytes', formatBytes),
+    versus(other, 'cpuSecondsPerGb', (cpu) => cpu.toFixed(1)),
+  ];
+  const cellsOf = (value: ValueOf): Cells => [
+    other === 'direct' ? 'Glance' : other,
+    ...columns.map((column) => column(value).join(' → ')),
+    `${value('quarry.cpuIdlePercent').toFixed(0)} %`,
+  ];
+  return [label, part, cellsOf];
+}
+
+const storms = tableOf(
+  ['storm', 'against', 'time', 'from the store', 'CPU seconds per GB', 'idle'],
+  stormRow('300 shelved instances, 25 hosts, 20 Mbit/s', 'mission', 'direct'),
+  stormRow('snapshots that only the store has, 4 hosts, 1 Gbit/s', 'distinct', 'direct'),
+  stormRow('… that share nothing, 8 hosts, 20 Mbit/s', 'unrelated', 'direct'),
+  stormRow('one image, a fast store, 4 hosts, 1 Gbit/s', 'fast-store', 'direct'),
+  stormRow('one image, 4 hosts, 1 Gbit/s', 'four-hosts', 'aria2'),
+  stormRow('one image, 20 hosts, 100 Mbit/s', 'twenty-hosts', 'aria2'),
+  stormRow('one image, 8 hosts, 20 Mbit/s', 'slow-links', 'aria2'),
+);
+
+const simulated = (value: ValueOf): Cells => [
+  String(value('nodes')),
+  ratio(value('ratio')),
+  ratio(value('originAmplification')),
+];
+
+const simulations = tableOf(
+  ['simulated', 'hosts', 'time ÷ shortest possible time', 'copies from the store'],
+  ['one image', 'simulated-image', simulated],
+  ['a snapshot for each host', 'simulated-snapshots', simulated],
+  ['racks with slow uplinks', 'simulated-racks', simulated],
+  ['some hosts lie', 'simulated-liars', simulated],
+  ['the seeder dies', 'simulated-seeder-dies', simulated],
+);
+
+const tracker = tableOf(
+  ['1,000 scripted hosts over libp2p', ''],
+  ['time until all have joined a seeder', 'joins', times('seconds')],
+  ['messages per second while all download', 'tracker', (value) => [value('messagesPerSecond').toLocaleString('en')]],
+  ['… cores of the tracker', 'tracker', (value) => [ratio(value('trackerCores'))]],
+  ['… its memory', 'tracker', (value) => [mebibytes(value('trackerRssMiB'))]],
+  ['… time ÷ shortest possible time', 'tracker', (value) => [ratio(value('timeOverBound'))]],
+);
+
+const memory = tableOf(
+  ['', 'memory'],
+  ['an idle node (PSS)', 'idle-host', (value) => [mebibytes(value('pssMiB'))]],
+  ['node and placer, 20 prepared disks at once', 'busy-host', (value) => [mebibytes(value('quarry.peakRssMiB'))]],
+);
+
+/** One line for each commit and machine. After a complete run, there is only one. */
+const setups: Table = (results) => {
+  const lines = Object.values(results).map(({ commit, machine }) => `Measured with commit ${commit} on ${machine}.`);
+  return [...new Set(lines)].join('\n');
+};
+
+const commands: Table = (results) => {
+  const rows = partNames.flatMap((name) => {
+    const result = results[name];
+    return result ? [[name, `\`${result.command}\``, result.commit]] : [];
+  });
+  return markdownOf(['part', 'command', 'commit'], rows);
+};
+
+const tables = new Map(
+  Object.entries({ gains, losses, unshelves, storms, simulations, tracker, memory, setups, commands }),
+);
+
+/**
+ * Returns the page with new tables.
+ * @throws Error if the page names an unknown table, or a result lacks a value
+ */
+export function fillTables(page: string, results: Results): string {
+  return page.replaceAll(TABLE_PATTERN, (_, name: string) => {
+    const table = tables.get(name);
+    if (!table) throw new Error(`there is no table "${name}"`);
+    return `<!-- figures: ${name} -->\n${table(results)}\n<!-- end -->`;
+  });
+}
+
+function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
+  const fillRow = ([label, part, cellsOf]: Row, results: Results): Cells => {
+    const values = results[part]?.values;
+    if (!values) return [label, 'not measured'];
+    const valueOf: ValueOf = (key) => {
+      if (values[key] === undefined) throw new Error(`the part "${part}" has not measured ${key}`);
+      return values[key];
+    };
+    return [label, ...cellsOf(valueOf)];
+  };
+  return (results) => {
+    const filled = rows.map((row) => fillRow(row, results));
+    return markdownOf(headings, filled);
+  };
+}
+
+function markdownOf(headings: Cells, rows: readonly Cells[]): string {
+  const lineOf = (cells: Cells): string => `| ${cells.join(' | ')} |`;
+  return [lineOf(headings), `${'|---'.repeat(headings.length)}|`, ...rows.map(lineOf)].join('\n');
+}

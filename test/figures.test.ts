@@ -1,0 +1,48 @@
+// Each figure of the README and of the benchmarks comes from `npm run figures`.
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { commandOf, partNames } from '../benchmarks/figures/parts.ts';
+import { findOutdated, valuesOf } from '../benchmarks/figures/results.ts';
+import type { Results } from '../benchmarks/figures/results.ts';
+import { fillTables, pages, TABLE_PATTERN } from '../benchmarks/figures/tables.ts';
+
+const read = (file: string): string => readFileSync(join(import.meta.dirname, '..', file), 'utf8');
+const setup = { commit: 'abc', machine: 'two cores' };
+
+describe.for(pages)('%s', (page) => {
+  test('has the tables of the saved results', () => {
+    const results = JSON.parse(read('benchmarks/figures/results.json')) as Results;
+    expect(read(page)).toBe(fillTables(read(page), results));
+  });
+
+  test('has no other figure, except for the memory to plan', () => {
+    const prose = read(page)
+      .replaceAll(TABLE_PATTERN, '')
+      .replaceAll(/\d+ MiB (of memory|for each GiB)/g, '');
+    expect(prose.match(/\d[\d.,]* (m?s|[KMG]i?B|%|times)(?!\w)/g)).toBeNull();
+  });
+});
+
+test('a run skips only the parts that the same commit has measured in the same way on the same machine', () => {
+  const joins = { ...setup, command: commandOf('joins'), values: {} };
+  expect(findOutdated({ joins }, setup)).toEqual(partNames.filter((name) => name !== 'joins'));
+  for (const field of ['commit', 'machine', 'command'])
+    expect(findOutdated({ joins: { ...joins, [field]: 'other' } }, setup)).toEqual(partNames);
+});
+
+describe('a storm', () => {
+  const fill = (...contestants: readonly object[]): string => {
+    const result = { ...setup, command: '', values: valuesOf({ contestants }) };
+    return fillTables('<!-- figures: losses -->\nold\n<!-- end -->', { 'four-hosts': result });
+  };
+  const quarry = { name: 'quarry', makespanSeconds: 48.2 };
+
+  test('puts each contestant into its column', () => {
+    expect(fill(quarry, { name: 'aria2', makespanSeconds: 7.26 })).toContain('BitTorrent | 7.3 s | 48 s |');
+  });
+
+  test('is no result if a contestant did not run', () => {
+    expect(() => fill(quarry, { name: 'aria2', whyNot: 'not installed' })).toThrow('has not measured aria2');
+  });
+});
