@@ -1,4 +1,4 @@
-// What one compromised host can do to delay the downloads of others. It has one certificate, and any number of
+// Attacks with which one compromised host delays the downloads of others. It has one certificate, and any number of
 // connections, addresses and uncertified keys. Each attack goes on until the signal aborts.
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -179,7 +179,7 @@ async function offer(scene: Scene, bytesPerSecond: number, lifeMs = 2 ** 30): Re
   return () => sent.requests;
 }
 
-/** What each host may know: the chunks of a public image, and the data ports of all hosts. */
+/** Learns the facts that each host may know: the chunks of a public image, and the data ports of all hosts. */
 async function spy({ world, daemons }: Scene, image: GlanceImage) {
   const host = await world.hostile.join(world.seeder);
   const { pack, descriptor } = await learn(host, world.seeder, image);

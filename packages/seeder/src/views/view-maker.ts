@@ -242,7 +242,7 @@ function needsNewAttempt(kept: Kept, image: Kept['image']): boolean {
   return awaitsRetry || hasNewMetadata;
 }
 
-async function awaitOriginal(original: Kept | undefined, image: OriginImage, options: Abortable): Promise<void> {
+async function awaitOriginal(original: Kept | undefined, image: OriginImage, options: AbortOptions): Promise<void> {
   if (!original?.making) return;
   const { attempt, ended } = original.making;
   const isPublic = original.source.domain === publicDomain;
