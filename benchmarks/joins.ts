@@ -1,5 +1,5 @@
 // How long do 1,000 new hosts take to get their certificates from one seeder, and to become members of its cluster?
-import { mkdir } from 'node:fs/promises';
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createIdentity, parseJoinToken } from '@quarry/network';
 import { createLifecycle, createSemaphore, systemClock as clock, systemRandom } from '@quarry/runtime';
@@ -22,9 +22,9 @@ export const joins: Bench = {
     const lifecycle = createLifecycle();
     try {
       const quarry = await prepareQuarry(directory, signal);
-      const images = join(directory, 'images');
-      await mkdir(images);
-      const seeder = await quarry.start(['seed', images, `--data=${join(directory, 'seeder')}`]);
+      const image = join(directory, 'small.img');
+      await writeFile(image, 'A seeder needs an image.');
+      const seeder = await quarry.start(['seed', image, `--data=${join(directory, 'seeder')}`]);
       lifecycle.onClose('the seeder', () => seeder.stop());
       const shown = await runToEnd([...quarry.command, 'join', '--show', `--socket=${seeder.socket}`], { signal });
       const token = parseJoinToken(shown.stdout.trim().replace('quarry join ', ''));

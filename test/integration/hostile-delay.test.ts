@@ -1,22 +1,38 @@
 // Whatever one of six hosts does, each honest download takes at most 1.5 times as long, plus ten seconds. Both times
 // come from the same daemons, and their limits on uploads set the pace. QUARRY_DELAY_MIB makes the images larger.
+// Real hosts have their own cores. Here they share them with the attacker and with other tests, so the time that a
+// daemon waits for a core does not count. The time that it works for the attacker counts.
+import { readFileSync } from 'node:fs';
 import { describe, test } from 'vitest';
 import { boots, createAttackedCluster, newImage, originBytesOf, range } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
+import type { Member } from './support/cluster.ts';
 import { attacks } from './support/delay-attacks.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 
 const NODES = 4;
 const BYTES_PER_SECOND = 4e6;
+const MAX_DOWNLOAD_MS = 100_000;
 const MIB = Number(process.env.QUARRY_DELAY_MIB ?? 16);
 const [stored, wanted] = [newImage(MIB), newImage(MIB)];
 
-/** Resolves to the time of the slowest download, or to Infinity if one is wrong or takes longer than `maxSeconds`. */
-async function downloadSeconds(nodes: readonly GatewayNode[], image: GlanceImage, maxSeconds = 200): Promise<number> {
+/** The time that the main thread of a daemon has waited for a core, on average (sched-stats in the Linux manual). */
+function runQueueSeconds(daemons: readonly Member[]): number {
+  const nanosecondsOf = ({ process }: Member): number =>
+    Number(readFileSync(`/proc/${process.pid}/schedstat`, 'utf8').split(' ')[1]);
+  return daemons.reduce((sum, daemon) => sum + nanosecondsOf(daemon), 0) / daemons.length / 1e9;
+}
+
+/** Resolves to the time of the slowest download. It is Infinity if a download is wrong, or does not end. */
+async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) {
   const beganMs = performance.now();
-  const late = new Promise<boolean[]>((resolve) => setTimeout(resolve, 1000 * maxSeconds, [false]).unref());
+  const queuedBefore = runQueueSeconds(nodes);
+  const late = new Promise<boolean[]>((resolve) => setTimeout(resolve, MAX_DOWNLOAD_MS, [false]).unref());
   const all = Promise.all(nodes.map((node) => boots(node, image).catch(() => false)));
-  return (await Promise.race([all, late])).every(Boolean) ? (performance.now() - beganMs) / 1000 : Infinity;
+  const areRight = (await Promise.race([all, late])).every(Boolean);
+  const wallSeconds = areRight ? (performance.now() - beganMs) / 1000 : Infinity;
+  const seconds = wallSeconds - (runQueueSeconds(nodes) - queuedBefore);
+  return { seconds, text: `${seconds.toFixed(1)} s (${wallSeconds.toFixed(1)} s on the clock)` };
 }
 
 describe('honest downloads are hardly delayed by a host that', { retry: 1 }, () => {
@@ -24,20 +40,20 @@ describe('honest downloads are hardly delayed by a host that', { retry: 1 }, () 
     const flags = ['--upload-rate', `${BYTES_PER_SECOND}B/s`];
     await using world = await createAttackedCluster([stored, wanted], { flags });
     const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
-    const calmSeconds = await downloadSeconds(nodes, stored);
-    const boundSeconds = 1.5 * calmSeconds + 10;
+    const calm = await timeDownloads(nodes, stored);
 
     const ending = new AbortController();
     using _ = { [Symbol.dispose]: () => ending.abort() };
     const daemons = [world.seeder, ...nodes];
     const { signal } = ending;
     const countActs = await attack({ world, daemons, stored, wanted, bytesPerSecond: BYTES_PER_SECOND, signal });
-    const seconds = await downloadSeconds(nodes, wanted, 2 * boundSeconds);
+    const attacked = await timeDownloads(nodes, wanted);
     ending.abort();
 
-    console.log(`${calmSeconds.toFixed(1)} s, and ${seconds.toFixed(1)} s with a host that ${name}`);
+    console.log(`${calm.text}, and ${attacked.text} with a host that ${name}`);
     expect(countActs()).toBeGreaterThan(0);
-    expect(seconds).toBeLessThan(boundSeconds);
+    expect(calm.seconds).toBeLessThan(Infinity);
+    expect(attacked.seconds).toBeLessThan(1.5 * calm.seconds + 10);
     expect(await Promise.all(nodes.map(originBytesOf))).toEqual(nodes.map(() => 0));
   });
 });

@@ -121,7 +121,9 @@ test('what cannot be planned is named, with what to do', async () => {
   expect(unknownHost.message).toContain((await n1.client.call(showStatus)).host);
   // a seeder unshelves nothing, and an address that all hosts have in common names none of them
   expect((await failing(seeder, '--images', 'base', '--hosts', seeder.id)).code).toBe(2);
-  expect((await failing(seeder, '--images', 'base', '--hosts', '127.0.0.1')).message).toContain('unknown or ambiguous host: 127.0.0.1');
+  expect((await failing(seeder, '--images', 'base', '--hosts', '127.0.0.1')).message).toContain(
+    'unknown or ambiguous host: 127.0.0.1',
+  );
   expect((await failing(seeder, '--images', 'base')).code).toBe(2);
   expect((await failing(seeder, '--images', 'base', '--zone', 'attic')).message).toContain('attic');
 });

@@ -8,7 +8,7 @@ import { parseOpenrc } from '../src/keystone/parse-openrc.ts';
 
 /** What `bash` says the variable is after the script has run. */
 function byShell(script: string, name: string): string {
-  return execFileSync('bash', ['-c', `${script}\nprintf %s "$${name}"`], {
+  return execFileSync('bash', ['--norc', '-c', `${script}\nprintf %s "$${name}"`], {
     encoding: 'utf8',
     env: { PATH: '/bin:/usr/bin' },
   });

@@ -52,7 +52,7 @@ export function findMember<Member extends KnownMember>(text: string, members: re
 }
 
 /** Removes the IP addresses of a host, because it can claim any. Use it before a name gives the host a secret. */
-export function withoutClaims<Member extends NamedMember>(member: Member): Member {
+export function withoutIpAddresses<Member extends NamedMember>(member: Member): Member {
   return { ...member, addresses: member.addresses.map((address) => `///tcp/${portOf(address)}`) };
 }
 

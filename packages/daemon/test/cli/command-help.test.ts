@@ -68,7 +68,7 @@ function complete(...words: readonly string[]): readonly string[] {
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
 _quarry
 printf '%s\\n' "\${COMPREPLY[@]}"`;
-  return execFileSync('bash', ['-c', script, 'bash', ...words], { encoding: 'utf8' })
+  return execFileSync('bash', ['--norc', '-c', script, 'bash', ...words], { encoding: 'utf8' })
     .trim()
     .split('\n');
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { findMember, hostNames, withoutClaims } from '../../src/cluster/member-names.ts';
+import { findMember, hostNames, withoutIpAddresses } from '../../src/cluster/member-names.ts';
 
 const members = [
   { peer: '12D3KooWaaaaaa', zone: 'r1', host: 'compute-1.example', addresses: ['/ip4/10.0.0.1/tcp/1'] },
@@ -50,8 +50,8 @@ test.each(['compute-7', '10.0.0.7', 'bbbbbb', 'r2'])(
   (text) => {
     const hostile = { peer: '12D3KooWxxxxxx', zone: 'r1', host: 'vm', addresses: [`/dns4/${text}/tcp/1`] };
     expect(findMember(text, [hostile])).toBe(hostile.peer);
-    expect(() => findMember(text, [withoutClaims(hostile)])).toThrow('no host');
+    expect(() => findMember(text, [withoutIpAddresses(hostile)])).toThrow('no host');
     for (const name of ['vm', 'vm:1', 'r1', 'xxxxxx'])
-      expect(findMember(name, [withoutClaims(hostile)])).toBe(hostile.peer);
+      expect(findMember(name, [withoutIpAddresses(hostile)])).toBe(hostile.peer);
   },
 );

@@ -1,7 +1,7 @@
 import { formatRate, parseDuration } from '@quarry/runtime';
 import { tryJson, tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { hostNames, matchMembers, withoutClaims } from '../../cluster/member-names.ts';
+import { hostNames, matchMembers, withoutIpAddresses } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
 
@@ -72,7 +72,7 @@ function jsonRows(text: string, where: string): Row[] {
  * @throws DaemonError DAEMON_BAD_REQUEST, naming hosts that are unknown or ambiguous
  */
 export function resolveBatch(batch: readonly NamedUnshelve[], facts: PlanFacts): readonly PlannedUnshelve[] {
-  const members = facts.members.map(withoutClaims);
+  const members = facts.members.map(withoutIpAddresses);
   const nodes = members.filter(({ role }) => role === 'node');
   const imageOf = new Map(facts.images.map(({ image }, i) => [image, i]));
   const found = new Map<string, number>();

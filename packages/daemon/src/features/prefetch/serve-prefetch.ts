@@ -6,7 +6,7 @@ import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin
 import type { PinTask, RequestPins } from '@quarry/pins';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { findMember, withoutClaims } from '../../cluster/member-names.ts';
+import { findMember, withoutIpAddresses } from '../../cluster/member-names.ts';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
@@ -102,7 +102,7 @@ async function findTasks(
     found.set(record.ref, record);
   }
   const members = swarm.members();
-  const certified = members.map(withoutClaims);
+  const certified = members.map(withoutIpAddresses);
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
   const nodes = members.filter(({ role }) => role === 'node');
   if (nodes.length === 0)
