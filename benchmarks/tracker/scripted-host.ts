@@ -19,6 +19,8 @@ export const SEGMENT_BYTES = 2 ** 24;
 export const SEGMENTS = Array.from({ length: 16 }, (_, segment) => segment);
 /** Each of four streams gets a quarter of the link. */
 const STREAM_MS = (4000 * SEGMENT_BYTES) / LINK_BYTES_PER_SECOND;
+const MAX_ATTEMPTS = 20;
+const MAX_PAUSE_MS = 3000;
 
 export interface Counts {
   messages: number;
@@ -40,11 +42,26 @@ export async function credentialsOf(role: Member['role'], clusterKey: string): P
   return await certify(await createIdentity(systemRandom), { role, name: role, zone: '' }, parseClusterKey(clusterKey));
 }
 
+/** Tries again if the tracker is busy, as a daemon does. Closes the network if all attempts fail. */
+async function openSession(network: Awaited<ReturnType<typeof createLibp2pNetwork>>, address: string) {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await network.openMessages(await network.dialAddress(address), TRACKER_PROTOCOL, streamLimits);
+    } catch (error) {
+      if (attempt === MAX_ATTEMPTS) {
+        await network.close();
+        throw error;
+      }
+    }
+    await clock.sleep(systemRandom.next() * MAX_PAUSE_MS);
+  }
+}
+
 export async function startScriptedHost(options: { credentials: Credentials; address: string; counts: Counts }) {
   const { counts } = options;
   const base = { clock, random: systemRandom, logger: silentLogger };
   const network = await createLibp2pNetwork({ ...base, ...options.credentials }, {});
-  const stream = await network.openMessages(await network.dialAddress(options.address), TRACKER_PROTOCOL, streamLimits);
+  const stream = await openSession(network, options.address);
   const running = new Map<string, { assignment: Assignment; beganMs: number; cancel: () => void }>();
   const keyOf = ({ pack, segment }: SegmentId): string => `${segment} ${pack}`;
   const finished = Promise.withResolvers<void>();

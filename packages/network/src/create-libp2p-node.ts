@@ -44,13 +44,10 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
     ],
     connectionGater: deps.gater,
     connectionManager: {
-      // Connections per second and address. The default of five would cut off random nodes of a cluster on one machine,
-      // or behind one NAT.
-      inboundConnectionThreshold: 500,
-      // libp2p would refuse new connections, even if one host has opened all others. The limits of the connection gater
-      // are fair.
+      // The connection gater has fair limits. Those of libp2p count by address, and with 1,000 hosts they take
+      // milliseconds for each new connection.
+      allow: ['/ip4/0.0.0.0/ipcidr/0', '/ip6/::/ipcidr/0'],
       maxConnections: Infinity,
-      maxIncomingPendingConnections: Infinity,
       maxParallelDials: 32,
       maxDialQueueLength: 2_048,
       dialTimeout: options.dialTimeoutMs,

@@ -39,7 +39,7 @@ export interface TrackerContext<Notice> {
   readonly credit: Pick<Credit, 'isLow' | 'timed'>;
   /**
    * All notices of one turn of the event loop leave as one message. Does nothing if the host has left.
-   * `isPaced`: the notice waits for the next tick if the host's credit is low. That slows a host that sends an update
+   * `isPaced`: the notice waits up to a second if the host's credit is low. That slows a host that sends an update
    * after each such notice, so it does not lose its session.
    */
   send(peer: PeerId, notice: Notice, options?: { readonly isPaced: boolean }): void;

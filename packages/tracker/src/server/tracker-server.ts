@@ -23,6 +23,8 @@ const SILENT_TICKS = 40;
 const SHARING_TICKS = 12;
 /** A change of a member costs as much as this many bytes, and its copies for all hosts in addition. */
 const HELLO_COST = 2 ** 18;
+/** With more hosts, a notice that can wait goes with the next heartbeat. Otherwise many joins would take a core. */
+const MAX_HOSTS_PER_TICK = 250;
 
 export interface TrackerServerDeps {
   readonly self: PeerId;
@@ -262,7 +264,7 @@ export class Server implements TrackerServer {
       if (!link.joined) continue;
       this.#addChanges(link);
       link.changesSent = 0;
-      link.outbox.flush();
+      if (this.#links.size <= MAX_HOSTS_PER_TICK) link.outbox.flush();
       link.outbox.tick();
     }
     this.#changes = [];
