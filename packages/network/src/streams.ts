@@ -16,6 +16,15 @@ interface StreamDeps {
 const CLOSE_TIMEOUT_MS = 5000;
 /** Memory of a waiting message besides its bytes. */
 const MESSAGE_OVERHEAD_BYTES = 128;
+/** An eighth of the smallest window. */
+const WINDOW_UPDATE_BYTES = 32 * 1024;
+
+/** Private members of a yamux stream. */
+interface Windowed {
+  readonly recvWindow: number;
+  readonly recvWindowCapacity: number;
+  sendWindowUpdate(): void;
+}
 
 export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, limits: MessageLimits): MessageStream {
   let listener: Parameters<MessageStream['listen']>[0] | undefined;
@@ -23,6 +32,7 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
   const early: Uint8Array[] = [];
   let earlyBytes = 0;
   let isClosed = false;
+  batchWindowUpdates(stream as Stream & Windowed);
 
   /** Without an error the peer still receives the queued messages. */
   const close = (error?: Error): void => {
@@ -67,6 +77,14 @@ export function toMessageStream(stream: Stream, { clock, traffic }: StreamDeps, 
       early.length = 0;
       close();
     },
+  };
+}
+
+/** yamux answers each message with a window update. For small messages, that doubles the work of both hosts. */
+function batchWindowUpdates(stream: Windowed): void {
+  const send = stream.sendWindowUpdate.bind(stream);
+  stream.sendWindowUpdate = () => {
+    if (stream.recvWindow - stream.recvWindowCapacity >= WINDOW_UPDATE_BYTES) send();
   };
 }
 
