@@ -26,8 +26,10 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
               measure new instances of a Debian image, with and without base files. Parts: $ALL_BOOT_PARTS
   --json FILE write the measured times to this file, in seconds
   --kolla HOST
-              the compute host that runs Nova and Quarry in containers: c1, c2 or none. Default: c2, or none for timings
+              the compute host that runs Nova and Quarry in containers: c1, c2 or none.
+              Default: c2, or none for timings and --bare
   --xfs       put /var/lib/nova/instances of the compute hosts on XFS, in a loop file. It implies --kolla none
+  --bare      only start a cloud without Quarry, to try an installation by hand
   --keep      leave the cloud running at the end
   --reuse     use the running cloud, upgrade its Quarry, and leave it running
   --stop      stop the running cloud
@@ -104,7 +106,7 @@ finish() {
   exit "$status"
 }
 
-selected=() passed=0 keeps=false reuses=false stops=false instances=plain kolla='' json=''
+selected=() passed=0 keeps=false reuses=false stops=false is_bare=false instances=plain kolla='' json=''
 while [ $# -gt 0 ]; do
   case $1 in
     -h | --help) usage; exit ;;
@@ -133,6 +135,7 @@ while [ $# -gt 0 ]; do
       echo '{}' > "$json" || refuse "--json needs a file that can be written."
       shift ;;
     --xfs) instances=xfs ;;
+    --bare) is_bare=true keeps=true kolla=${kolla:-none} ;;
     --keep) keeps=true ;;
     --reuse) reuses=true keeps=true ;;
     --stop) stops=true ;;
@@ -141,7 +144,11 @@ while [ $# -gt 0 ]; do
   esac
   shift
 done
-[ ${#selected[@]} -gt 0 ] || selected=("${SCENARIOS[@]}")
+if $is_bare; then
+  if $reuses || [ ${#selected[@]} -gt 0 ]; then refuse "--bare starts a new cloud, and runs no scenario."; fi
+elif [ ${#selected[@]} = 0 ]; then
+  selected=("${SCENARIOS[@]}")
+fi
 [ $instances = plain ] || [ "${kolla:=none}" = none ] || refuse "--xfs needs --kolla none."
 # The crun of Debian 12 needs a higher limit on locked memory than many machines allow.
 [ "$SUITE" != bookworm ] || $reuses || kolla=${kolla:-none}
@@ -176,6 +183,7 @@ echo "The cloud is in $CLOUD. Its first build takes 5 to 15 minutes."
 step build "$BUILD_LIMIT_SECONDS" build_files || exit 1
 [[ ${selected[*]} != *boot-timings* ]] || step build-debian "$BUILD_LIMIT_SECONDS" build_debian || exit 1
 $reuses || step start-openstack "$SCENARIO_LIMIT_SECONDS" start_cloud $instances || exit 1
+if $is_bare; then exit 0; fi
 step install-quarry "$SCENARIO_LIMIT_SECONDS" install_quarry || exit 1
 for name in "${selected[@]}"; do
   limit=$SCENARIO_LIMIT_SECONDS

@@ -70,7 +70,7 @@ whole_base_file() {
 # FUNCTION then runs while the guest waits for blocks.
 scenario lazy-boot lazy_boot true
 scenario lazy-boot-kill-all lazy_boot kill_each node files placer seeder
-for victim in node files placer seeder; do scenario "lazy-boot-kill-$victim" lazy_boot kill_repeatedly $victim; done
+scenario lazy-boot-kill-repeatedly lazy_boot kill_repeatedly node files placer seeder
 scenario lazy-boot-upgrade lazy_boot upgrade_seeder_and_host
 lazy_boot() {
   local id image
@@ -103,17 +103,17 @@ kill_each() {
   done
 }
 
-# Kills a service 5 s after each of its starts, until the guest of lazy_boot has checked its files.
+# Kills the services in turn, with 5 s between two rounds, until the guest of lazy_boot has checked its files.
 # The link needs 30 s for them.
 kill_repeatedly() {
   local kills=0
   slow_link c1 10mbit
   until has_new_line "$id" c1; do
     [ $((kills += 1)) -le $((ACTION_SECONDS / 5)) ] || fail "the guest does not boot"
-    kill_each "$1"
+    kill_each "$@"
     sleep 5
   done
-  echo "Killed quarry-$1 $kills times."
+  echo "Killed each service $kills times."
 }
 
 # On this link, 64 KiB need about one second. A read of a missing block must come before the background download.

@@ -28,7 +28,6 @@ delete_volume() {
   wait_until 120 is_volume_gone "$1"
 }
 
-scenario cinder
 scenario lazy-cinder cinder
 cinder() {
   local volume image since POLL_SECONDS=2

@@ -5,17 +5,15 @@
 SNAPSHOT_BYTES=50000000
 NEW_BYTES=8000000
 
-for how in kill-node restart-node upgrade; do scenario "shelve-$how" disturb_shelve $how; done
-for how in kill-node kill-placer kill-both restart-node restart-placer upgrade; do
-  scenario "unshelve-$how" disturb_unshelve $how
-done
+# An upgrade restarts the node. The scenario upgrade-long-unshelve does that during an unshelve.
+for how in kill-node upgrade; do scenario "shelve-$how" disturb_shelve $how; done
+for how in kill-node kill-placer kill-both restart-placer; do scenario "unshelve-$how" disturb_unshelve $how; done
 
 disturb() {
   case $2 in
     kill-node) on "$1" systemctl kill -s KILL quarry-node ;;
     kill-placer) on "$1" systemctl kill -s KILL quarry-placer ;;
     kill-both) on "$1" systemctl kill -s KILL quarry-node quarry-placer ;;
-    restart-node) on "$1" systemctl restart quarry-node ;;
     restart-placer) on "$1" systemctl restart quarry-placer ;;
     upgrade) install_package "$1" ;;
   esac
