@@ -1,6 +1,6 @@
 import { noise } from '@chainsafe/libp2p-noise';
 import type { NoiseComponents, NoiseExtensions } from '@chainsafe/libp2p-noise';
-import type { ConnectionEncrypter, MessageStream, PeerId } from '@libp2p/interface';
+import type { ConnectionEncrypter, MessageStream, MultiaddrConnection, PeerId } from '@libp2p/interface';
 import { isMultiaddr } from '@multiformats/multiaddr';
 import { errorCode, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
@@ -33,6 +33,8 @@ export interface ClusterNoiseDeps extends Pick<Credentials, 'certificate' | 'clu
   readonly onCertificate: (certificate: Certificate) => void;
   /** Called with the address of a host that tried to connect without a certificate of this cluster. */
   readonly onStranger: (host: string) => void;
+  /** Called before an outgoing handshake. The connection gater sees it only if its address names a peer. */
+  readonly onDial?: (connection: MultiaddrConnection) => void;
 }
 
 export function clusterNoise(
@@ -51,6 +53,7 @@ export function clusterNoise(
     return {
       protocol: plain.protocol,
       async secureOutbound(socket, options) {
+        deps.onDial?.(socket as MessageStream as MultiaddrConnection);
         const secured = await plain.secureOutbound(socket, options).catch(async (error: unknown) => {
           if (!isRefusal(error)) throw error;
           if (socket.status === 'open') socket.send(OTHER_KEY_MESSAGE);

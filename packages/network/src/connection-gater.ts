@@ -3,6 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { peerIdOf } from './addresses.ts';
 import { remoteHost } from './cluster-noise.ts';
 import type { HandshakeQueue } from './handshake-queue.ts';
+import { limitHandshake } from './input-limits.ts';
 import type { InputLimits } from './input-limits.ts';
 import { createLimitedConnections } from './limited-connections.ts';
 
@@ -27,7 +28,7 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
   return {
     denyDialPeer: isRefused,
     denyInboundConnection(connection) {
-      input.limitHandshake(connection);
+      limitHandshake(connection);
       return new Promise((resolve) =>
         handshakes.add(remoteHost(connection), {
           isOpen: () => connection.status === 'open',
@@ -36,11 +37,7 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
         }),
       );
     },
-    // libp2p calls this only if the address names a peer.
-    denyOutboundConnection(peer, connection) {
-      input.limitHandshake(connection);
-      return isRefused(peer);
-    },
+    denyOutboundConnection: isRefused,
     denyInboundEncryptedConnection(peer, connection) {
       if (!isRefused(peer)) handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
       return refuseOrCharge(peer, connection);

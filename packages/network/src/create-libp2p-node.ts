@@ -6,6 +6,7 @@ import type { Clock, Logger } from '@quarry/runtime';
 import { clusterNoise } from './cluster-noise.ts';
 import type { ClusterNoiseDeps } from './cluster-noise.ts';
 import type { Identity } from './identity.ts';
+import { limitHandshake } from './input-limits.ts';
 import { answerJoins } from './join-exchange.ts';
 import type { JoinHandler } from './join-messages.ts';
 import type { NetworkOptions } from './network-options.ts';
@@ -29,7 +30,7 @@ export async function createLibp2pNode(deps: NodeDeps, options: NetworkOptions):
     addresses: { listen: [...options.listen], announce: [...options.announce] },
     // It sets TCP_NODELAY in both directions.
     transports: [tcp()],
-    connectionEncrypters: [clusterNoise(deps), answerJoins(deps.findJoinHandler)],
+    connectionEncrypters: [clusterNoise({ ...deps, onDial: limitHandshake }), answerJoins(deps.findJoinHandler)],
     streamMuxers: [
       yamux({
         // The connection monitor detects dead connections instead.

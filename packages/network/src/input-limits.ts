@@ -6,8 +6,6 @@ import { createTokenBucket, setRecent } from '@quarry/runtime';
 import type { Clock, TokenBucket } from '@quarry/runtime';
 
 export interface InputLimits {
-  /** Closes the connection if the other side sends or requests more than a handshake needs, until `chargeTo` is called. */
-  limitHandshake(connection: MultiaddrConnection): void;
   /**
    * Reads the connection only while the peer has time left. All connections of a peer share its time.
    * Closes the connection if one read causes too many answers, because a read cannot be interrupted.
@@ -49,6 +47,22 @@ export function threadCpuMs(): number {
   return (user + system) / 1000;
 }
 
+/** Closes the connection if the other side sends or requests more than a handshake needs, until `chargeTo` is called. */
+export function limitHandshake(connection: MultiaddrConnection): void {
+  const abort = (): void => connection.abort(new Error('the host sends more than a handshake needs'));
+  let receivedBytes = 0;
+  let writes = 0;
+  watchWrites(connection, () => {
+    writes += 1;
+    if (writes > MAX_HANDSHAKE_WRITES) queueMicrotask(abort);
+  });
+  interceptReads(connection, (byteLength, deliver) => {
+    receivedBytes += byteLength;
+    if (receivedBytes <= MAX_HANDSHAKE_BYTES[connection.direction]) deliver();
+    else abort();
+  });
+}
+
 export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputDeps): InputLimits {
   const accounts = new Map<PeerId, Account>();
 
@@ -85,20 +99,6 @@ export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputD
     });
   };
   return {
-    limitHandshake(connection) {
-      const abort = (): void => connection.abort(new Error('the host sends more than a handshake needs'));
-      let receivedBytes = 0;
-      let writes = 0;
-      watchWrites(connection, () => {
-        writes += 1;
-        if (writes > MAX_HANDSHAKE_WRITES) queueMicrotask(abort);
-      });
-      interceptReads(connection, (byteLength, deliver) => {
-        receivedBytes += byteLength;
-        if (receivedBytes <= MAX_HANDSHAKE_BYTES[connection.direction]) deliver();
-        else abort();
-      });
-    },
     chargeTo(peer, connection) {
       watchWrites(connection, () => {
         const account = accounts.get(peer);

@@ -474,7 +474,7 @@ describe('access', () => {
     const { id } = pack.descriptor;
     const random = createSeededRandom(2);
     const closed: Socket[] = [];
-    const strangers = range(0, 80).map((i) => {
+    const strangers = range(0, 160).map((i) => {
       const socket = connect(c.port, '127.0.0.1').on('error', () => {});
       if (i < 5) socket.write(random.bytes(2000));
       return socket.resume().on('close', () => closed.push(socket));

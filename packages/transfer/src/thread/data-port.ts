@@ -23,6 +23,8 @@ type Client = ReturnType<PairKeys['forClient']>;
 
 /** All hosts of a cluster may connect at once. */
 const BACKLOG = 1024;
+/** A paused socket does not notice that its caller has left. So it loses its turn after this time. */
+const MAX_WAIT_MS = 10_000;
 const HANDSHAKE_TIMEOUT_MS = 20_000;
 export const KEEP_ALIVE_MS = 30_000;
 
@@ -31,9 +33,14 @@ export async function listenForData(deps: DataPortDeps, endpoints: readonly Endp
   const tls = createDataServer(deps);
   const accept = (socket: Socket): void => {
     socket.on('error', () => {}); // the caller may leave while it waits
+    const giveUp = (): void => void socket.destroy();
+    socket.setTimeout(MAX_WAIT_MS, giveUp);
     deps.handshakes.add(addressOf(socket), {
       isOpen: () => !socket.destroyed,
-      begin: () => tls.emit('connection', socket),
+      begin() {
+        socket.setTimeout(0, giveUp);
+        tls.emit('connection', socket);
+      },
       drop() {
         socket.destroy();
         increase(deps.counters, REFUSED, 1);
