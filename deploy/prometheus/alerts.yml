@@ -13,7 +13,7 @@ groups:
           summary: More data leaves the store than {{ $labels.job }} may read
           description: "{{ $value | humanize1024 }}B/s crossed the link of the store for five minutes."
           runbook: |
-            1. Run `quarry limits` on the seeder and on some nodes. All must show the same limit for the cluster.
+            1. Run `quarry status` on the seeder and on some nodes. All must show the same limit for Glance.
             2. If quarry_is_tracker is 1 on several hosts, the cluster is split. See QuarrySeveralTrackers.
             3. To stop it now, run `quarry limits --origin-rate 1MB/s` on the seeder, or on each node if there is no seeder.
 

@@ -80,9 +80,9 @@ export function hostOfAddress(multiaddr: string): string {
   return multiaddr.split('/')[2] ?? '';
 }
 
-/** An IPv4 address stays as it is. */
+/** An IP address, and a name with a port, stay as they are. */
 function withoutDomain(name: string): string {
-  return name.replace(/[.][a-z].*/i, '');
+  return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
 
 function portOf(multiaddr: string): string | undefined {

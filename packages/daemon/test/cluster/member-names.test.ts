@@ -31,6 +31,15 @@ test('the name of a daemon that shares its host with others fits, also without t
   expect(() => findMember('vm:5747', daemons.slice(1))).toThrow('no host');
 });
 
+test.each([
+  ['vm.example.org:4748', 'vm.example.org'],
+  ['compute1', 'compute1.1dc.example'],
+])('%s is the host %s', (text, name) => {
+  const names = ['vm', 'vm.example.org', 'compute1.1dc.example'];
+  const hosts = names.map((host) => ({ peer: `id-${host}`, zone: '', host, addresses: ['/ip4/10.0.0.1/tcp/4748'] }));
+  expect(findMember(text, hosts)).toBe(`id-${name}`);
+});
+
 test('two hosts that fit are listed, also if one took the name of another', () => {
   const lines = [expect.stringContaining('bbbbbb'), expect.stringContaining('cccccc')];
   expect(() => findMember('compute-2', members)).toThrow(

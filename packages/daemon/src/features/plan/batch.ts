@@ -85,7 +85,10 @@ export function resolveBatch(batch: readonly NamedUnshelve[], facts: PlanFacts):
   }
   if (problems.length > 0) {
     const names = hostNames(members);
-    const known = nodes.slice(0, MAX_LISTED).map(({ peer }) => names.get(peer) || peer);
+    const known = nodes.slice(0, MAX_LISTED).map(({ peer }) => {
+      const name = names.get(peer) || peer;
+      return matchMembers(name, nodes).length === 1 ? name : peer;
+    });
     const rest = nodes.length > MAX_LISTED ? `, and ${nodes.length - MAX_LISTED} more` : '';
     throw new DaemonError(
       'DAEMON_BAD_REQUEST',
