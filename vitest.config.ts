@@ -35,13 +35,16 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
 
 /** Unit tests that `npm test` has no time for: those of the laboratory, and those with many processes or large files. */
 const slow = [
-  'packages/{simulator,storm}/test/**/*.test.ts',
-  'packages/seeder/test/signing/{false-offers,sign-image}.test.ts',
-  'packages/tracker/test/priorities/urgent-reads.test.ts',
+  'packages/{scenario,simulator,storm}/test/**/*.test.ts',
+  'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views}.test.ts',
+  'packages/tracker/test/{priorities/urgent-reads,scheduler/storms}.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full}.test.ts',
-  'packages/network/test/buffer-limits.test.ts',
-  'packages/nova/test/killed-placer.test.ts',
-  'packages/daemon/test/{commands/read-only,scan/scan-images}.test.ts',
+  'packages/network/test/{buffer-limits,join-exchange}.test.ts',
+  'packages/nova/test/{killed-placer,place-disk}.test.ts',
+  'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
+  'packages/origin/test/origin-laws.test.ts',
+  'packages/pins/test/rehearsal.test.ts',
+  'packages/daemon/test/{commands/read-only,damaged-state,scan/scan-images}.test.ts',
   'test/dedup/*.test.ts',
 ];
 
