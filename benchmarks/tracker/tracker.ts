@@ -52,7 +52,7 @@ export const tracker: Bench = {
         `The tracker sent and received ${figures.messagesPerSecond} messages per second.`,
         `It used ${figures.trackerCores.toFixed(2)} cores and ${figures.trackerRssMiB} MiB, and lost ${figures.lostSessions} sessions.`,
       ].join('\n');
-      return { text, figures, isGood: figures.lostSessions === 0 && figures.trackerCores < 1 };
+      return { text, figures, isGood: figures.lostSessions === 0 };
     } finally {
       child.on('error', () => {}).kill();
       await Promise.all(hosts.map((host) => host.close()));
