@@ -21,6 +21,8 @@ const cases: readonly (readonly [source: string, rule: string | undefined])[] = 
   ['export const a = b ? 1 : c ? 2 : 3;', 'eslint(no-nested-ternary)'],
   ['export const f = () => void (a || work());', 'quarry(no-hidden-if)'],
   ["set[a ? 'add' : 'delete'](b);", 'quarry(no-hidden-if)'],
+  ['export const f = () => (work(), true);', 'quarry(no-hidden-statement)'],
+  ['if ((a += 1) > b) work();', 'quarry(no-hidden-statement)'],
   ['try { work(); } catch {}', SILENT_ERROR],
   ['export function f() { try { return work(); } catch { return []; } }', SILENT_ERROR],
   ['work().catch(() => undefined);', SILENT_ERROR],

@@ -112,7 +112,27 @@ const noHiddenIf: Rule = {
   },
 };
 
+/** Refuses `(act(), value)` and `(count += 1) > max`. */
+const noHiddenStatement: Rule = {
+  create(context) {
+    const message = 'Write this as a statement of its own.';
+    return {
+      SequenceExpression(node) {
+        if (node.parent.type !== 'ForStatement') context.report({ node, message });
+      },
+      AssignmentExpression(node) {
+        if (node.parent.type === 'BinaryExpression') context.report({ node, message });
+      },
+    };
+  },
+};
+
 export default {
   meta: { name: 'quarry' },
-  rules: { 'one-assignment': oneAssignment, 'no-silent-error': noSilentError, 'no-hidden-if': noHiddenIf },
+  rules: {
+    'one-assignment': oneAssignment,
+    'no-silent-error': noSilentError,
+    'no-hidden-if': noHiddenIf,
+    'no-hidden-statement': noHiddenStatement,
+  },
 };

@@ -209,7 +209,10 @@ export class Tee {
     // Many small writes would not catch up, because each of them waits its turn.
     if (this.#aheadBytes > (MAX_UNSAVED - 2) * this.#options.maxAheadBytes) return this.#unsaved.length;
     let room = Math.min(WRITE_BYTES, this.#shareBytes());
-    const count = this.#unsaved.findIndex(({ length }) => (room -= length + BUFFER_COST_BYTES) < 0);
+    const count = this.#unsaved.findIndex(({ length }) => {
+      room -= length + BUFFER_COST_BYTES;
+      return room < 0;
+    });
     if (count >= 0) return Math.max(1, count);
     return this.#isEnded ? this.#unsaved.length : 0;
   }

@@ -131,5 +131,11 @@ function listenBriefly(
   onClose: () => void,
 ): void {
   const cancel = clock.after(TIMEOUT_MS, () => stream.close());
-  stream.listen({ onMessage, onClose: () => (cancel(), onClose()) });
+  stream.listen({
+    onMessage,
+    onClose() {
+      cancel();
+      onClose();
+    },
+  });
 }

@@ -58,7 +58,10 @@ export function createDialler(deps: DiallerDeps, options: NetworkOptions): Diall
     const late = (): Error => new Error(`no answer within ${options.dialTimeoutMs} ms`);
     try {
       const open = peer && openConnection(peer);
-      if (open) return (markUsed(open), peer);
+      if (open) {
+        markUsed(open);
+        return peer;
+      }
       if (addresses.length === 0) throw new Error('it has no address');
       const deadline = {
         ms: options.dialTimeoutMs,

@@ -102,7 +102,9 @@ export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputD
     chargeTo(peer, connection) {
       watchWrites(connection, () => {
         const account = accounts.get(peer);
-        if (account?.writes === undefined || (account.writes += 1) <= MAX_WRITES_PER_READ) return;
+        if (account?.writes === undefined) return;
+        account.writes += 1;
+        if (account.writes <= MAX_WRITES_PER_READ) return;
         queueMicrotask(() => connection.abort(new Error('the host asks for too many answers at once')));
       });
       interceptReads(connection, (_, deliver) => {

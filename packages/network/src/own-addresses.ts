@@ -5,7 +5,7 @@ import { isIP } from 'node:net';
 import type { Socket } from 'node:net';
 import { hostname, networkInterfaces } from 'node:os';
 import type { Libp2p, Listener } from '@libp2p/interface';
-import { resolveName, setRecent } from '@quarry/runtime';
+import { moveToFront, resolveName, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { within } from './deadlines.ts';
 
@@ -96,7 +96,7 @@ export async function addressesForNewHosts(
   const name = hostname();
   const [named = [], ...others] = await Promise.all([name, ...neighbours].map(resolve));
   const likely = new Set([...named, ...(await Promise.all([...others.flat(), ...REMOTE_ADDRESSES].map(sourceFor)))]);
-  const chosen = addresses.toSorted((a, b) => Number(likely.has(hostOf(b))) - Number(likely.has(hostOf(a))));
+  const chosen = moveToFront(addresses, (address) => likely.has(hostOf(address)));
   const own = addresses.find((address) => named.includes(hostOf(address)) && !LOCAL.test(hostOf(address)));
   return [...chosen.slice(0, MAX_IN_TOKEN), ...(own ? [own.replace(/^\/ip.\/[^/]+/, `/dns/${name}`)] : [])];
 }

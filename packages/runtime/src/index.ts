@@ -23,6 +23,7 @@ export type { FileHole } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
 export { readAuthorities, trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';
+export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';
 export { createAlarm, systemClock } from './clock.ts';
 export type { Clock } from './clock.ts';

@@ -73,7 +73,8 @@ export function createDiskWatch(
     isHanging = calls.values().some(({ ageMs }) => ageMs >= hangMs);
     onChange();
     if (isHanging) for (const call of calls) if (call.ageMs > TICK_MS) call.giveUp();
-    if ((ticks += 1) % TICKS_PER_TEST !== 0 || isTesting) return;
+    ticks += 1;
+    if (ticks % TICKS_PER_TEST !== 0 || isTesting) return;
     isTesting = true;
     void test()
       .then(onChange, note)

@@ -175,7 +175,10 @@ async function countWrongDiskBytes(source: SourceImage, disk: string, { signal }
   const succeeds = (...words: readonly string[]): Promise<boolean> =>
     runToEnd(['qemu-img', ...words], { signal }).then(
       () => true,
-      () => (signal.throwIfAborted(), false),
+      () => {
+        signal.throwIfAborted();
+        return false;
+      },
     );
   if (await succeeds('compare', '-f', format, '-F', 'qcow2', source.path, disk)) return 0;
   const wanted = `${disk}.wanted`;

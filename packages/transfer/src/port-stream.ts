@@ -23,7 +23,11 @@ export function portStream(port: MessagePort): Duplex {
     writev(parts, callback) {
       const chunks = parts.map(({ chunk }) => chunk as Uint8Array);
       const bytes = Buffer.allocUnsafeSlow(chunks.reduce((sum, { length }) => sum + length, 0));
-      chunks.reduce((at, chunk) => (bytes.set(chunk, at), at + chunk.length), 0);
+      let offset = 0;
+      for (const chunk of chunks) {
+        bytes.set(chunk, offset);
+        offset += chunk.length;
+      }
       onAck = callback;
       port.postMessage(bytes, [bytes.buffer]);
     },

@@ -165,7 +165,11 @@ async function untilAnswerable(
       if ((present && hasChunk(present, first + chunk)) || (isArriving && stream?.isWanted))
         return { descriptor, isFinal: false };
     }
-    const leftMs = isArriving ? GRANT_MS : (answer.graceEndMs ??= clock.now() + graceMs) - clock.now();
+    let leftMs = GRANT_MS;
+    if (!isArriving) {
+      answer.graceEndMs ??= clock.now() + graceMs;
+      leftMs = answer.graceEndMs - clock.now();
+    }
     if (leftMs <= 0) return { descriptor, isFinal: true };
     await arrivals.changed(pack, leftMs, { signal: answer.ended.signal });
   }

@@ -59,7 +59,10 @@ export async function openNetwork(
       { bootstrap: [...own.slice(0, 1), ...namesakes].map((address) => address.replace(/\/p2p\/.*/, '')) },
     );
     const cancel = clock.after(GUEST_MS, () => void guest.close());
-    lifecycle.onClose('the search for a clone', () => (cancel(), guest.close()));
+    lifecycle.onClose('the search for a clone', () => {
+      cancel();
+      return guest.close();
+    });
   }
   return network;
 }

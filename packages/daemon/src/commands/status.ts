@@ -1,5 +1,14 @@
 import type { HealthSummary } from '@quarry/summaries';
-import { counted, formatBytes, formatDuration, formatRate, isTimeout, printableData, within } from '@quarry/runtime';
+import {
+  counted,
+  formatBytes,
+  formatDuration,
+  formatRate,
+  isTimeout,
+  moveToFront,
+  printableData,
+  within,
+} from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
@@ -250,7 +259,7 @@ function problemsOf({ status, health }: StatusReport): Problem[] {
         : `${skipped.length} files or images cannot be used, such as ${first.name}: ${first.reason}`,
       '',
     );
-  return found.toSorted((a, b) => Number(b.isError) - Number(a.isError));
+  return moveToFront(found, ({ isError }) => isError);
 }
 
 export function leavingLine(segments: number, nodes: number): string {

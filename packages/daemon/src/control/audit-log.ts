@@ -215,7 +215,7 @@ async function openToAppend(path: string): Promise<{ readonly handle: FileHandle
     const { buffer } = await handle.read({ buffer: Buffer.alloc(1), position: Math.max(0, size - 1) });
     const isTorn = size > 0 && buffer[0] !== 0x0a;
     if (isTorn) await handle.appendFile('\n');
-    return { handle, bytes: size + Number(isTorn) };
+    return { handle, bytes: isTorn ? size + 1 : size };
   } catch (error) {
     await handle.close();
     throw error;

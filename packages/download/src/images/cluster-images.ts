@@ -1,7 +1,7 @@
 import { authorityOf, imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { unlessAborted } from '@quarry/runtime';
+import { moveToFront, unlessAborted } from '@quarry/runtime';
 import { isTrusted as isSignedByOneOf } from '../resolving/usable-records.ts';
 import { createRequestFromPeer } from './peer-requests.ts';
 import type { ImagesContext } from './context.ts';
@@ -51,7 +51,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     seeders: () => [...tracker.members().keys()].filter((peer) => tracker.isSeeder(peer)),
     connectedFirst(peers) {
       const connected = new Set(peers.length > 1 ? network.peers() : []);
-      return peers.toSorted((a, b) => Number(connected.has(b)) - Number(connected.has(a)));
+      return moveToFront(peers, (peer) => connected.has(peer));
     },
     async limited(ms, options, work) {
       const ending = new AbortController();

@@ -1,7 +1,7 @@
 import { imageKeyOf, imageLocator, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
 import { within } from '@quarry/network/messages';
-import { createSingleFlight, shuffled } from '@quarry/runtime';
+import { createSingleFlight, moveToFront, shuffled } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { LookupAnswer } from '@quarry/tracker';
 import { createWaves, HEAD_START_MS } from './peer-requests.ts';
@@ -132,7 +132,7 @@ export async function listRecords(context: ImagesContext, options: AbortOptions)
   };
   const members = shuffled([...tracker.members().values()], context.random);
   const seeders = context.seeders();
-  const others = members.sort((a, b) => Number(b.role === 'seeder') - Number(a.role === 'seeder')).slice(0, 8);
+  const others = moveToFront(members, ({ role }) => role === 'seeder').slice(0, 8);
   const [requested, ms] =
     seeders.length > 0 ? [seeders, TIMEOUTS.search] : [others.map(({ peer }) => peer), TIMEOUTS.peer];
   await limited(ms, options, (signal) => Promise.all(requested.map((peer) => list(peer, signal))));

@@ -57,7 +57,8 @@ export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differenc
   const shared: number[] = [];
   const above = new Cursor(disk);
   const below = new Cursor(backing);
-  for (let cluster; (cluster = Math.min(above.cluster, below.cluster)) < Infinity; ) {
+  while (above.cluster < Infinity || below.cluster < Infinity) {
+    const cluster = Math.min(above.cluster, below.cluster);
     if (above.cluster > cluster) zeroed.push(cluster);
     else if (below.cluster === cluster && above.hasDigestOf(below)) shared.push(cluster);
     else data.push(cluster);

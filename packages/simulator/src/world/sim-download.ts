@@ -132,7 +132,8 @@ export class SimDownload implements Download {
     const source = this.#source();
     const tracker = host.client.session?.tracker.host;
     const isTrusted = tracker === host || tracker?.isSeeder === true;
-    const isBelieved = hasSpread && (isTrusted || nowMs < (this.#believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS));
+    if (hasSpread && !isTrusted) this.#believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
+    const isBelieved = hasSpread && (isTrusted || nowMs < (this.#believesUntilMs ?? 0));
     // Without remaining bytes, the states turn to Glance earlier than in the daemon.
     const seen = { waitedMs, swarmBytes, originBytes, hasSpread: isBelieved, remainingBytes: 0 };
     const before = this.#state.name;

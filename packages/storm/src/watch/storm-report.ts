@@ -1,7 +1,7 @@
 /** Makes the data of `--report` from the result of a storm and its recordings. */
 import type { HostProgress } from '@quarry/summaries';
 import type { Problem, StormOutcome, StormReport } from '@quarry/console/build-page';
-import { counted } from '@quarry/runtime';
+import { counted, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
 import type { ContestantResult, StormResult } from '../run/storm-result.ts';
 import type { Course } from './record-course.ts';
@@ -102,7 +102,7 @@ function hostsAtEnd(
 
 function problemsOf({ name, failures, wrongBytes, cpuIdlePercent, notes }: ContestantResult): readonly Problem[] {
   const who = { quarry: 'With Quarry', direct: 'With Glance alone' }[name] ?? `With ${name}`;
-  const [first] = failures.toSorted((a, b) => Number(b.isExpected) - Number(a.isExpected));
+  const [first] = moveToFront(failures, ({ isExpected }) => isExpected);
   const problems: Problem[] = notes.map((note) => ({ level: 'warning', text: `${who}: ${note}.` }));
   if (wrongBytes > 0)
     problems.push({

@@ -142,8 +142,10 @@ export function openConnection(
     clockAheadMs: () => clockAheadMs,
     send,
     tick() {
-      if ((silentTicks += 1) > SILENT_TICKS) return close();
-      if ((ticks += 1) % 20 === 0) sendHello(); // the addresses of a host can change
+      silentTicks += 1;
+      if (silentTicks > SILENT_TICKS) return close();
+      ticks += 1;
+      if (ticks % 20 === 0) sendHello(); // the addresses of a host can change
       outbox.tick();
     },
     close,

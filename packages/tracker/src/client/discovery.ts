@@ -91,7 +91,8 @@ export function createMissingCaller(deps: {
   let waiting: Member[] = [];
   let dueAtMs: number | undefined;
   return (present) => {
-    if (clock.now() < (dueAtMs ??= clock.now() + CALL_EVERY_MS)) return;
+    dueAtMs ??= clock.now() + CALL_EVERY_MS;
+    if (clock.now() < dueAtMs) return;
     dueAtMs = undefined;
     waiting = (waiting.length > 0 ? waiting : [...roster.members.values()]).filter(({ peer }) => !present.has(peer));
     for (const member of waiting.splice(0, MAX_CALLED)) dialQuietly(network, member, signal);

@@ -161,7 +161,7 @@ export class Client implements TrackerClient {
 
   #candidateOf({ peer, addresses }: Pick<Member, 'peer' | 'addresses'>): Candidate {
     const { sessions } = this.#deps.server;
-    const isUnused = peer === this.self && sessions.size === Number(sessions.has(peer));
+    const isUnused = peer === this.self && sessions.keys().every((one) => one === peer);
     return { peer, role: this.#roleOf(peer), addresses, isUnused };
   }
 

@@ -1,5 +1,6 @@
 import { TOMBSTONE_MS } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
+import { moveToFront } from '@quarry/runtime';
 import type { Session } from '../service.ts';
 import { MAX_ANSWERED } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
@@ -45,7 +46,7 @@ export function createTombstoneTable(): TombstoneTable {
       return !known.some((other) => other.hex === hex && (other.isTrusted || !isTrusted));
     },
     find(locator) {
-      const sorted = [...(byLocator.get(locator) ?? [])].sort((a, b) => Number(b.isTrusted) - Number(a.isTrusted));
+      const sorted = moveToFront([...(byLocator.get(locator) ?? [])], ({ isTrusted }) => isTrusted);
       return [...new Set(sorted.map(({ hex }) => hex))].slice(0, MAX_ANSWERED).map((hex) => Buffer.from(hex, 'hex'));
     },
     expire(nowMs) {

@@ -172,7 +172,8 @@ class SegmentFetcher {
     const nowMs = this.#deps.clock.now();
     for (const fetch of this.#fetches.all) {
       fetch.movedAtMs = nowMs;
-      if (isTrusted || nowMs < (fetch.believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS)) fetch.options.onSpread?.();
+      if (!isTrusted) fetch.believesUntilMs ??= nowMs + UNTRUSTED_SPREAD_MS;
+      if (isTrusted || nowMs < (fetch.believesUntilMs ?? 0)) fetch.options.onSpread?.();
     }
   }
 

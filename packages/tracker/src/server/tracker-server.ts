@@ -258,7 +258,10 @@ export class Server implements TrackerServer {
 
   #tick(): void {
     this.#share = undefined; // the roster may have changed
-    for (const link of this.#links.values()) if ((link.silentTicks += 1) > SILENT_TICKS) this.#end(link);
+    for (const link of this.#links.values()) {
+      link.silentTicks += 1;
+      if (link.silentTicks > SILENT_TICKS) this.#end(link);
+    }
     this.#decide();
     for (const link of this.#links.values()) {
       if (!link.joined) continue;

@@ -122,7 +122,8 @@ export function createAnswerReader(
         } else {
           head = (head << 8) | (bytes[at] ?? 0);
           at += 1;
-          if ((headBytes += 1) === HEAD_BYTES) end = beginRecord(head >>> 24, head & 0xffffff);
+          headBytes += 1;
+          if (headBytes === HEAD_BYTES) end = beginRecord(head >>> 24, head & 0xffffff);
         }
         if (end) return at < length && end !== 'mismatch' ? 'broken' : end;
       }

@@ -41,7 +41,13 @@ export function connectTls(
     secureContext: (secureContext ??= createSecureContext({ ...tlsOptions, ca: [] })),
     pskCallback: () => key,
     rejectUnauthorized: true,
-    onread: { buffer: readBuffer, callback: (length) => (connection.onBytes(readBuffer, length), true) },
+    onread: {
+      buffer: readBuffer,
+      callback(length) {
+        connection.onBytes(readBuffer, length);
+        return true;
+      },
+    },
   };
   const socket = connect(options).setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
   const connection = connectionOf(socket.resume());

@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { setRecent } from '@quarry/runtime';
+import { moveToFront, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { CONNECTIONS, increase } from '../counters.ts';
 import type { Counters } from '../counters.ts';
@@ -81,7 +81,7 @@ export function createDialer(deps: DialerDeps): Dialer {
     const last = histories.get(peer)?.endpoints === names ? histories.get(peer) : undefined;
     const psk = !probeMs && last && clock.now() < last.pausedUntilMs ? undefined : keys.forServer(peer);
     if (!psk) return Promise.resolve(undefined);
-    const ordered = endpoints.toSorted((a, b) => Number(b.host === last?.host) - Number(a.host === last?.host));
+    const ordered = moveToFront(endpoints, ({ host }) => host === last?.host);
     return new Promise((resolve) => {
       let isLate = false;
       const giveUp = (): void => {

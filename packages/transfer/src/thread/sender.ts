@@ -97,7 +97,8 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
       }
     };
     stream.on('data', (bytes: Uint8Array) => {
-      if ((pieces += 1) > MAX_PIECES_PER_REQUEST) return connection.close();
+      pieces += 1;
+      if (pieces > MAX_PIECES_PER_REQUEST) return connection.close();
       if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
       unread = Buffer.concat([unread, bytes]);
       takePrioritise();
