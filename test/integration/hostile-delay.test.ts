@@ -12,8 +12,8 @@ import type { GatewayNode } from './support/gateway-node.ts';
 
 const NODES = 4;
 const BYTES_PER_SECOND = 4e6;
-const MAX_DOWNLOAD_MS = 100_000;
 const MIB = Number(process.env.QUARRY_DELAY_MIB ?? 16);
+const MAX_DOWNLOAD_MS = 1000 * Math.max(100, MIB);
 const [stored, wanted] = [newImage(MIB), newImage(MIB)];
 
 /** The time that the main thread of a daemon has waited for a core, on average (sched-stats in the Linux manual). */
