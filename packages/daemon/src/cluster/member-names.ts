@@ -19,17 +19,22 @@ const LEAST_LETTERS = 6;
  * Finds the hosts that an operator can mean: by name, name and port, address, peer id or a part of it, or zone. All
  * names of `hostNames` fit, also if `members` are only some of the hosts.
  */
-export function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
+function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const ways = [
     members.filter(({ peer }) => peer === text),
     members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
-    members.filter(({ host = '' }) => isSameName(host, withoutDomain(text))),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
     text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text)),
   ];
   return ways.find((way) => way.length > 0) ?? [];
+}
+
+/** Like `matchMembers`, for a name from Nova. It can have a domain that the host's certificate lacks. */
+export function matchNovaHost<Member extends KnownMember>(name: string, members: readonly Member[]): readonly Member[] {
+  const found = matchMembers(name, members);
+  return found.length > 0 ? found : members.filter(({ host = '' }) => isSameName(host, withoutDomain(name)));
 }
 
 /**

@@ -1,7 +1,7 @@
 import { formatRate, parseDuration } from '@quarry/runtime';
 import { tryJson, tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { hostNames, matchMembers, withoutIpAddresses } from '../../cluster/member-names.ts';
+import { hostNames, matchNovaHost, withoutIpAddresses } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { PlanFacts, PlanMember } from './api.ts';
 
@@ -78,7 +78,7 @@ export function resolveBatch(batch: readonly NamedUnshelve[], facts: PlanFacts):
   const found = new Map<string, number>();
   const problems: string[] = [];
   for (const name of new Set(batch.map(({ host }) => host))) {
-    const matches = matchMembers(name, nodes);
+    const matches = matchNovaHost(name, nodes);
     const [one] = matches;
     if (matches.length === 1 && one !== undefined) found.set(name, members.indexOf(one));
     else problems.push(matches.length === 0 ? name : `${name} (${matches.length} hosts match)`);
@@ -87,7 +87,7 @@ export function resolveBatch(batch: readonly NamedUnshelve[], facts: PlanFacts):
     const names = hostNames(members);
     const known = nodes.slice(0, MAX_LISTED).map(({ peer }) => {
       const name = names.get(peer) || peer;
-      return matchMembers(name, nodes).length === 1 ? name : peer;
+      return matchNovaHost(name, nodes).length === 1 ? name : peer;
     });
     const rest = nodes.length > MAX_LISTED ? `, and ${nodes.length - MAX_LISTED} more` : '';
     throw new DaemonError(
