@@ -1,9 +1,11 @@
 // Whatever one of six hosts does, each honest download takes at most 1.5 times as long, plus ten seconds. Both times
-// come from the same daemons, and their limits on uploads set the pace. QUARRY_DELAY_MIB makes the images larger.
+// come from the same daemons, and their limits set the pace. QUARRY_DELAY_MIB makes the images larger, and
+// QUARRY_DELAY_RATE changes the limits (bytes per second).
 // Real hosts have their own cores. Here they share them with the attacker and with other tests, so the time that a
 // daemon waits for a core does not count. The time that it works for the attacker counts.
 import { readFileSync } from 'node:fs';
 import { describe, test } from 'vitest';
+import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
 import { boots, createAttackedCluster, newImage, originBytesOf, range } from './support/attacked-cluster.ts';
 import type { GlanceImage } from './support/attacked-cluster.ts';
 import type { Member } from './support/cluster.ts';
@@ -11,7 +13,7 @@ import { attacks } from './support/delay-attacks.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 
 const NODES = 4;
-const BYTES_PER_SECOND = 4e6;
+const BYTES_PER_SECOND = Number(process.env.QUARRY_DELAY_RATE ?? 4e6);
 const MIB = Number(process.env.QUARRY_DELAY_MIB ?? 16);
 const MAX_DOWNLOAD_MS = 1000 * Math.max(100, MIB);
 const [stored, wanted] = [newImage(MIB), newImage(MIB)];
@@ -38,7 +40,8 @@ async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) 
 describe('honest downloads are hardly delayed by a host that', { retry: 1 }, () => {
   test.for(Object.entries(attacks))('%s', async ([name, attack], { expect }) => {
     const flags = ['--upload-rate', `${BYTES_PER_SECOND}B/s`];
-    await using world = await createAttackedCluster([stored, wanted], { flags });
+    await using world = await createAttackedCluster([stored, wanted]);
+    await world.seeder.client.call(changeLimits, { originBytesPerSecond: BYTES_PER_SECOND, isClusterWide: true });
     const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
     const calm = await timeDownloads(nodes, stored);
 

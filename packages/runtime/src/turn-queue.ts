@@ -6,6 +6,10 @@ const URGENT_TURNS = 3;
 const TURNS_PER_TOKEN = 8;
 /** Capacity of an owner's token bucket. */
 const MAX_TOKENS = 64;
+/** The heaviest owner gets one of this many turns while others wait. */
+const TURNS_PER_SHARE = 4;
+/** In the usage of an owner, a turn counts half after this many further turns. */
+const HALF_LIFE_TURNS = 1024;
 const MAX_OWNERS = 8192;
 
 export interface TurnOptions {
@@ -14,18 +18,32 @@ export interface TurnOptions {
   readonly owner?: string | undefined;
 }
 
+interface History {
+  readonly lastTurn: number;
+  /** The turns that the owner has had up to `lastTurn`. Older ones count less. */
+  readonly usage: number;
+  /** Until this turn, the owner has had more than one of `TURNS_PER_SHARE` turns. */
+  readonly dueAtTurn: number;
+  /** The turn at which the owner's token bucket is full again. */
+  readonly fullAtTurn: number;
+}
+
+const NO_HISTORY: History = { lastTurn: -Infinity, usage: 0, dueAtTurn: 0, fullAtTurn: 0 };
+
 /**
  * Callers that wait for a turn, in two lines: urgent ones before the others. Only the oldest urgent and the oldest
  * ordinary caller of an owner have a place in a line. An owner without tokens waits in the second line. So it gains
  * little with more callers, or if it marks them all as urgent.
+ *
+ * Equal turns would give an owner that always waits half of them, if the others come one after the other. So the waiting
+ * owner with the highest recent usage yields to the others in the second line. That makes the shares equal over time.
  */
 export class TurnQueue<Caller extends TurnOptions> {
   readonly #first = new Set<Caller>();
   readonly #others = new Set<Caller>();
   /** All callers, also those without a place, in the order of arrival. */
   readonly #callersOf = new Map<string | Caller, Set<Caller>>();
-  /** The turn at which the token bucket of an owner is full again. */
-  readonly #fullAtTurn = new Map<string, number>();
+  readonly #histories = new Map<string, History>();
   #size = 0;
   #turns = 0;
   #urgentTurns = 0;
@@ -60,9 +78,17 @@ export class TurnQueue<Caller extends TurnOptions> {
     const wentFirst = this.#first.has(caller);
     this.#turns += 1;
     this.#urgentTurns = wentFirst ? this.#urgentTurns + 1 : 0;
-    if (!wentFirst || owner === undefined || this.#callersOf.size === 1) return;
-    const fullAtTurn = Math.max(this.#turns, this.#fullAtTurn.get(owner) ?? 0) + TURNS_PER_TOKEN;
-    setRecent(this.#fullAtTurn, owner, fullAtTurn, MAX_OWNERS);
+    if (owner === undefined) return;
+    const paysToken = wentFirst && this.#callersOf.size > 1;
+    const before = this.#historyOf(owner);
+    const owedTurns = Math.min(Math.max(0, before.dueAtTurn - this.#turns), TURNS_PER_TOKEN);
+    const history = {
+      lastTurn: this.#turns,
+      usage: this.#usageOf(owner) + 1,
+      dueAtTurn: this.#turns + owedTurns + TURNS_PER_SHARE,
+      fullAtTurn: Math.max(this.#turns, before.fullAtTurn) + (paysToken ? TURNS_PER_TOKEN : 0),
+    };
+    setRecent(this.#histories, owner, history, MAX_OWNERS);
   }
 
   /** Yields each caller with a place once, in the order of their turns. Callers may be deleted meanwhile. */
@@ -81,7 +107,7 @@ export class TurnQueue<Caller extends TurnOptions> {
 
   *#pass(): Generator<Caller> {
     const first = this.#first.values();
-    const others = this.#others.values();
+    const others = this.#othersInOrder();
     for (;;) {
       const preferred = this.#urgentTurns < URGENT_TURNS ? first : others;
       const fallback = preferred === first ? others : first;
@@ -89,6 +115,27 @@ export class TurnQueue<Caller extends TurnOptions> {
       if (caller === undefined) return;
       yield caller;
     }
+  }
+
+  *#othersInOrder(): Generator<Caller, undefined> {
+    for (const caller of this.#others) if (!this.#mustYield(caller)) yield caller;
+    yield* this.#others;
+  }
+
+  #mustYield({ owner }: Caller): boolean {
+    if (owner === undefined || this.#historyOf(owner).dueAtTurn <= this.#turns + 1) return false;
+    const usage = this.#usageOf(owner);
+    const owners = [...this.#callersOf.keys()].filter((other) => typeof other === 'string');
+    return owners.length > 1 && owners.every((other) => this.#usageOf(other) <= usage);
+  }
+
+  #usageOf(owner: string): number {
+    const { usage, lastTurn } = this.#historyOf(owner);
+    return usage * 0.5 ** ((this.#turns - lastTurn) / HALF_LIFE_TURNS);
+  }
+
+  #historyOf(owner: string): History {
+    return this.#histories.get(owner) ?? NO_HISTORY;
   }
 
   /** Gives the place of this caller's owner and kind to the oldest such caller. */
@@ -101,6 +148,6 @@ export class TurnQueue<Caller extends TurnOptions> {
 
   #goesFirst({ isUrgent = false, owner }: Caller): boolean {
     if (owner === undefined || this.#callersOf.size === 1) return isUrgent;
-    return isUrgent && (this.#fullAtTurn.get(owner) ?? 0) - this.#turns < MAX_TOKENS * TURNS_PER_TOKEN;
+    return isUrgent && this.#historyOf(owner).fullAtTurn - this.#turns < MAX_TOKENS * TURNS_PER_TOKEN;
   }
 }

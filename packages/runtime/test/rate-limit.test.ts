@@ -157,6 +157,28 @@ describe('owners', () => {
     expect(bytesOf(all)).toBeGreaterThan(0.97 * 20e6);
   });
 
+  const visits = [0, 4].flatMap((urgent) => [100, 1000, 4000].map((visitMs) => [visitMs, urgent]));
+
+  test.for(visits)('that come in turn for %d ms keep 70 percent beside one with %d urgent flows', async (visit) => {
+    const [visitMs = 0, urgent = 0] = visit;
+    const clock = createVirtualClock();
+    const limit = createRateLimit(clock, 1e6);
+    const greedy = [
+      ...flowsOf(limit, clock, 8, { owner: 'greedy' }),
+      ...flowsOf(limit, clock, urgent, { owner: 'greedy', isUrgent: true }),
+    ];
+    let honestBytes = 0;
+    for (let at = 0; at < 120_000 / visitMs; at += 1) {
+      const flows = flowsOf(limit, clock, 1, { owner: `${at % 4}` });
+      await clock.advance(visitMs);
+      for (const { stop } of flows) stop();
+      honestBytes += bytesOf(flows);
+    }
+    for (const { stop } of greedy) stop();
+    expect(honestBytes / 120e6).toBeGreaterThan(0.7);
+    expect(bytesOf(greedy) / 120e6).toBeGreaterThan(0.2);
+  });
+
   test('get three quarters for their urgent flows for any time, if no other owner waits', async () => {
     const clock = createVirtualClock();
     const limit = createRateLimit(clock, 1e6);

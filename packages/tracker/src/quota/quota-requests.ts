@@ -31,6 +31,11 @@ interface Taker extends TurnOptions {
 const POLL_MS = 50;
 /** A seeder that has sent nothing for this time requests nothing ahead. */
 const SENDING_MS = 250;
+/**
+ * A seeder spends a grant at no more than this multiple of the limit. If it spent all at once, each waiting connection
+ * would get a turn, and a peer would gain by opening more of them.
+ */
+const MAX_SEND_FACTOR = 1.5;
 /** If an untrusted tracker withholds the host's share for this time, the host uses its own share for `FALLBACK_MS`. */
 const STARVED_MS = 10_000;
 const FALLBACK_MS = 300_000;
@@ -48,6 +53,8 @@ export function createQuotaRequests(
   const alarm = createAlarm(clock, () => refresh());
   let atMs = clock.now();
   let sentAtMs = -Infinity;
+  /** When the next sender may take from the credit. Undefined: at once. */
+  let nextSendAtMs: number | undefined;
   let fallbackUntilMs = -Infinity;
   let takenBytes = 0;
   let totalBytes = 0;
@@ -73,15 +80,25 @@ export function createQuotaRequests(
   };
   /** A guest waits for an urgent chunk, so a pause does not hold that back. */
   const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
+  const takeCredit = (taker: Taker): number => {
+    if (taker.read) return credit.take(taker.bytes);
+    sentAtMs = atMs;
+    // Senders catch up if this host was too busy to serve them in time.
+    const dueAtMs = Math.max(nextSendAtMs ?? atMs, atMs - SENDING_MS);
+    if (dueAtMs > atMs) return 0;
+    const bytes = credit.take(taker.bytes);
+    const sendMs = (1000 * bytes) / (MAX_SEND_FACTOR * limits.current().bytesPerSecond);
+    nextSendAtMs = bytes < taker.bytes ? undefined : dueAtMs + sendMs;
+    return bytes;
+  };
   /** Returns the number of bytes for which callers still wait. */
   const serveTakers = (isPaced: boolean): number => {
     let waitingBytes = 0;
     for (const taker of demand.takers) {
       if (!isServed(taker)) continue;
       if (taker.read?.hasSlot === false && demand.reads.has(taker.read)) continue;
-      const bytes = isPaced ? credit.take(taker.bytes) : taker.bytes;
+      const bytes = isPaced ? takeCredit(taker) : taker.bytes;
       if (isPaced) takenBytes += bytes;
-      if (isPaced && !taker.read) sentAtMs = atMs;
       if (bytes > 0) demand.takers.noteTurn(taker);
       taker.bytes -= bytes;
       if (taker.bytes > 0 && (taker.read || bytes === 0)) waitingBytes += taker.bytes;
@@ -114,7 +131,9 @@ export function createQuotaRequests(
     if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
     else starving = isActive && waitingBytes > 0 ? 1 : -1;
     const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending);
-    alarm.set(isBusy ? (Math.floor(atMs / POLL_MS) + 1) * POLL_MS : undefined);
+    const pollAtMs = (Math.floor(atMs / POLL_MS) + 1) * POLL_MS;
+    const sendAtMs = nextSendAtMs !== undefined && nextSendAtMs > atMs ? nextSendAtMs : Infinity;
+    alarm.set(isBusy ? Math.min(pollAtMs, sendAtMs) : undefined);
     deps.onRefresh();
   };
   const send = client.open(quotaChannel, {

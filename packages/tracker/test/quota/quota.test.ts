@@ -1,3 +1,4 @@
+import type { PeerId } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
@@ -63,6 +64,25 @@ test('a host counts the time in which its reads wait for the limit, once for all
 });
 
 describe('the limit on bytes', () => {
+  test.for([4, 40, 125, 400])('of %d MB/s gives a peer no more for more connections', async (megabytes) => {
+    const { clock, seeder } = await startCluster(rate(megabytes * MB), 1);
+    const send = (owner: string) => {
+      const sent = { bytes: 0 };
+      void (async () => {
+        for (;;) {
+          sent.bytes += await seeder.quota.sendQuota.take(2 ** 18, { signal, owner: owner as PeerId });
+          await clock.sleep(1);
+        }
+      })();
+      return sent;
+    };
+    const honest = ['a', 'a', 'b', 'c'].map(send);
+    const greedy = Array.from({ length: 12 }, () => send('greedy'));
+    await clock.advance(5000);
+    expect(sum(greedy) / sum(honest)).toBeLessThan(0.5);
+    expect((sum(greedy) + sum(honest)) / (5 * megabytes * MB)).toBeGreaterThan(0.93);
+  });
+
   test('is reached, is never exceeded, and is shared equally, at any speed', async () => {
     const cases = fc.tuple(fc.constantFrom(20_000, MB, 125 * MB, 3000 * MB), fc.integer({ min: 1, max: 6 }));
     const property = fc.asyncProperty(cases, fc.integer({ min: 1, max: 10 }), async ([limit, count], latencyMs) => {
