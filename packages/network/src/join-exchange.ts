@@ -16,7 +16,6 @@ import { withDeadline } from './deadlines.ts';
 import { dialError } from './dialler.ts';
 import { openHandshakeFrames } from './handshake-frames.ts';
 import type { Identity } from './identity.ts';
-import { limitHandshake } from './input-limits.ts';
 import { joinAnswer, joinRequest } from './join-messages.ts';
 import type { JoinAnswer, JoinHandler, JoinRequest } from './join-messages.ts';
 import type { JoinToken } from './join-token.ts';
@@ -100,12 +99,6 @@ async function requestAt(
   const node = await createLibp2p({
     privateKey: identity.privateKey,
     transports: [tcp()],
-    connectionGater: {
-      denyOutboundConnection(_, connection) {
-        limitHandshake(connection);
-        return false;
-      },
-    },
     connectionEncrypters: [encrypter],
     // Noise fails unless both sides name the same multiplexer.
     streamMuxers: [yamux()],
