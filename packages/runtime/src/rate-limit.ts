@@ -69,7 +69,7 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
         cancelTimer = clock.after(Math.max(0.01, ((taker.bytes - allowed) * 1000) / rate), admitWaiting);
         return;
       }
-      queue.noteTurn(taker);
+      queue.noteTurn(taker, taker.bytes);
       queue.delete(taker);
       if (rate !== Infinity) allowed -= taker.bytes;
       usedAtMs = atMs;

@@ -6,8 +6,12 @@ const URGENT_TURNS = 3;
 const TURNS_PER_TOKEN = 8;
 /** Capacity of an owner's token bucket. */
 const MAX_TOKENS = 64;
-/** The heaviest owner gets one of this many turns while others wait. */
-const TURNS_PER_SHARE = 4;
+/** The heaviest owner gets this part of the bytes while others wait. */
+const HEAVIEST_SHARE = 0.25;
+/** An owner that has had more than that part waits at most this many further turns for it. */
+const MAX_OWED_TURNS = 8;
+/** The mean size of a turn covers about this many turns. */
+const MEAN_TURNS = 64;
 /** In the usage of an owner, a turn counts half after this many further turns. */
 const HALF_LIFE_TURNS = 1024;
 const MAX_OWNERS = 8192;
@@ -20,15 +24,15 @@ export interface TurnOptions {
 
 interface History {
   readonly lastTurn: number;
-  /** The turns that the owner has had up to `lastTurn`. Older ones count less. */
+  /** The bytes that the owner has had up to `lastTurn`. Older ones count less. */
   readonly usage: number;
-  /** Until this turn, the owner has had more than one of `TURNS_PER_SHARE` turns. */
-  readonly dueAtTurn: number;
+  /** Until all callers have had this many bytes, the owner has had more than `HEAVIEST_SHARE`. */
+  readonly dueAtBytes: number;
   /** The turn at which the owner's token bucket is full again. */
   readonly fullAtTurn: number;
 }
 
-const NO_HISTORY: History = { lastTurn: -Infinity, usage: 0, dueAtTurn: 0, fullAtTurn: 0 };
+const NO_HISTORY: History = { lastTurn: -Infinity, usage: 0, dueAtBytes: 0, fullAtTurn: 0 };
 
 /**
  * Callers that wait for a turn, in two lines: urgent ones before the others. Only the oldest urgent and the oldest
@@ -47,6 +51,8 @@ export class TurnQueue<Caller extends TurnOptions> {
   #size = 0;
   #turns = 0;
   #urgentTurns = 0;
+  #bytes = 0;
+  #meanBytes = 0;
 
   get size(): number {
     return this.#size;
@@ -73,20 +79,32 @@ export class TurnQueue<Caller extends TurnOptions> {
   }
 
   /** Counts a turn of a waiting caller. It also changes the order of a running iteration. */
-  noteTurn(caller: Caller): void {
+  noteTurn(caller: Caller, bytes: number): void {
     const { owner } = caller;
     const wentFirst = this.#first.has(caller);
     this.#turns += 1;
     this.#urgentTurns = wentFirst ? this.#urgentTurns + 1 : 0;
-    if (owner === undefined) return;
-    const paysToken = wentFirst && this.#callersOf.size > 1;
+    this.#meanBytes += (bytes - this.#meanBytes) / Math.min(this.#turns, MEAN_TURNS);
+    if (owner !== undefined) this.#charge(owner, bytes, wentFirst && this.#callersOf.size > 1);
+    this.#bytes += bytes;
+    if (wentFirst) return;
+    // An owner with two places in the second line still gets one turn in a round.
+    for (const other of this.#callersOf.get(owner ?? caller) ?? [])
+      if (other !== caller && this.#others.delete(other)) this.#others.add(other);
+  }
+
+  #charge(owner: string, bytes: number, hasOvertaken: boolean): void {
     const before = this.#historyOf(owner);
-    const owedTurns = Math.min(Math.max(0, before.dueAtTurn - this.#turns), TURNS_PER_TOKEN);
+    const owedBytes = Math.min(
+      Math.max(0, before.dueAtBytes - this.#bytes),
+      MAX_OWED_TURNS * Math.max(bytes, this.#meanBytes),
+    );
+    const tokens = bytes > this.#meanBytes ? bytes / this.#meanBytes : 1;
     const history = {
       lastTurn: this.#turns,
-      usage: this.#usageOf(owner) + 1,
-      dueAtTurn: this.#turns + owedTurns + TURNS_PER_SHARE,
-      fullAtTurn: Math.max(this.#turns, before.fullAtTurn) + (paysToken ? TURNS_PER_TOKEN : 0),
+      usage: this.#usageOf(owner) + bytes,
+      dueAtBytes: this.#bytes + owedBytes + bytes / HEAVIEST_SHARE,
+      fullAtTurn: Math.max(this.#turns, before.fullAtTurn) + (hasOvertaken ? tokens * TURNS_PER_TOKEN : 0),
     };
     setRecent(this.#histories, owner, history, MAX_OWNERS);
   }
@@ -95,8 +113,8 @@ export class TurnQueue<Caller extends TurnOptions> {
   *[Symbol.iterator](): Generator<Caller> {
     const yielded = new Set<Caller>();
     // A deletion can give a place to another caller, in a line that the pass has left already.
-    for (let before = -1; before < yielded.size; ) {
-      before = yielded.size;
+    for (let sizeBefore = Infinity; this.#size < sizeBefore; ) {
+      sizeBefore = this.#size;
       for (const caller of this.#pass()) {
         if (yielded.has(caller)) continue;
         yielded.add(caller);
@@ -118,15 +136,24 @@ export class TurnQueue<Caller extends TurnOptions> {
   }
 
   *#othersInOrder(): Generator<Caller, undefined> {
-    for (const caller of this.#others) if (!this.#mustYield(caller)) yield caller;
-    yield* this.#others;
+    const yielding: Caller[] = [];
+    for (const caller of this.#others) {
+      if (this.#mustYield(caller)) yielding.push(caller);
+      else yield caller;
+    }
+    for (const caller of yielding) if (this.#others.has(caller)) yield caller;
   }
 
   #mustYield({ owner }: Caller): boolean {
-    if (owner === undefined || this.#historyOf(owner).dueAtTurn <= this.#turns + 1) return false;
+    if (owner === undefined || this.#historyOf(owner).dueAtBytes <= this.#bytes) return false;
     const usage = this.#usageOf(owner);
-    const owners = [...this.#callersOf.keys()].filter((other) => typeof other === 'string');
-    return owners.length > 1 && owners.every((other) => this.#usageOf(other) <= usage);
+    let hasRival = false;
+    for (const other of this.#callersOf.keys()) {
+      if (typeof other !== 'string' || other === owner) continue;
+      if (this.#usageOf(other) > usage) return false;
+      hasRival = true;
+    }
+    return hasRival;
   }
 
   #usageOf(owner: string): number {

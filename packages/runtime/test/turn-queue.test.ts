@@ -17,7 +17,7 @@ test('one iteration that serves each caller empties the queue, whatever waits in
     expect(queue.size).toBe(waiting.length);
     let served = 0;
     for (const caller of queue) {
-      queue.noteTurn(caller);
+      queue.noteTurn(caller, below(100));
       served += Number(queue.delete(caller));
     }
     expect([served, queue.size]).toEqual([waiting.length, 0]);

@@ -31,11 +31,8 @@ interface Taker extends TurnOptions {
 const POLL_MS = 50;
 /** A seeder that has sent nothing for this time requests nothing ahead. */
 const SENDING_MS = 250;
-/**
- * A seeder spends a grant at no more than this multiple of the limit. If it spent all at once, each waiting connection
- * would get a turn, and a peer would gain by opening more of them.
- */
-const MAX_SEND_FACTOR = 1.5;
+/** Among more takers, the connections of one peer are less than a quarter. Even spending would only cost CPU time. */
+const MAX_EVEN_TAKERS = 48;
 /** If an untrusted tracker withholds the host's share for this time, the host uses its own share for `FALLBACK_MS`. */
 const STARVED_MS = 10_000;
 const FALLBACK_MS = 300_000;
@@ -53,8 +50,6 @@ export function createQuotaRequests(
   const alarm = createAlarm(clock, () => refresh());
   let atMs = clock.now();
   let sentAtMs = -Infinity;
-  /** When the next sender may take from the credit. Undefined: at once. */
-  let nextSendAtMs: number | undefined;
   let fallbackUntilMs = -Infinity;
   let takenBytes = 0;
   let totalBytes = 0;
@@ -64,6 +59,7 @@ export function createQuotaRequests(
   let starving = 0;
   let lacksSlot = false;
   const isFallback = (): boolean => atMs < fallbackUntilMs;
+  const isSending = (): boolean => atMs - sentAtMs < SENDING_MS;
   const hostCount = (): number => 1 + client.roster().size;
   const ownSlots = (): number => Math.floor(limits.current().reads / hostCount());
 
@@ -81,15 +77,10 @@ export function createQuotaRequests(
   /** A guest waits for an urgent chunk, so a pause does not hold that back. */
   const isServed = ({ read, isUrgent }: Taker): boolean => !demand.isPaused || (isUrgent && !read);
   const takeCredit = (taker: Taker): number => {
-    if (taker.read) return credit.take(taker.bytes);
-    sentAtMs = atMs;
-    // Senders catch up if this host was too busy to serve them in time.
-    const dueAtMs = Math.max(nextSendAtMs ?? atMs, atMs - SENDING_MS);
-    if (dueAtMs > atMs) return 0;
-    const bytes = credit.take(taker.bytes);
-    const sendMs = (1000 * bytes) / (MAX_SEND_FACTOR * limits.current().bytesPerSecond);
-    nextSendAtMs = bytes < taker.bytes ? undefined : dueAtMs + sendMs;
-    return bytes;
+    if (!taker.read) sentAtMs = atMs;
+    // While this host sends, its reads keep the same pace. Otherwise they would take each grant before the senders.
+    const isEven = isSending() && demand.takers.size <= MAX_EVEN_TAKERS;
+    return isEven ? credit.takeEvenly(taker.bytes) : credit.take(taker.bytes);
   };
   /** Returns the number of bytes for which callers still wait. */
   const serveTakers = (isPaced: boolean): number => {
@@ -99,7 +90,7 @@ export function createQuotaRequests(
       if (taker.read?.hasSlot === false && demand.reads.has(taker.read)) continue;
       const bytes = isPaced ? takeCredit(taker) : taker.bytes;
       if (isPaced) takenBytes += bytes;
-      if (bytes > 0) demand.takers.noteTurn(taker);
+      if (bytes > 0) demand.takers.noteTurn(taker, bytes);
       taker.bytes -= bytes;
       if (taker.bytes > 0 && (taker.read || bytes === 0)) waitingBytes += taker.bytes;
       else if (demand.takers.delete(taker)) taker.resolve(bytes);
@@ -116,9 +107,8 @@ export function createQuotaRequests(
     if (isPaced && isFallback()) credit.add(Infinity, false);
     const waitingBytes = serveTakers(isPaced);
     const slots = all.filter((read) => read.hasSlot).length;
-    const isSending = atMs - sentAtMs < SENDING_MS;
     const isStopped = demand.isPaused && waitingBytes === 0;
-    const isActive = isPaced && !isFallback() && !isStopped && (slots > 0 || isSending || waitingBytes > 0);
+    const isActive = isPaced && !isFallback() && !isStopped && (slots > 0 || isSending() || waitingBytes > 0);
     const reads = needsSlots ? all.filter((read) => read.hasSlot || !demand.isPaused).slice(0, MAX_READS) : [];
     totalBytes = credit.request(waitingBytes, isActive) ?? totalBytes;
     const state = `${totalBytes} ${reads.map((read) => read.id).join()}`;
@@ -130,10 +120,9 @@ export function createQuotaRequests(
     // With fewer slots than members, an honest tracker can have a long queue.
     if (lacksSlot) starving = ownSlots() > 0 ? 1 : STARVED_MS / NO_SLOT_MS;
     else starving = isActive && waitingBytes > 0 ? 1 : -1;
-    const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending);
+    const isBusy = isLimit(limit) && !isStopped && (demand.takers.size > 0 || isSending());
     const pollAtMs = (Math.floor(atMs / POLL_MS) + 1) * POLL_MS;
-    const sendAtMs = nextSendAtMs !== undefined && nextSendAtMs > atMs ? nextSendAtMs : Infinity;
-    alarm.set(isBusy ? Math.min(pollAtMs, sendAtMs) : undefined);
+    alarm.set(isBusy ? Math.min(pollAtMs, isPaced ? credit.evenAtMs() : Infinity) : undefined);
     deps.onRefresh();
   };
   const send = client.open(quotaChannel, {

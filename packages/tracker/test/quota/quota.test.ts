@@ -64,23 +64,42 @@ test('a host counts the time in which its reads wait for the limit, once for all
 });
 
 describe('the limit on bytes', () => {
-  test.for([4, 40, 125, 400])('of %d MB/s gives a peer no more for more connections', async (megabytes) => {
-    const { clock, seeder } = await startCluster(rate(megabytes * MB), 1);
-    const send = (owner: string) => {
-      const sent = { bytes: 0 };
-      void (async () => {
-        for (;;) {
-          sent.bytes += await seeder.quota.sendQuota.take(2 ** 18, { signal, owner: owner as PeerId });
-          await clock.sleep(1);
-        }
-      })();
-      return sent;
-    };
-    const honest = ['a', 'a', 'b', 'c'].map(send);
-    const greedy = Array.from({ length: 12 }, () => send('greedy'));
-    await clock.advance(5000);
-    expect(sum(greedy) / sum(honest)).toBeLessThan(0.5);
-    expect((sum(greedy) + sum(honest)) / (5 * megabytes * MB)).toBeGreaterThan(0.93);
+  /** Sends without an end, as one connection of a peer does. */
+  function sendTo(owner: string, { clock, seeder }: Awaited<ReturnType<typeof startCluster>>, recordBytes = 2 ** 18) {
+    const sent = { bytes: 0 };
+    void (async () => {
+      for (;;) {
+        sent.bytes += await seeder.quota.sendQuota.take(recordBytes, { signal, owner: owner as PeerId });
+        await clock.sleep(1);
+      }
+    })();
+    return sent;
+  }
+
+  test.for([
+    { megabytes: 4, recordKiB: 256, reads: 0 },
+    { megabytes: 40, recordKiB: 256, reads: 1 },
+    { megabytes: 40, recordKiB: 64, reads: 0 },
+    { megabytes: 125, recordKiB: 256, reads: 0 },
+    { megabytes: 400, recordKiB: 256, reads: 0 },
+  ])('gives a peer no more for more connections: %j', async ({ megabytes, recordKiB, reads }) => {
+    const cluster = await startCluster(rate(megabytes * MB), 1);
+    const honest = ['a', 'a', 'b', 'c'].map((owner) => sendTo(owner, cluster, 1024 * recordKiB));
+    const greedy = Array.from({ length: 12 }, () => sendTo('greedy', cluster));
+    const own = Array.from({ length: reads }, () => read(cluster.seeder, 2 ** 16));
+    await cluster.clock.advance(5000);
+    expect(sum(honest) / (5 * megabytes * MB)).toBeGreaterThan(2 / 3);
+    expect(sum([...honest, ...greedy, ...own]) / (5 * megabytes * MB)).toBeGreaterThan(0.93);
+  });
+
+  test('is reached again soon after it has been very low', async () => {
+    const cluster = await startCluster(rate(40 * MB), 1);
+    const sent = sendTo('a', cluster);
+    for (const bytesPerSecond of [40 * MB, 1000, 40 * MB]) {
+      cluster.seeder.quota.setLimit(rate(bytesPerSecond));
+      await cluster.clock.advance(1010);
+    }
+    expect(sent.bytes).toBeGreaterThan(60 * MB);
   });
 
   test('is reached, is never exceeded, and is shared equally, at any speed', async () => {
