@@ -47,11 +47,21 @@ cinder() {
   delete_volume "$volume"
 }
 
+# Nova refuses each reboot while it finds a Cinder that does not run. So it usually looks in the region "none".
+set_cinder_region() {
+  on controller crudini --set /etc/nova/nova.conf cinder os_region_name "$1"
+  on controller systemctl restart nova-api nova-conductor
+  on c2 crudini --set "$(nova_directory c2)/nova.conf" cinder os_region_name "$1"
+  restart_nova c2
+}
+
 # Measures the unshelve of an instance that boots from a volume. Nova copies no disk, so a small image is enough.
 volume_timings() {
   local volume disk id unshelve_ms
   start_cinder
   on c2 /shared/inside/cinder.sh share
+  trap 'set_cinder_region none' EXIT
+  set_cinder_region RegionOne
   volume=$(create_volume "$(image_id tiny)")
   disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$volume\"}"
   # The instance starts on the host that unshelves it later, because the first volume of a host takes longer.
