@@ -70,12 +70,13 @@ if [ -d /run/systemd/system ]; then
     [ -z "$services" ] || echo "$services" >> ${REMOVED}
     systemctl disable --now quarry-files.service || true
     unmount_lazy_files || true
-    systemctl disable --now quarry-gateway.socket quarry-node.service quarry-seeder.service quarry-placer.socket || true
+    systemctl disable --now quarry-gateway.socket || true
+    systemctl disable --now quarry-node.service quarry-seeder.service quarry-placer.socket || true
 fi`;
 
 /** Shell commands for when the daemons have stopped. They follow `beforeRemove`. */
 export const afterStop = `for_each_daemon remove-images
-rm -rf /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
+rm -rf /run/quarry-base-files /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
 
 /** The control files of a .deb by name. */
 export function controlFiles({ version, architecture, installedKib }: ControlFacts): Readonly<Record<string, string>> {
