@@ -42,7 +42,7 @@ function unreachable(socketPath: string, cause: unknown): ControlError {
   if (code === 'ENOENT' || code === 'ECONNREFUSED') {
     return new ControlError(
       'CONTROL_NO_DAEMON',
-      `no daemon runs here (nothing listens on ${socketPath}). Start it with "systemctl start quarry-node", or name its data directory with --data`,
+      `no daemon runs here (nothing listens on ${socketPath}). Run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host. For another data directory, use --data`,
       { cause, details },
     );
   }

@@ -38,7 +38,7 @@ export const doctor: Feature = {
         { signal, isThorough },
       );
     };
-    let last: { readonly atMs: number; readonly health: Promise<HealthSummary> } | undefined;
+    let last: { readonly atMs: number; readonly cluster: string; readonly health: Promise<HealthSummary> } | undefined;
 
     node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
     node.addCheck('lazy files', async (options) =>
@@ -46,7 +46,10 @@ export const doctor: Feature = {
     );
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(showHealth, () => {
-      if (!last || clock.now() - last.atMs > MAX_AGE_MS) last = { atMs: clock.now(), health: examine(false) };
+      // The status shows the current tracker beside the findings, so they must not be about an earlier one.
+      const cluster = `${node.trackerSummary()?.peer} ${node.network.unreachable().size}`;
+      if (last?.cluster !== cluster || clock.now() - last.atMs > MAX_AGE_MS)
+        last = { atMs: clock.now(), cluster, health: examine(false) };
       return last.health;
     });
   },

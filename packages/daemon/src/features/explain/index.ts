@@ -87,11 +87,19 @@ async function open(node: Node): Promise<void> {
   });
 }
 
+const VIAS = `
+The column "via" shows what a download was for:
+  gateway     an ordinary download of Nova
+  base, lazy  a base file that Quarry wrote for Nova
+  unshelve    the disk of a fast unshelve
+  prefetch    a pin, or the second copy of a snapshot that another host has shelved`;
+
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('explain')
     .argument('[download]', 'Id of a download, or an image for its latest one; add @HOST for another host')
     .description('Explain why a download took long, or list the latest ones')
+    .addHelpText('after', VIAS)
     .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
   cli.run(command, async ({ send, print }, _, [what = '']) => {
     const at = what.lastIndexOf('@');
@@ -133,13 +141,14 @@ function explanationText({ words, waits, timeline, durationMs }: DownloadExplana
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
   return textTable(
-    ['download', 'image', 'via', 'took', 'size', 'cause'],
-    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, cause }) => [
+    ['download', 'image', 'via', 'took', 'size', 'from the store', 'cause'],
+    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, bytesBySource, cause }) => [
       fetch,
       names.image(image),
       via,
       `${(durationMs / 1000).toFixed(2)} s`,
       formatBytes(imageBytes),
+      formatBytes(bytesBySource.seeder + bytesBySource.origin),
       isOk ? cause : `failed: ${cause}`,
     ]),
   );

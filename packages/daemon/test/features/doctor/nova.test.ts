@@ -90,6 +90,10 @@ test('a nova-compute in a container is checked with its own files, and another p
   expect(await check()).toMatchObject([bypassed, { level: 'ok' }]);
   await addNova(7, ADVICE);
   expect(await check()).toMatchObject([{ level: 'ok' }]);
+  const startSecondsAgo = (seconds: number) => write('../../proc/stat', `btime ${Date.now() / 1000 - seconds}`);
+  await startSecondsAgo(3600);
+  expect(await check()).toMatchObject([{ level: 'ok' }, { advice: 'Restart nova-compute.' }]);
+  await startSecondsAgo(0);
   await addNova(7, `${ADVICE}\n[DEFAULT]\ninstances_path = /volume`);
   expect(await check()).toMatchObject([{ level: 'ok' }, { message: expect.stringMatching(/guard .* is off/) }]);
 });

@@ -20,7 +20,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     return [
       findingsOf('daemon').warning(
         'no daemon uses this data directory, so the cluster was not checked',
-        'Run "systemctl start quarry-node" (or quarry-seeder). For another data directory, use --config.',
+        'Run "systemctl start quarry-seeder" on a seeder, or "systemctl start quarry-node" on a compute host. For another data directory, use --config.',
       ),
     ];
   const { members, banned, uptimeMs } = daemon;
@@ -83,7 +83,7 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
     tracker.isFallback && uptimeMs > YOUNG_MS
       ? warning(
           `the node ${name} is the tracker, because no seeder can be reached`,
-          'Downloads work, but new hosts cannot join and settings cannot change. Check that the seeder runs.',
+          'Check that the seeder runs. Until then, new and private images come from Glance, no host can join, and no setting can change.',
         )
       : ok(`${name} is the tracker`),
     ...setAside.map(({ host, reason }) =>

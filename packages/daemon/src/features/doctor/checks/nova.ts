@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { stat } from 'node:fs/promises';
+import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
 import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
@@ -18,6 +18,10 @@ interface Address {
 
 const ANSWER_WITHIN_MS = 5000;
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
+/** A container copies nova.conf after its process has started. */
+const COPY_WITHIN_MS = 60_000;
+/** The unit of times in /proc (USER_HZ in proc(5)). */
+const TICK_MS = 10;
 const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
 
 /**
@@ -37,10 +41,26 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
     const nova = { files: await readFilesOfProcess(process), root: join(process.directory, 'root') };
     findings.push(...(await checkSettings(host, gateway, nova, { signal })));
     findings.push(...(await checkDirectory(instancesPath, process, nova.files)));
+    findings.push(...(await checkRestart(root, process)));
   }
   // Each of its children has the same findings.
   if (processes.length > 0) return [...new Map(findings.map((finding) => [finding.message, finding])).values()];
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
+}
+
+/** Nova reads its settings only when it starts. */
+async function checkRestart(root: string, { directory, startTicks }: NovaProcess): Promise<Finding[]> {
+  const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // a container can hide it
+  const startedAtMs = 1000 * Number(/^btime (\d+)/m.exec(kernel)?.[1]) + TICK_MS * Number(startTicks);
+  const file = await stat(join(directory, 'root/etc/nova/nova.conf')).catch(() => undefined); // Nova may use others
+  const hasChanged = file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS;
+  if (!hasChanged) return [];
+  return [
+    findingsOf('nova').warning(
+      'nova.conf has changed since nova-compute started, so Nova may not use Quarry yet',
+      'Restart nova-compute.',
+    ),
+  ];
 }
 
 /** The daemon looks for the old disk of a failed unshelve in `instancesPath`. */

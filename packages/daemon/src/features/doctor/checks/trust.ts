@@ -17,7 +17,9 @@ export async function checkKey({ config, role, keys }: ExaminedHost): Promise<re
       findings.push(
         warning(
           'this node has the cluster key, so an intruder on it could change any disk',
-          `Run "quarry join" on this host, unless it has joined. Then delete ${config.network.clusterKeyFile}.`,
+          key.path === config.network.clusterKeyFile
+            ? 'If this host is a seeder, run "systemctl stop quarry-node" and "systemctl start quarry-seeder". Otherwise run "quarry join".'
+            : `If no seeder on this host uses ${config.network.clusterKeyFile}, and you have a backup, delete it.`,
         ),
       );
     return [...findings, ...(key.hasClusterKey ? await identityFindings(config.node.dataDirectory) : [])];
