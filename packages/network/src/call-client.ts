@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface';
 import type { PeerId } from '@quarry/content';
-import { createSemaphore, createStallWatch, unlessAborted } from '@quarry/runtime';
-import type { Clock, Semaphore } from '@quarry/runtime';
+import { createKeyedSemaphore, createStallWatch, unlessAborted } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import { answerHeader, CALL_PROTOCOL, callHeader, MAX_HEADER_BYTES } from './call-messages.ts';
 import type { AnswerStatus } from './call-messages.ts';
 import type { Answer, CallServer } from './call-server.ts';
@@ -31,25 +31,26 @@ interface Call {
 
 export function createCallClient(deps: ClientDeps, options: NetworkOptions): Network['call'] {
   const { idleTimeoutMs } = options;
-  const semaphores = new Map<string, Semaphore>();
+  const inTurn = createKeyedSemaphore(options.maxCallsPerHandler);
   const running = new Set<AbortController>();
   deps.closing.addEventListener('abort', () => {
-    for (const ending of running) ending.abort(deps.closing.reason);
+    for (const controller of running) controller.abort(deps.closing.reason);
   });
 
-  const run = async (call: Call, ending: AbortController): Promise<Answer> => {
+  const run = async (call: Call, controller: AbortController): Promise<Answer> => {
     const { peer, name, request } = call;
-    const { signal } = ending;
+    const { signal } = controller;
     const watch = createStallWatch(deps.clock, idleTimeoutMs, () => {
       const message = `no data from or to the peer for ${idleTimeoutMs} ms`;
-      ending.abort(new SwarmError('SWARM_STALLED', message, { details: { peer, name }, canRetry: true }));
+      controller.abort(new SwarmError('SWARM_STALLED', message, { details: { peer, name }, canRetry: true }));
     });
     watch.expect();
     let stream: Stream | undefined;
     try {
-      if (peer === deps.self) return await unlessAborted(deps.answer(name, { peer, bytes: request, signal }), ending);
+      if (peer === deps.self)
+        return await unlessAborted(deps.answer(name, { peer, bytes: request, signal }), { signal });
       stream = await deps.openStream(peer, CALL_PROTOCOL, signal);
-      return await unlessAborted(exchange(stream, deps.traffic, call, watch.touch), ending);
+      return await unlessAborted(exchange(stream, deps.traffic, call, watch.touch), { signal });
     } finally {
       watch.stop();
       stream?.abort(ENDED);
@@ -60,35 +61,32 @@ export function createCallClient(deps: ClientDeps, options: NetworkOptions): Net
     deps.closing.throwIfAborted();
     signal?.throwIfAborted();
     const call = { peer, name, request, maxBytes };
-    const key = `${peer} ${name}`;
-    const semaphore = semaphores.get(key) ?? createSemaphore(options.maxCallsPerHandler);
-    semaphores.set(key, semaphore);
-    const ending = new AbortController();
-    const cancel = (): void => ending.abort(signal?.reason);
+    const controller = new AbortController();
+    const cancel = (): void => controller.abort(signal?.reason);
     signal?.addEventListener('abort', cancel);
-    running.add(ending);
+    running.add(controller);
     try {
-      return bytesOf(call, await semaphore.run(() => run(call, ending), ending));
+      return bytesOf(call, await inTurn(`${peer} ${name}`, () => run(call, controller), { signal: controller.signal }));
     } finally {
-      running.delete(ending);
+      running.delete(controller);
       signal?.removeEventListener('abort', cancel);
-      if (semaphore.active === 0 && semaphores.get(key) === semaphore) semaphores.delete(key);
     }
   };
 }
 
+/** Sends the call and reads its answer. Each of them has two frames: a header and a body. */
 function exchange(stream: Stream, traffic: Traffic, call: Call, onProgress: () => void): Promise<Answer> {
   return new Promise((resolve, reject) => {
-    let status: AnswerStatus | undefined;
+    let header: { readonly status: AnswerStatus } | undefined;
     const decode = createFrameDecoder({
       onLength(byteLength) {
-        if (status) checkLength(call, byteLength);
+        if (header) checkLength(call, byteLength);
         else if (byteLength > MAX_HEADER_BYTES)
           throw new SwarmError('SWARM_BAD_MESSAGE', 'the peer sent an invalid answer');
       },
       onFrame(bytes) {
-        if (status) resolve({ status, bytes });
-        else status = answerHeader.decode(bytes).status;
+        if (header) resolve({ status: header.status, bytes });
+        else header = answerHeader.decode(bytes);
       },
     });
     const onChunk = (chunk: Uint8Array): void => {

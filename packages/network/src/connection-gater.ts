@@ -20,11 +20,6 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
   const open = createLimitedConnections<MultiaddrConnection>({ max: maxConnections, drops: 'newest' });
   // Members have Ed25519 keys. Their peer ids contain the whole key, and all signatures here are of that kind.
   const isRefused = (peer: Libp2pPeerId): boolean => peer.type !== 'Ed25519' || isBanned(peerIdOf(peer));
-  const refuseOrCharge = (peer: Libp2pPeerId, connection: MultiaddrConnection): boolean => {
-    if (isRefused(peer)) return true;
-    input.chargeTo(peerIdOf(peer), connection);
-    return false;
-  };
   return {
     denyDialPeer: isRefused,
     denyInboundConnection(connection) {
@@ -39,10 +34,16 @@ export function createConnectionGater({ isBanned, handshakes, input, maxConnecti
     },
     denyOutboundConnection: isRefused,
     denyInboundEncryptedConnection(peer, connection) {
-      if (!isRefused(peer)) handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
-      return refuseOrCharge(peer, connection);
+      if (isRefused(peer)) return true;
+      handshakes.noteCertified(remoteHost(connection), peerIdOf(peer));
+      input.chargeTo(peerIdOf(peer), connection);
+      return false;
     },
-    denyOutboundEncryptedConnection: refuseOrCharge,
+    denyOutboundEncryptedConnection(peer, connection) {
+      if (isRefused(peer)) return true;
+      input.chargeTo(peerIdOf(peer), connection);
+      return false;
+    },
     // Checked again, because the peer may have been banned since.
     denyInboundUpgradedConnection(peer, connection) {
       if (isRefused(peer) || connection.status !== 'open') return true;

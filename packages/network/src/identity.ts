@@ -49,10 +49,15 @@ export async function loadIdentity(path: string, random: Random): Promise<Identi
   const kept = await readSecretFile(path, RULES);
   if (kept !== undefined) return decodeIdentity(path, kept);
   const made = await createIdentity(random);
-  if (await createSecretFile(path, privateKeyToProtobuf(made.privateKey), WHAT)) return made;
+  if (await saveIdentity(path, made)) return made;
   const first = await readSecretFile(path, RULES);
   if (first === undefined) throw badIdentity(path, 'it was deleted while Quarry read it', undefined);
   return decodeIdentity(path, first);
+}
+
+/** Creates the file of `loadIdentity`. Resolves to false if it exists already. Rejects with SWARM_BAD_IDENTITY. */
+export function saveIdentity(path: string, { privateKey }: Identity): Promise<boolean> {
+  return createSecretFile(path, privateKeyToProtobuf(privateKey), WHAT);
 }
 
 async function decodeIdentity(path: string, bytes: Uint8Array): Promise<Identity> {

@@ -16,7 +16,7 @@ export { certify, encodeHostKey, loadHostKey } from './credentials.ts';
 export type { Credentials } from './credentials.ts';
 export type { Traffic } from './frames.ts';
 export type { Clone } from './clones.ts';
-export { createIdentity, loadIdentity } from './identity.ts';
+export { createIdentity, loadIdentity, saveIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
 export { redeemTicket } from './join-exchange.ts';
 export { createJoinTickets, roleOfTicket } from './join-tickets.ts';

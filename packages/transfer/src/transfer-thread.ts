@@ -30,6 +30,11 @@ const RESTART_DELAY_MS = 1000;
 /** The script is TypeScript in the sources, and JavaScript after a build or in the bundle. */
 const SCRIPT = new URL(`./transfer-worker.${import.meta.url.endsWith('.ts') ? 'ts' : 'js'}`, import.meta.url);
 
+function cannotListen(cause: unknown): SwarmError {
+  const message = `cannot open the port for image data: ${messageOf(cause)}. Check network.bulkListen`;
+  return new SwarmError('SWARM_BAD_ADDRESS', message, { cause });
+}
+
 export function createTransferThread({ clock, logger, start, onMessage, onExit }: ThreadDeps): TransferThread {
   const listening = Promise.withResolvers<readonly number[]>();
   listening.promise.catch(() => {}); // the thread may fail before a caller waits
@@ -54,12 +59,12 @@ export function createTransferThread({ clock, logger, start, onMessage, onExit }
     worker.once('exit', () => {
       worker = undefined;
       onExit();
-      const advice = 'Check network.bulkListen';
-      const problem = `cannot open the port for image data: ${messageOf(failure)}. ${advice}`;
-      listening.reject(new SwarmError('SWARM_BAD_ADDRESS', problem, { cause: failure }));
-      if (isClosed || (!hasListened && workerData.listen.length > 0)) return;
+      const hasDataPort = workerData.listen.length > 0;
+      if (!hasListened) listening.reject(cannotListen(failure));
+      if (isClosed || (hasDataPort && !hasListened)) return;
       logger.error('the transfer thread has ended. Starting it again', { error: messageOf(failure) });
-      if (workerData.listen.length > 0) cancelRestart = clock.after(RESTART_DELAY_MS, run);
+      // Without a data port, the next stream starts the thread.
+      if (hasDataPort) cancelRestart = clock.after(RESTART_DELAY_MS, run);
     });
     return worker;
   };

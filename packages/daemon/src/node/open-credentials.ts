@@ -2,7 +2,15 @@
 import { access, readdir, rename } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { certify, createIdentity, loadClusterKey, loadHostKey, loadIdentity, SwarmError } from '@quarry/network';
+import {
+  certify,
+  createIdentity,
+  loadClusterKey,
+  loadHostKey,
+  loadIdentity,
+  saveIdentity,
+  SwarmError,
+} from '@quarry/network';
 import type { ClusterKey, Credentials, Identity } from '@quarry/network';
 import { errorCode, isDiskFault } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
@@ -24,9 +32,14 @@ export async function openCredentials(
   lifecycle: Lifecycle,
 ): Promise<Credentials & { readonly clusterKey: ClusterKey | undefined }> {
   const { config, role } = deps;
-  const opening = openDirectory();
-  // A host whose disk is full or read-only can still read its keys.
-  await opening.catch((error: unknown) => (mayBeUnsaved && isDiskFault(error) ? undefined : Promise.reject(error)));
+  const isTolerated = (error: unknown): boolean => mayBeUnsaved && isDiskFault(error);
+  let directoryFault: unknown;
+  try {
+    await openDirectory();
+  } catch (error) {
+    if (!isTolerated(error)) throw error;
+    directoryFault = error; // A host whose disk is full or read-only can still read its keys.
+  }
   const joined = role === 'node' ? await loadHostKey(hostKeyFileOf(config)) : undefined;
   if (joined && joined.certificate.zone !== config.node.zone)
     deps.warnings.set(
@@ -37,12 +50,14 @@ export async function openCredentials(
 
   const clusterKey = await loadClusterKey(config.network.clusterKeyFile);
   if (!clusterKey) throw notJoined(config, role);
-  const identity = await opening
-    .then(() => openIdentity(deps))
-    .catch(async (error: unknown) => {
-      if (!mayBeUnsaved || !isDiskFault(error) || !(await isMissing(identityFileOf(config)))) throw error;
-      return await createUnsavedIdentity(deps, lifecycle);
-    });
+  let identity: Identity;
+  try {
+    if (directoryFault) throw directoryFault;
+    identity = await openIdentity(deps);
+  } catch (error) {
+    if (!isTolerated(error) || !(await isMissing(identityFileOf(config)))) throw error;
+    identity = await createUnsavedIdentity(deps, lifecycle);
+  }
   return { ...(await certify(identity, { role, name: hostname(), zone: config.node.zone }, clusterKey)), clusterKey };
 }
 
@@ -79,15 +94,14 @@ async function openIdentity({ config, random, warnings }: Base): Promise<Identit
 /** The identity of a host whose disk is full or read-only at its first start. It is saved as soon as possible. */
 async function createUnsavedIdentity(deps: Base, lifecycle: Lifecycle): Promise<Identity> {
   const path = identityFileOf(deps.config);
-  const seed = deps.random.bytes(32);
-  const random = { ...deps.random, bytes: () => seed.slice() };
+  const identity = await createIdentity(deps.random);
   const save = (): void => {
     // The warning below is logged once, and not for each attempt.
-    if (!lifecycle.signal.aborted) loadIdentity(path, random).catch(() => deps.clock.after(SAVE_AGAIN_MS, save));
+    if (!lifecycle.signal.aborted) saveIdentity(path, identity).catch(() => deps.clock.after(SAVE_AGAIN_MS, save));
   };
   deps.logger.warn('cannot save the identity of this host yet. If the daemon stops now, it gets a new one', { path });
   deps.clock.after(SAVE_AGAIN_MS, save);
-  return await createIdentity(random);
+  return identity;
 }
 
 function isMissing(path: string): Promise<boolean> {

@@ -80,13 +80,14 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
 
 /** Sends the bytes until the placer answers, which it also does to refuse them. Rejects if they cannot be read. */
 async function send(request: ClientRequest, bytes: Parts = []): Promise<void> {
-  const ending = new AbortController();
-  for (const event of ['response', 'close']) request.once(event, () => ending.abort());
+  const controller = new AbortController();
+  const { signal } = controller;
+  for (const event of ['response', 'close']) request.once(event, () => controller.abort());
   for await (const part of bytes) {
-    if (ending.signal.aborted) return;
+    if (signal.aborted) return;
     // The wait rejects only when the request has ended.
-    await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending).catch(() => {});
-    if (ending.signal.aborted) return; // the socket may still have the buffer, so it must not be reused
+    await unlessAborted(new Promise((resolve) => request.write(part, resolve)), { signal }).catch(() => {});
+    if (signal.aborted) return; // the socket may still have the buffer, so it must not be reused
   }
   request.end();
 }

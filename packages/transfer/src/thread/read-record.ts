@@ -13,7 +13,7 @@ export interface OutgoingRecord {
   readonly plainBytes: number;
   readonly chunkCount: number;
   readonly isFrame: boolean;
-  /** Its chunks are absent because they are damaged. */
+  /** Whether the chunks are absent because they are damaged. */
   readonly isDamaged?: boolean;
 }
 

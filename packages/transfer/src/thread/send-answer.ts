@@ -42,12 +42,11 @@ export interface Answer {
 export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void> {
   const { stream, request } = answer;
   let answered = 0;
-  /** The stream that delivered earlier chunks. Its later chunks are present when it ends, but not in an old grant. */
+  /** The download whose chunks this answer forwards. When it ends, the grant is stale: it lacks the last chunks. */
   let followed: OpenTarget | undefined;
   const wake = (): void => answer.wake();
 
-  /** Returns undefined if the answer must wait. */
-  const nextRecord = ({ chunks, segment }: Grant): OutgoingRecord | undefined => {
+  const nextRecord = ({ chunks, segment }: Grant): OutgoingRecord | 'needsChunk' | 'needsGrant' => {
     if (!segment) return absentRecord(chunks.length - answered);
     const chunk = chunks[answered] ?? 0;
     const { file } = segment;
@@ -57,35 +56,38 @@ export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void
     const open = deps.targets.get(segment.key);
     if (open?.target.isWanted[chunk]) {
       followed = open;
-      if (open.target.isWritten[chunk]) return readRecord(segment, open.target, wanted);
-      open.waiters.add(wake);
-    } else if (segment.isFinal && followed?.isOpen !== false) {
-      const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.target.isWanted[each]));
-      return absentRecord((end < 0 ? chunks.length : end) - answered);
-    } else answer.grant = undefined;
-    return undefined;
+      return open.target.isWritten[chunk] ? readRecord(segment, open.target, wanted) : 'needsChunk';
+    }
+    const isGrantStale = followed !== undefined && !followed.isOpen;
+    if (!segment.isFinal || isGrantStale) return 'needsGrant';
+    const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.target.isWanted[each]));
+    return absentRecord((end < 0 ? chunks.length : end) - answered);
+  };
+  const requestGrant = (): void => {
+    answer.grant = undefined;
+    if (answer.isGrantRequested) return;
+    answer.isGrantRequested = true;
+    followed?.waiters.delete(wake);
+    followed = undefined;
+    deps.post({ ...request, answered });
   };
 
   while (!stream.destroyed) {
     const { grant } = answer;
-    const record = grant && nextRecord(grant);
-    if (grant && record) {
-      const chunks = record.isDamaged && grant.chunks.slice(answered, answered + record.chunkCount);
-      if (chunks) deps.post({ kind: 'damaged', id: request.id, chunks });
-      deps.sending.add(answer);
-      await sendRecord(deps, answer, deps.compressor.compress(answer.link, record, deps.sending.size), grant.counters);
-      deps.sending.delete(answer);
-      answered += record.chunkCount;
-      if (answered === grant.chunks.length) break;
+    const next = grant && nextRecord(grant);
+    if (!grant || typeof next !== 'object') {
+      if (next === 'needsChunk') followed?.waiters.add(wake);
+      else requestGrant();
+      await woken(answer);
       continue;
     }
-    if (!answer.grant && !answer.isGrantRequested) {
-      answer.isGrantRequested = true;
-      followed?.waiters.delete(wake);
-      followed = undefined;
-      deps.post({ ...request, answered });
-    }
-    await woken(answer);
+    if (next.isDamaged)
+      deps.post({ kind: 'damaged', id: request.id, chunks: grant.chunks.slice(answered, answered + next.chunkCount) });
+    deps.sending.add(answer);
+    await sendRecord(deps, answer, deps.compressor.compress(answer.link, next, deps.sending.size), grant.counters);
+    deps.sending.delete(answer);
+    answered += next.chunkCount;
+    if (answered === grant.chunks.length) break;
   }
   followed?.waiters.delete(wake);
 }
@@ -105,27 +107,37 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
     limitMs += clock.now() - startMs;
     return result;
   };
-  for (let at = 0; at < record.wireBytes; ) {
-    let bytes = upload.slice(record.wireBytes - at);
-    const limited = upload.take(bytes, { signal, isUrgent: answer.isUrgent, owner: answer.request.peer });
-    if (limited) await timed(limited.catch(() => {})); // the stream has closed
-    for (const end = at + bytes; at < end; at += bytes) {
-      bytes = countOf(deps.counters, IS_QUOTA_LIMITED) ? await timed(takeQuota(deps, answer, end - at)) : end - at;
-      // The buffer of a closed stream is not used again, because a write may still refer to it.
-      if (stream.destroyed) return;
-      increase(counters, record.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
-      if (at + bytes === record.wireBytes) increase(counters, PLAIN_BYTES, record.plainBytes);
-      let isWritten = false;
-      stream.write(record.buffer.subarray(at, at + bytes), () => {
-        isWritten = true;
-        answer.wake();
-      });
-      while (!isWritten && !stream.destroyed) await woken(answer);
-      if (stream.destroyed) return;
+  let at = 0;
+  /** The end of the bytes that the upload limit has admitted. */
+  let admitted = 0;
+  while (at < record.wireBytes) {
+    if (at === admitted) {
+      admitted += upload.slice(record.wireBytes - at);
+      const limited = upload.take(admitted - at, { signal, isUrgent: answer.isUrgent, owner: answer.request.peer });
+      if (limited) await timed(limited.catch(() => {})); // the stream has closed
     }
+    const hasQuota = countOf(deps.counters, IS_QUOTA_LIMITED) > 0;
+    const bytes = hasQuota ? await timed(takeQuota(deps, answer, admitted - at)) : admitted - at;
+    // The buffer of a closed stream is not used again, because a write may still refer to it.
+    if (stream.destroyed) return;
+    increase(counters, record.isFrame ? WIRE_ZSTD : WIRE_PLAIN, bytes);
+    if (at + bytes === record.wireBytes) increase(counters, PLAIN_BYTES, record.plainBytes);
+    await write(answer, record.buffer.subarray(at, at + bytes));
+    if (stream.destroyed) return;
+    at += bytes;
   }
   deps.compressor.noteLimits({ ms: limitMs, bytes: record.wireBytes });
   returnBuffer(record.buffer);
+}
+
+/** Resolves when the stream has taken the bytes, or has closed. */
+async function write(answer: Answer, bytes: Uint8Array): Promise<void> {
+  let isWritten = false;
+  answer.stream.write(bytes, () => {
+    isWritten = true;
+    answer.wake();
+  });
+  while (!isWritten && !answer.stream.destroyed) await woken(answer);
 }
 
 async function takeQuota({ post }: AnswerDeps, answer: Answer, maxBytes: number): Promise<number> {

@@ -23,19 +23,30 @@ export interface ReporterDeps {
 }
 
 const SECOND_MS = 1000;
+/** A timer that fires this much too early still counts for its second, so no second gets two reports. */
+const EARLY_TIMER_MS = 100;
+/** A host counts as busy for this time after a download. */
+const RECENT_DOWNLOAD_MS = 2000;
 /** An idle host looks at its state less often. */
 const IDLE_SECONDS = 5;
+
+/** What a report is compared with, to find the changes. */
+interface Seen {
+  readonly stateJson: string;
+  readonly days: readonly DayTotals[];
+  readonly endedCount: number;
+}
 
 /** Call it before the client starts. Returns the function that stops it. */
 export function startReporter(deps: ReporterDeps): () => void {
   const { clock, client, meter } = deps;
-  let notified: { readonly state: string; readonly days: readonly DayTotals[]; readonly ended: number } | undefined;
+  let lastSeen: Seen | undefined;
   let idleSeconds = 0;
   let cancel = (): void => {};
   let trackerHost: Member | undefined;
   const send = client.open(reportChannel, {
     onConnect() {
-      notified = undefined;
+      lastSeen = undefined;
       trackerHost = undefined;
     },
     onNotice({ days }) {
@@ -49,7 +60,9 @@ export function startReporter(deps: ReporterDeps): () => void {
     const traffic = meter.sample();
     const progress = meter.progress();
     const days = deps.days();
-    const isBusy = traffic.length > 0 || days !== notified?.days || (progress?.idleMs ?? Infinity) <= 2 * SECOND_MS;
+    const hasNewTotals = days !== lastSeen?.days;
+    const hasRecentDownload = progress !== undefined && progress.idleMs <= RECENT_DOWNLOAD_MS;
+    const isBusy = traffic.length > 0 || hasNewTotals || hasRecentDownload;
     idleSeconds = isBusy ? 0 : idleSeconds + 1;
     if (idleSeconds > IDLE_SECONDS && idleSeconds % IDLE_SECONDS !== 0) return;
     const { warnings, transfers, ...figures } = deps.state();
@@ -58,21 +71,17 @@ export function startReporter(deps: ReporterDeps): () => void {
       warnings: warnings.slice(0, MAX_WARNINGS),
       transfers: transfers.slice(0, MAX_TRANSFERS),
     };
-    const before = notified;
-    notified = {
-      // These two always change, so they only travel with other news.
-      state: JSON.stringify([state, progress], (name, value) => (name === 'rssBytes' || name === 'idleMs' ? 0 : value)),
-      days,
-      ended: deps.endedCount(),
-    };
-    const isSame = days === before?.days && notified.state === before.state && notified.ended === before.ended;
-    if (isSame && traffic.length === 0) return;
+    const before = lastSeen;
+    lastSeen = { stateJson: JSON.stringify([state, progress], withoutDrift), days, endedCount: deps.endedCount() };
+    const hasNewState = lastSeen.stateJson !== before?.stateJson;
+    const hasNewEnded = lastSeen.endedCount !== before?.endedCount;
+    if (!hasNewTotals && !hasNewState && !hasNewEnded && traffic.length === 0) return;
     const all: HostReport = {
       ...state,
       traffic,
       progress,
       days: days.filter((day) => !before?.days.includes(day)),
-      ended: notified.ended === before?.ended ? [] : deps.ended(),
+      ended: hasNewEnded ? deps.ended() : [],
     };
     deps.onReport(all);
     const tracker = client.current();
@@ -87,7 +96,7 @@ export function startReporter(deps: ReporterDeps): () => void {
   };
   const wait = (): void => {
     // At whole seconds, together with the other samples: each wake-up costs an idle host CPU time.
-    const dueMs = (Math.floor(clock.now() / SECOND_MS + 0.1) + 1) * SECOND_MS;
+    const dueMs = (Math.floor((clock.now() + EARLY_TIMER_MS) / SECOND_MS) + 1) * SECOND_MS;
     cancel = clock.after(dueMs - clock.now(), () => {
       wait();
       tryReport();
@@ -98,6 +107,11 @@ export function startReporter(deps: ReporterDeps): () => void {
     cancel();
     tryReport();
   };
+}
+
+/** `rssBytes` and `idleMs` always change, so they alone cause no report. */
+function withoutDrift(name: string, value: unknown): unknown {
+  return name === 'rssBytes' || name === 'idleMs' ? 0 : value;
 }
 
 /** The cause of a failure is an error message, which may name the image. */
