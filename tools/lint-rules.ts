@@ -112,7 +112,7 @@ const noHiddenIf: Rule = {
   },
 };
 
-/** Refuses `(act(), value)` and `(count += 1) > max`. */
+/** Refuses `(act(), value)`, `(count += 1) > max` and `for (const end = …; …; …)`. */
 const noHiddenStatement: Rule = {
   create(context) {
     const message = 'Write this as a statement of its own.';
@@ -122,6 +122,40 @@ const noHiddenStatement: Rule = {
       },
       AssignmentExpression(node) {
         if (node.parent.type === 'BinaryExpression') context.report({ node, message });
+      },
+      ForStatement({ init: node }) {
+        if (node?.type === 'VariableDeclaration' && node.kind === 'const') context.report({ node, message });
+      },
+    };
+  },
+};
+
+/** Refuses `(endMs ?? Infinity) < nowMs` and `file?.isOpen !== false`. The reader must work out the missing case. */
+const noHiddenCase: Rule = {
+  create(context) {
+    const message = 'Test for undefined, or give this value a name.';
+    const hasInfiniteDefault = (value: NodeOf<'BinaryExpression'>['left']): boolean =>
+      value.type === 'LogicalExpression' && /^-?Infinity$/.test(context.sourceCode.getText(value.right));
+    return {
+      BinaryExpression(node) {
+        const { left, operator, right } = node;
+        const isOrdering = /^[<>]=?$/.test(operator) && [left, right].some(hasInfiniteDefault);
+        const isNotFalse = operator === '!==' && right.type === 'Literal' && right.value === false;
+        if (isOrdering || (isNotFalse && left.type === 'ChainExpression')) context.report({ node, message });
+      },
+    };
+  },
+};
+
+/** Refuses a docstring that begins with a pronoun. An editor shows it without the code around it. */
+const namedSubject: Rule = {
+  create(context) {
+    const message = 'Begin with the name of the thing.';
+    return {
+      Program() {
+        for (const { type, value, loc } of context.sourceCode.getAllComments())
+          if (type === 'Block' && /^\*[\s*]+(It|Its|They|Their|That|These|Those) /.test(value))
+            context.report({ loc, message });
       },
     };
   },
@@ -134,5 +168,7 @@ export default {
     'no-silent-error': noSilentError,
     'no-hidden-if': noHiddenIf,
     'no-hidden-statement': noHiddenStatement,
+    'no-hidden-case': noHiddenCase,
+    'named-subject': namedSubject,
   },
 };

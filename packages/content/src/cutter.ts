@@ -118,7 +118,8 @@ function scan(bytes: Uint8Array, at: number, end: number, mask: number, rolling:
   const gear = GEAR;
   let hash = rolling[0] as number;
   let i = at;
-  for (const last = end - 16; i <= last; i += 16) {
+  const last = end - 16;
+  for (; i <= last; i += 16) {
     hash = ((hash << 1) + (gear[bytes[i] as number] as number)) | 0;
     if ((hash & mask) === 0) return i + 1;
     hash = ((hash << 1) + (gear[bytes[i + 1] as number] as number)) | 0;

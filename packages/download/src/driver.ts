@@ -183,7 +183,7 @@ export class Driver {
       return;
     }
     if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
-    if (clock.now() < (this.#originFailure?.retryAtMs ?? -Infinity)) return;
+    if (this.#originFailure && clock.now() < this.#originFailure.retryAtMs) return;
     const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
     const deps = { origin, image, source, onBytes, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });

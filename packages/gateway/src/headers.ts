@@ -12,7 +12,7 @@ const HOP_BY_HOP = new Set([
   'upgrade',
 ]);
 
-/** These headers are kept even if `Connection` lists them, because the message would change without them. */
+/** Headers that are kept even if `Connection` lists them, because the message would change without them. */
 const NEVER_NAMED = new Set(['content-length', 'host']);
 
 /** Removes hop-by-hop headers, and those in `without` (lower case). */

@@ -3,13 +3,13 @@ import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
 export interface NovaProcess {
-  /** Its directory in `/proc`. Only its own user and root can read `root` and `environ` there. */
+  /** The directory of the process in `/proc`. Only its own user and root can read `root` and `environ` there. */
   readonly directory: string;
   /** Differs from that of a later process with the same directory. */
   readonly startTicks: string;
-  /** Its effective user, as this host numbers it. */
+  /** The effective user, as this host numbers it. */
   readonly uid: number;
-  /** Its command line. */
+  /** The command line. */
   readonly words: readonly string[];
   /** Whether it has CAP_DAC_OVERRIDE for the files of other users, as root usually has. */
   readonly ignoresModes: boolean;

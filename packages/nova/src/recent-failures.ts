@@ -8,7 +8,10 @@ const MAX_FAILURES = 1024;
 export function createRecentFailures(clock: Clock): { has(image: string): boolean; add(image: string): void } {
   const endTimes = new Map<string, number>();
   return {
-    has: (image) => clock.now() < (endTimes.get(image) ?? -Infinity),
+    has(image) {
+      const endMs = endTimes.get(image);
+      return endMs !== undefined && clock.now() < endMs;
+    },
     add(image) {
       if (endTimes.size >= MAX_FAILURES) endTimes.clear();
       endTimes.set(image, clock.now() + REMEMBER_MS);

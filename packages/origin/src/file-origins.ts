@@ -10,7 +10,7 @@ import { isListed } from './is-listed.ts';
 import { changedError, originDefaults, OriginError } from './options.ts';
 
 export interface DirectoryOriginOptions {
-  /** Its regular files are the images. Subdirectories are reported as skipped. */
+  /** The regular files in this directory are the images. Subdirectories are reported as skipped. */
   readonly directory: string;
   /** Maximum time of a read. A network file system may hang. */
   readonly idleTimeoutMs?: number;

@@ -134,7 +134,7 @@ export type StormFault =
       readonly atMs: number;
       readonly lie: 'badChunks' | 'falseHaves' | 'silent' | 'slow';
     }
-  /** These hosts cannot reach the others, the seeders and the store. */
+  /** The listed hosts cannot reach the others, the seeders and the store. */
   | { readonly kind: 'partition'; readonly hosts: readonly number[]; readonly atMs: number; readonly untilMs: number }
   /**
    * Seeders stop: the first `count` of them, or all. `isOrderly`: each one waits until its rule for leaving allows it.

@@ -93,7 +93,8 @@ export function evaluateImage(
       const reason = `rule "${rule.name}" ${EFFECTS[rule.action]}`;
       return { isSelected, rule: rule.name, priority: rule.priority, reason };
     }
-    if (rule.action === 'take' && misses.length < (nearest?.misses.length ?? Infinity)) nearest = { rule, misses };
+    const isNearer = nearest === undefined || misses.length < nearest.misses.length;
+    if (rule.action === 'take' && isNearer) nearest = { rule, misses };
   }
   return skipped(
     nearest === undefined

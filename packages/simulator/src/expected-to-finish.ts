@@ -90,7 +90,7 @@ function readFaults(storm: Storm): Facts {
         originOutages.push({ fromMs: fault.atMs, untilMs: until(fault.untilMs) });
         break;
       case 'seedersLeave':
-        if ((fault.count ?? Infinity) >= storm.origin.seeders) seedersLeave ??= fault;
+        if (fault.count === undefined || fault.count >= storm.origin.seeders) seedersLeave ??= fault;
         break;
       case 'slowLink':
       case 'slowCpu':

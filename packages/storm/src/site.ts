@@ -15,7 +15,7 @@ import { StormError } from './storm-error.ts';
 
 /** The images and the network of a storm. */
 export interface Site extends StormMode {
-  /** Its images have the chunks of their files. */
+  /** The storm, with the chunks of the real files in its images. */
   readonly storm: Storm;
   readonly images: SourceImages;
   readonly network: StormNetwork;

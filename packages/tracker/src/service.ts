@@ -83,7 +83,7 @@ export interface ChannelListener<Notice> {
 
 export interface CurrentTracker {
   readonly peer: PeerId;
-  /** It is this host, or a seeder. */
+  /** Whether the tracker is this host or a seeder. */
   readonly isTrusted: boolean;
 }
 

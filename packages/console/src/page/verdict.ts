@@ -41,8 +41,7 @@ export function ratesNow(origin: OriginTraffic, hosts: readonly HostProgress[]):
 /** The lower one of limit and link, for a store that sends at `rate`. Undefined: neither is known. */
 export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefined {
   const { limitBytesPerSecond: limit, linkBytesPerSecond: link } = origin;
-  if (limit && limit <= (link ?? Infinity) && (!link || rate <= EXCEEDED * limit))
-    return { name: 'limit', bytesPerSecond: limit };
+  if (limit && (!link || (limit <= link && rate <= EXCEEDED * limit))) return { name: 'limit', bytesPerSecond: limit };
   return link ? { name: 'link', bytesPerSecond: link } : undefined;
 }
 

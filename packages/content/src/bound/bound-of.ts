@@ -192,9 +192,10 @@ export function awaitedUnshelves(workload: Workload): boolean[] {
     if (fault.kind === 'kill')
       lastDeathMs.set(fault.host, Math.max(fault.atMs, lastDeathMs.get(fault.host) ?? -Infinity));
   }
-  return workload.unshelves.map(
-    ({ host, atMs }) => !liars.has(host) && !((lastDeathMs.get(host) ?? -Infinity) >= atMs),
-  );
+  return workload.unshelves.map(({ host, atMs }) => {
+    const deathMs = lastDeathMs.get(host) ?? -Infinity;
+    return !liars.has(host) && deathMs < atMs;
+  });
 }
 
 /** The name of each part of the bound in the output. */

@@ -33,8 +33,9 @@ export function demandOf(workload: Workload): Demand[] {
   const demands: Demand[] = [];
   let shelved = 0;
   for (const [unshelve, { host, image, atMs }] of arrivals) {
-    for (; (shelves[shelved]?.atMs ?? Infinity) <= atMs; shelved += 1) {
+    for (; shelved < shelves.length; shelved += 1) {
       const shelve = shelves[shelved] as (typeof shelves)[number];
+      if (shelve.atMs > atMs) break;
       addPackSets(stored[shelve.host] ?? new Map(), images[shelve.image] ?? new Map());
       addPackSets(storedAnywhere, images[shelve.image] ?? new Map());
     }

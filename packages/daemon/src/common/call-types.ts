@@ -276,7 +276,7 @@ export interface ClusterReport {
 export interface BannedPeer {
   readonly peer: string;
   readonly reason: string;
-  /** Its name when it was banned. Undefined: unknown. */
+  /** The name of the host when it was banned. Undefined: unknown. */
   readonly host?: string | undefined;
   /** Unix milliseconds. */
   readonly sinceMs: number;

@@ -11,9 +11,7 @@ export const HIDDEN_TOPIC = 'account';
 
 export type Warnings = ReturnType<typeof createWarnings>;
 
-/**
- * What is wrong with this daemon now, for people: each warning is logged once, and `quarry status` shows all of them.
- */
+/** The problems of this daemon, which `quarry status` shows. The log gets only the first message of a topic. */
 export function createWarnings({ logger, clock = systemClock }: { readonly logger: Logger; readonly clock?: Clock }) {
   const warnings = new Map<string, { readonly message: string; readonly untilMs: number }>();
   const find = (topic: string): string | undefined => {
@@ -26,8 +24,8 @@ export function createWarnings({ logger, clock = systemClock }: { readonly logge
     },
     find,
     /**
-     * `topic` names what the warning is about; a later one replaces it, and undefined ends it. A warning about an
-     * event ends after `forMs`.
+     * A new `message` replaces the warning with the same `topic`. An undefined `message` removes that warning.
+     * A warning about an event ends after `forMs`.
      */
     set(topic: string, message: string | undefined, { forMs = Infinity }: { readonly forMs?: number } = {}): void {
       if (message === undefined) return void warnings.delete(topic);

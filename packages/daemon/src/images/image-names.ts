@@ -22,7 +22,7 @@ export interface ImageLabels {
   note(ref: ImageRef, labels: Labels): void;
   /** Without a known name, the name is the reference. */
   of(ref: ImageRef): Labels;
-  /** Those of operators first. In each group the latest is last. */
+  /** The operators' labels come first. In each group, the latest label is last. */
   all(): readonly ImageLabel[];
 }
 

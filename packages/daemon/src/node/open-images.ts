@@ -107,7 +107,7 @@ export async function openImages(
     shareBlocks,
     images,
     labels,
-    /** These three are undefined on a node. */
+    // The parts of a seeder are undefined on a node.
     signing: seeder?.signing,
     seeding: seeder?.seeding,
     viewMaker: seeder?.viewMaker,

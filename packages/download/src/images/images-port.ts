@@ -8,7 +8,7 @@ import type { GlanceTokens, SecretRequest, SignAnswer, SignRequest } from './sig
 
 export interface ClusterImagesDeps {
   readonly network: Pick<Network, 'peerId' | 'peers' | 'dial' | 'call' | 'handle'>;
-  /** It must not have started yet. */
+  /** A client that has not started yet. */
   readonly tracker: TrackerClient;
   readonly fetcher: Pick<Fetcher, 'holdings'>;
   readonly store: Pick<PackStore, 'findPack' | 'access'>;

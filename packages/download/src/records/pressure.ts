@@ -96,8 +96,7 @@ export function createPressureLog(clock: Clock, read: () => PressureSample): Pre
   };
   return {
     sample,
-    wasBusy: () =>
-      (periods.findLast(({ anyCpu }) => anyCpu > BUSY.part)?.toMs ?? -Infinity) > clock.now() - BUSY.withinMs,
+    wasBusy: () => periods.some(({ anyCpu, toMs }) => anyCpu > BUSY.part && toMs > clock.now() - BUSY.withinMs),
     since(atMs) {
       sample();
       return periods.filter(({ toMs }) => toMs > atMs);

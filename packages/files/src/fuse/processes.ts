@@ -34,7 +34,8 @@ export function describeTask(id: number): TaskFacts | undefined {
 export function isExiting(process: number): boolean {
   if (!describeTask(process)?.isExiting) return false;
   try {
-    return readdirSync(`/proc/${process}/task`).every((thread) => describeTask(Number(thread))?.isExiting !== false);
+    const threads = readdirSync(`/proc/${process}/task`).map((thread) => describeTask(Number(thread)));
+    return threads.every((thread) => thread === undefined || thread.isExiting);
   } catch {
     return false; // the process has ended
   }

@@ -40,7 +40,7 @@ const reportSchema = v.object({
 
 /** Each entry names a reader for operators, such as "instance 5c3f…". */
 export interface LazyReaders {
-  /** They need the server of their mount until they end, also if their file is complete. */
+  /** Readers with an open file. They need the server of their mount until they end, also if the file is complete. */
   readonly open: readonly string[];
   /** The part of `open` whose server does not run. */
   readonly unserved: readonly string[];

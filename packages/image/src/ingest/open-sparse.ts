@@ -15,7 +15,7 @@ export interface SparseSource {
   readonly skipped: readonly SkippedZeros[];
 }
 
-/** They are passed on to `Origin.open`. Only an origin with a limit uses `onQueued` and `caller`. */
+/** Options for `Origin.open`. Only an origin with a limit uses `onQueued` and `caller`. */
 interface SparseOptions extends AbortOptions {
   readonly pool?: BufferPool | undefined;
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;

@@ -35,7 +35,7 @@ export interface NovaConfig extends NovaPaths {
   readonly overrides?: readonly string[];
   /** The nova-compute that has these settings. */
   readonly process?: NovaProcess;
-  /** That process's own `_base`, if it is not `baseDirectory`. */
+  /** The `_base` of `process`, if it is not `baseDirectory`. */
   readonly otherDirectory?: string | undefined;
 }
 

@@ -27,7 +27,7 @@ import { createUnusedDisks } from './unused-disks.ts';
 export interface PlacerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Its address must not come from the daemon. */
+  /** Nova's API. Its address must not come from the daemon. */
   readonly api: Pick<NovaApi, 'show'> & {
     /** Why it has no address, as a clause. */
     findObstacle(): string | undefined;

@@ -25,7 +25,8 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
   const disks = createRecentFailures(clock);
   const explain: Declines['explain'] = ({ ref: image }, reason) => {
     const message = `no base file from Quarry, so a download of this image is an ordinary one: ${messageOf(reason)}`;
-    if (clock.now() < (logged.get(image + message) ?? -Infinity)) return;
+    const quietUntilMs = logged.get(image + message);
+    if (quietUntilMs !== undefined && clock.now() < quietUntilMs) return;
     setRecent(logged, image + message, clock.now() + LOG_AGAIN_MS, MAX_LINES);
     logger[levelOf(reason)](message, { image });
   };

@@ -49,5 +49,7 @@ export async function refuseStaleDisk(
  * original image is an earlier snapshot of the same instance.
  */
 async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {
-  return !(await exists(consoleLog)) && (await stat(disk)).mtimeMs < (createdAtMs ?? Infinity);
+  if (await exists(consoleLog)) return false;
+  const { mtimeMs } = await stat(disk);
+  return createdAtMs === undefined || mtimeMs < createdAtMs;
 }

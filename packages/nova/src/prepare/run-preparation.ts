@@ -45,7 +45,8 @@ export async function searchInTime<T>(
   { clock, planMs = PLAN_MS }: { readonly clock: Clock; readonly planMs?: number },
   search: () => Promise<T | undefined>,
 ): Promise<T | undefined> {
-  for (const lastMs = clock.now() + planMs - PLAN_MS; ; ) {
+  const lastMs = clock.now() + planMs - PLAN_MS;
+  for (;;) {
     const beganMs = clock.now();
     const found = await search();
     if (found !== undefined || clock.now() - beganMs < LATE_SEARCH_MS || clock.now() > lastMs) return found;

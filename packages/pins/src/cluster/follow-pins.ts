@@ -104,7 +104,8 @@ export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], op
 /** Ends pins on a host. Resolves to whether the host has confirmed that it has cleaned up. Never rejects. */
 export async function removePins(deps: FollowDeps, host: PeerId, names: readonly PinName[]): Promise<boolean> {
   const { requestPins, clock, logger } = deps;
-  for (const untilMs = clock.now() + REMOVAL_MS; clock.now() < untilMs; ) {
+  const untilMs = clock.now() + REMOVAL_MS;
+  while (clock.now() < untilMs) {
     const nextMs = clock.now() + POLL_MS;
     try {
       const { pins } = await requestPins(host, { remove: names, waitMs: POLL_MS }, {});

@@ -65,7 +65,8 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
   let counting: Promise<void> | undefined;
 
   const count = async (options: Abortable): Promise<void> => {
-    const isListed = clock.wallMs() - (deps.listedAtMs() ?? -Infinity) <= MAX_LIST_AGE_MS;
+    const listedAtMs = deps.listedAtMs();
+    const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
     const used = new Map<ManifestId, ChunksByPack>();
     const findNeeds = async (ref: ImageRef): Promise<ChunksByPack | undefined> => {

@@ -26,7 +26,7 @@ export interface Signing {
 }
 
 export interface SignOptions extends AbortOptions {
-  /** They are tried in this order. */
+  /** The seeder tries the offers in this order. */
   readonly offers?: readonly Offer[] | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;

@@ -113,7 +113,8 @@ export class SimDownload implements Download {
     const { queue, storm, limit, trace, timeOfDayMs } = host.world;
     const { nowMs } = queue;
     const swarmBytes = (this.#fetch?.receivedBytes ?? this.#seenBytes) - this.#seenBytes;
-    const hasSpread = (this.#fetch?.spreadAtMs ?? -Infinity) > this.#tickedAtMs;
+    const spreadAtMs = this.#fetch?.spreadAtMs ?? -Infinity;
+    const hasSpread = spreadAtMs > this.#tickedAtMs;
     const waitedMs = nowMs - this.#tickedAtMs;
     const originBytes = this.#countDirect();
     this.#seenBytes += swarmBytes;

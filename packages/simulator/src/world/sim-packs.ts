@@ -17,7 +17,7 @@ export interface SimPack {
 /** Each segment of a storm has one such object, so it can be a key. */
 export interface Segment extends SegmentId {
   readonly of: SimPack;
-  /** Its first chunk in the pack, and its number of chunks. */
+  /** The index of the first chunk in the pack. */
   readonly first: number;
   readonly count: number;
 }

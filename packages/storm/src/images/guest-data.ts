@@ -15,7 +15,8 @@ export function addRepeats(bytes: Buffer, from: number): void {
   for (let at = from; at < bytes.length - 32; ) {
     const random = bytes.readUInt32LE(at + 4);
     const distance = 1 + ((random >>> 8) % Math.min(at, 2048));
-    for (const end = at + 4 + (random & 15); at < end; at += 1) bytes[at] = bytes[at - distance] ?? 0;
+    const end = at + 4 + (random & 15);
+    for (; at < end; at += 1) bytes[at] = bytes[at - distance] ?? 0;
     at += (random >>> 4) % 5;
   }
 }

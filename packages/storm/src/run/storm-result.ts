@@ -47,7 +47,7 @@ export interface ContestantResult extends StormFigures {
   readonly expectedToFinish: number;
   /** Number of finished unshelves without a wrong byte. */
   readonly right: number;
-  /** Its own T*. It is shorter than that of Quarry if it need not keep the origin budget. */
+  /** The contestant's own T*. It is shorter than that of Quarry if the contestant need not keep the origin budget. */
   readonly boundSeconds: number;
   /** Makespan divided by T*. Infinity (in JSON: null) if an unshelve that T* includes did not finish. */
   readonly ratio: number;

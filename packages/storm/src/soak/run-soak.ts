@@ -198,7 +198,7 @@ function median(values: readonly number[]): number {
 export interface WatchedDaemon {
   readonly name: string;
   readonly pid: number;
-  /** Its data directory. */
+  /** The data directory of the daemon. */
   readonly directory: string;
 }
 

@@ -21,6 +21,8 @@ export interface ByteCredit {
 }
 
 const EXPIRY_MS = 500;
+/** Grants that arrive within this time count as one. */
+const MERGE_MS = 50;
 /** A host requests ahead what it has taken in about this time, so a slow reader wastes little of the limit. */
 const AHEAD_MS = 200;
 /** `takeEvenly` spends at this multiple of the limit. It waits, or catches up after a delay, for at most `maxMs`. */
@@ -53,14 +55,15 @@ export function createByteCredit(): ByteCredit {
       recentBytes *= Math.exp((atMs - nowMs) / AHEAD_MS);
       atMs = nowMs;
       rate = bytesPerSecond;
-      if ((grants[0]?.untilMs ?? Infinity) < nowMs) grants = grants.filter(({ untilMs }) => untilMs >= nowMs);
+      const [oldest] = grants;
+      if (oldest && oldest.untilMs < nowMs) grants = grants.filter(({ untilMs }) => untilMs >= nowMs);
     },
     add(bytes, isFromTracker) {
       const accepted = Math.min(bytes, Math.floor(acceptableBytes));
       if (isFromTracker) receivedBytes += bytes;
       acceptableBytes -= accepted;
       const last = grants.at(-1);
-      if (last && last.untilMs > atMs + 0.9 * EXPIRY_MS) last.bytes += accepted;
+      if (last && last.untilMs > atMs + EXPIRY_MS - MERGE_MS) last.bytes += accepted;
       else grants.push({ bytes: accepted, untilMs: atMs + EXPIRY_MS });
       return accepted;
     },

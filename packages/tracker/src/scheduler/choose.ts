@@ -22,6 +22,8 @@ const MAX_NEW_DEPTH = 6;
 const STARVED_MS = 1000;
 /** A source sends this many streams above its slots to such hosts. */
 const STARVED_SLOTS = 2 * STREAMS;
+/** A host waits for a source that it may try again within this time. */
+const SOON_MS = 1000;
 
 const isGood = (host: Host): boolean => host.leafUntilMs === 0 && !host.isSetAside && host.slots > STREAMS / 2;
 
@@ -213,7 +215,10 @@ export function lastHolder(need: Need): Host | undefined {
 export function isUnavailable(need: Need, nowMs: number): boolean {
   const { all, streams, seeders } = need.segment;
   if (need.hasOrigin || poolFor(need) !== undefined || hasSeeder(need) || isComing(need)) return false;
-  const isRetried = ({ peer }: Host): boolean => (need.host.avoided.get(peer) ?? Infinity) <= nowMs + 1000;
+  const isRetried = ({ peer }: Host): boolean => {
+    const retryAtMs = need.host.avoided.get(peer);
+    return retryAtMs !== undefined && retryAtMs <= nowMs + SOON_MS;
+  };
   const mayBring = (other: Need): boolean => isGood(other.host) && trusts(need, other.host);
   if ([...all.sources, ...seeders].some(isRetried) || lastHolder(need) !== undefined) return false;
   if (streams.values().some(({ isWhole, need: other }) => isWhole && trusts(need, other.host))) return false;

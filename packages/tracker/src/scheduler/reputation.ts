@@ -47,7 +47,8 @@ export class Reputation {
 
   /** Sets the host aside, or ends that, as its entry demands. */
   apply(host: Host, nowMs: number): void {
-    const isSetAside = !host.isRoot && (this.offenders.get(host.peer)?.untilMs ?? -Infinity) > nowMs;
+    const offender = this.offenders.get(host.peer);
+    const isSetAside = !host.isRoot && offender !== undefined && offender.untilMs > nowMs;
     if (isSetAside === host.isSetAside) return;
     host.isSetAside = isSetAside;
     if (isSetAside) for (const stream of host.sending) this.#table.break(stream);

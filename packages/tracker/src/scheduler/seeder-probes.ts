@@ -49,7 +49,8 @@ export class SeederProbes {
     if (host.receiving.values().some(({ source }) => source?.isRoot === true)) return;
     // After a pause, the current speed of a download in the background is near zero.
     const rate = Math.max(node.sendRate, need.isBackground ? host.peakRate : host.receiveRate);
-    if (rate >= (this.#slowest?.rate ?? Infinity) || freeSeeder(need) === undefined) return;
+    const slowestRate = this.#slowest?.rate ?? Infinity;
+    if (rate >= slowestRate || freeSeeder(need) === undefined) return;
     // Scenario: "is kept by a download in the background".
     const minRemainingMs = need.isBackground ? MIN_BACKGROUND_REMAINING_MS : MIN_REMAINING_MS;
     if (remainingBytes(host) * 1000 >= rate * minRemainingMs) this.#slowest = { need, node, rate };

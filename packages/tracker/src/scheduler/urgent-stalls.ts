@@ -10,7 +10,7 @@ import { readySource } from './urgent-sources.ts';
 export const URGENT_STALL = { ms: 450, bytes: 12_288, part: 0.2 } as const;
 const MAX_DOUBLINGS = 6;
 const TLS_RECORD_BYTES = 16_384;
-/** These streams get more time: one whose source waits for an urgent stream itself, and one without another source. */
+/** A stream gets more time if its source waits for an urgent stream itself, or if there is no other source. */
 const RELAY_FACTOR = 4;
 const RESTART_FACTOR = 10;
 /** For this time the stalled source comes last for the urgent needs of its reader. */

@@ -106,7 +106,7 @@ export class FetchTable {
     return false;
   }
 
-  /** These chunks are present now. Returns the fetches that lacked them. Unstored fetches still need the bytes. */
+  /** Records stored chunks, and returns the fetches that lacked them. Unstored fetches still need the bytes. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
     const served = [...this.all].filter((fetch) => !fetch.isUnstored && fetch.lacking(pack, want) !== 0);
     creditOnce(served, pack, want, from);
@@ -114,7 +114,7 @@ export class FetchTable {
     return served;
   }
 
-  /** These chunks have arrived in memory. */
+  /** Records that the chunks have arrived in memory. */
   arrivedUnstored(piece: VerifiedPiece, from: Provenance): void {
     const pack = piece.descriptor.id;
     const served = [...this.all].filter((fetch) => fetch.isUnstored && fetch.lacking(pack, piece) !== 0);

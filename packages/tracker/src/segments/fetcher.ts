@@ -203,7 +203,7 @@ class SegmentFetcher {
     if (lacksSource) fetch.options.onNoSource?.();
     if (nowMs - fetch.movedAtMs >= this.#giveUpMs) {
       this.#fetches.giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);
-    } else if (nowMs >= (fetch.originFailure?.untilMs ?? Infinity)) {
+    } else if (fetch.originFailure && nowMs >= fetch.originFailure.untilMs) {
       fetch.originFailure = undefined;
       this.#reportNeeds(fetch);
     }

@@ -79,7 +79,7 @@ export class Receiving {
     this.#alarm.set(nextAtMs);
   }
 
-  /** These chunks are present now. Returns false if no stream has written them. */
+  /** Records that the chunks are present. Returns false if no stream has written them. */
   notePresent(pack: PackId, want: PieceWant): boolean {
     const stream = this.streams.writerOf(pack, want);
     if (!stream) return false;

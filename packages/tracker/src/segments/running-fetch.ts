@@ -83,7 +83,7 @@ export class RunningFetch {
     return entry ? mask & pieceMask(entry.missing, piece, entry.descriptor.chunksPerPiece) : 0;
   }
 
-  /** These chunks of a piece have arrived. */
+  /** Records that chunks of a piece have arrived. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): void {
     const entry = this.packs.get(pack);
     const mask = this.lacking(pack, want);

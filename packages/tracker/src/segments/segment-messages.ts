@@ -46,7 +46,7 @@ export interface PackNeed {
   readonly hasOrigin: boolean;
   /** Whether only background fetches want the pack, so that no user waits for it. */
   readonly isBackground?: boolean | undefined;
-  /** Those of `segments` for which a reader waits. */
+  /** The entries of `segments` for which a reader waits. */
   readonly urgent: readonly UrgentNeed[];
 }
 

@@ -39,10 +39,10 @@ export interface HostReport {
   readonly linkBytesPerSecond: number;
   /** Since the last report. */
   readonly traffic: readonly Traffic[];
-  /** Those that have changed. Each replaces the earlier totals of its day, so nothing can be counted twice. */
+  /** The days that have changed. Each replaces the earlier totals of its day, so nothing can be counted twice. */
   readonly days: readonly DayTotals[];
   readonly progress: Progress | undefined;
-  /** These three can name private images, so only a trusted tracker gets them. */
+  // Warnings and downloads can name private images, so only a trusted tracker gets them.
   readonly warnings: readonly string[];
   readonly transfers: readonly Transfer[];
   /** Empty: unchanged. */

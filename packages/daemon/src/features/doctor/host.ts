@@ -63,9 +63,9 @@ export interface MemberFacts {
 /** Creates the findings of one check. `check` is its name for scripts and the console. */
 export interface Findings {
   readonly ok: (message: string) => Finding;
-  /** It works, but badly or not for long. */
+  /** The checked part works, but badly or not for long. */
   readonly warning: (message: string, advice: string) => Finding;
-  /** It does not work. */
+  /** The checked part does not work. */
   readonly error: (message: string, advice: string) => Finding;
 }
 

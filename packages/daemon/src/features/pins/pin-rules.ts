@@ -29,7 +29,7 @@ interface Selected {
   readonly reason: string;
   readonly perDay: number;
   readonly manifest: ManifestId;
-  /** Those of the image and of its guest view. */
+  /** The packs of the image and of its guest view. */
   readonly packs: readonly PackId[];
 }
 

@@ -9,8 +9,8 @@ import type { PlanOptions } from './expected-time.ts';
 import { planWorkload } from './plan-workload.ts';
 
 /**
- * The forecast. Bytes are uncompressed, times are seconds after the start of the batch. Null: it never ends, or there
- * is no limit.
+ * The forecast. Bytes are uncompressed, and durations count from the start of the batch. A duration without end is
+ * null, and so is a rate without limit.
  */
 export interface Plan {
   /** Unix milliseconds at which the nodes reported what they have. */

@@ -5,7 +5,7 @@
 import { closeSync, existsSync, openSync } from 'node:fs';
 import { callLibc } from '../libc.ts';
 
-/** These system calls have the same numbers on all architectures. */
+// Landlock's system calls have the same numbers on all architectures.
 const CREATE_RULESET = 444;
 const ADD_RULE = 445;
 const RESTRICT_SELF = 446;
