@@ -76,6 +76,7 @@ fi`;
 
 /** Shell commands for when the daemons have stopped. They follow `beforeRemove`. */
 export const afterStop = `for_each_daemon remove-images
+if [ -d /run/systemd/system ]; then systemctl stop quarry.slice || true; fi
 rm -rf /run/quarry-base-files /usr/lib/quarry/lib.current /usr/lib/quarry/lib.??????`;
 
 /** The control files of a .deb by name. */
