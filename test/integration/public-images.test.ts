@@ -54,7 +54,7 @@ describeWith(['qemu-utils', 'qemu-block-extra'], 'public images of a directory',
     await run('qemu-img', ['convert', '--image-opts', source, '-O', 'raw', path('converted')], { env });
     expect(disk.equals(await readFile(path('converted')))).toBe(true);
     const explain = async () => (await cluster.run('explain', '--data', node.directory)).out;
-    await expect.poll(explain, SOON).toMatch(/disk.qcow2 +gateway/);
+    await expect.poll(explain, SOON).toMatch(/disk.qcow2 +ordinary download/);
   });
 
   test('node and seeder serve each file by its name, and nothing else', async () => {

@@ -2,6 +2,7 @@
 import { summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
+import type { DownloadVia } from '@quarry/download/records';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -87,19 +88,27 @@ async function open(node: Node): Promise<void> {
   });
 }
 
-const VIAS = `
-The column "via" shows what a download was for:
-  gateway     an ordinary download of Nova
-  base, lazy  a base file that Quarry wrote for Nova
-  unshelve    the disk of a fast unshelve
-  prefetch    a pin, or the second copy of a snapshot that another host has shelved`;
+const PURPOSES: Readonly<Record<DownloadVia, string>> = {
+  gateway: 'ordinary download',
+  file: 'quarry fetch',
+  base: 'base file',
+  lazy: 'lazy base file',
+  unshelve: 'fast unshelve',
+  prefetch: 'copy for later',
+  rehearsal: 'rehearsal',
+  seed: 'signing',
+};
+
+/** A host with another version can name an unknown purpose. */
+function purposeOf(via: string): string {
+  return Object.hasOwn(PURPOSES, via) ? PURPOSES[via as DownloadVia] : via;
+}
 
 function addCommands(cli: Cli): void {
   const command = cli.program
     .command('explain')
     .argument('[download]', 'Id of a download, or an image for its latest one; add @HOST for another host')
     .description('Explain why a download took long, or list the latest ones')
-    .addHelpText('after', VIAS)
     .addHelpText('after', examples('quarry explain', 'quarry explain debian-12@compute-7'));
   cli.run(command, async ({ send, print }, _, [what = '']) => {
     const at = what.lastIndexOf('@');
@@ -119,7 +128,7 @@ function addCommands(cli: Cli): void {
 
 const BAR = 40;
 
-function explanationText({ words, waits, timeline, durationMs }: DownloadExplanation): string {
+function explanationText({ words, via, waits, timeline, durationMs }: DownloadExplanation): string {
   const whole = Math.max(1, durationMs);
   const bar = (fromMs: number, toMs: number): string => {
     const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / whole)));
@@ -128,6 +137,7 @@ function explanationText({ words, waits, timeline, durationMs }: DownloadExplana
   };
   return [
     ...words,
+    `Purpose: ${purposeOf(via)}.`,
     '',
     ...waits.map(({ cause, ms }) => `${(ms / 1000).toFixed(2).padStart(9)} s  ${cause}`),
     '',
@@ -141,11 +151,11 @@ function explanationText({ words, waits, timeline, durationMs }: DownloadExplana
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
   return textTable(
-    ['download', 'image', 'via', 'took', 'size', 'from the store', 'cause'],
+    ['download', 'image', 'purpose', 'took', 'size', 'from the store', 'main reason for the time'],
     downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, bytesBySource, cause }) => [
       fetch,
       names.image(image),
-      via,
+      purposeOf(via),
       `${(durationMs / 1000).toFixed(2)} s`,
       formatBytes(imageBytes),
       formatBytes(bytesBySource.seeder + bytesBySource.origin),
