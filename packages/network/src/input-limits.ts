@@ -34,17 +34,10 @@ interface Account {
 
 interface InputDeps {
   readonly clock: Clock;
-  /** CPU time of this thread. Time on the clock would charge a peer for a busy machine. */
-  readonly cpuMs: () => number;
   /** Whether the time of a peer is not limited. */
   readonly isTrusted: (peer: PeerId) => boolean;
   /** Called when a read of a peer with limited time is handled. The peer pays for this call too. */
   readonly afterRead: (peer: PeerId) => void;
-}
-
-export function threadCpuMs(): number {
-  const { user, system } = process.threadCpuUsage();
-  return (user + system) / 1000;
 }
 
 /** Closes the connection if the other side sends or requests more than a handshake needs, until `chargeTo` is called. */
@@ -63,7 +56,7 @@ export function limitHandshake(connection: MultiaddrConnection): void {
   });
 }
 
-export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputDeps): InputLimits {
+export function createInputLimits({ clock, isTrusted, afterRead }: InputDeps): InputLimits {
   const accounts = new Map<PeerId, Account>();
 
   const accountOf = (peer: PeerId): Account => {
@@ -78,13 +71,14 @@ export function createInputLimits({ clock, cpuMs, isTrusted, afterRead }: InputD
     return account;
   };
   const runCharged = (account: Account, read: () => void): void => {
-    const cpuBeforeMs = cpuMs();
+    // Elapsed time would charge a peer for a busy machine.
+    const cpuBeforeMs = clock.cpuMs();
     account.isBusy = true;
     account.writes = 0;
     afterMicrotasks(() => {
       account.writes = undefined;
       afterRead(account.peer);
-      const waitMs = account.time.take(clock.now(), Math.max(0, cpuMs() - cpuBeforeMs));
+      const waitMs = account.time.take(clock.now(), Math.max(0, clock.cpuMs() - cpuBeforeMs));
       if (waitMs > 0) clock.after(waitMs, () => resumeNext(account));
       else resumeNext(account);
     });

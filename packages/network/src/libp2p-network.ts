@@ -28,7 +28,7 @@ import { createHandshakeQueue } from './handshake-queue.ts';
 import type { HostsByAddress } from './handshake-queue.ts';
 import { createIncompatiblePeers } from './incompatible-peers.ts';
 import type { IncompatiblePeers } from './incompatible-peers.ts';
-import { createInputLimits, threadCpuMs } from './input-limits.ts';
+import { createInputLimits } from './input-limits.ts';
 import type { JoinHandler } from './join-messages.ts';
 import { networkOptions } from './network-options.ts';
 import type { NetworkOptions } from './network-options.ts';
@@ -102,7 +102,6 @@ export async function createLibp2pNetwork(deps: NetworkDeps, chosen: Partial<Net
   const buffers = createBufferLimits();
   const input = createInputLimits({
     clock,
-    cpuMs: threadCpuMs,
     isTrusted: (peer) => certificateOf(peer)?.role === 'seeder',
     afterRead: (peer) => buffers.check(peer),
   });

@@ -15,8 +15,7 @@ async function flood(peer: string, connectionCount: number) {
   let workMs = 0;
   const clock = { ...virtual, now: () => virtual.now() + workMs };
   const limits = createInputLimits({
-    clock,
-    cpuMs: () => workMs,
+    clock: { ...clock, cpuMs: () => workMs },
     isTrusted: (one) => one === 'seeder',
     afterRead() {},
   });

@@ -7,6 +7,8 @@ export interface Clock {
   now(): number;
   /** Unix milliseconds, for records that other machines read. May jump. */
   wallMs(): number;
+  /** CPU time of this thread, in milliseconds. A virtual clock returns 0, so the speed of the machine has no effect. */
+  cpuMs(): number;
   /** Resolves after `ms`: immediately for 0 or less, never for Infinity. Rejects with the signal's reason. */
   sleep(ms: number, options?: AbortOptions): Promise<void>;
   /** Calls `callback` once after `ms`. The returned function cancels it. This timer does not keep the process alive. */
@@ -32,6 +34,10 @@ function startTimer(ms: number, keepsAlive: boolean, callback: () => void): () =
 export const systemClock: Clock = {
   now: () => performance.now(),
   wallMs: () => Date.now(),
+  cpuMs() {
+    const { user, system } = process.threadCpuUsage();
+    return (user + system) / 1000;
+  },
   sleep: (ms, { signal } = {}) => abortable(signal, (wake) => startTimer(ms, true, wake)),
   after: (ms, callback) => startTimer(ms, false, callback),
 };

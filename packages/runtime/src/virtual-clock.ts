@@ -48,6 +48,7 @@ export function createVirtualClock(startWallMs: number = 1_750_000_000_000): Vir
   return {
     now: () => nowMs,
     wallMs: () => startWallMs + nowMs,
+    cpuMs: () => 0,
     after: schedule,
     sleep: (ms, { signal } = {}) => abortable(signal, (wake) => schedule(ms, wake)),
     async advance(ms) {
