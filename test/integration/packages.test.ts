@@ -293,6 +293,7 @@ async function createSystem(root: string): Promise<CleanSystem> {
     LC_ALL: 'C.UTF-8',
     DEBIAN_FRONTEND: 'noninteractive',
     HOME: '/',
+    NODE_V8_COVERAGE: '', // Node would pass it on, and the daemons would leave their reports in the system.
   };
   const inside = async (user: string | undefined, words: readonly string[]): Promise<string> =>
     (await run('nsenter', enter(user, words), { env })).stdout;

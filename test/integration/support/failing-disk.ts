@@ -12,6 +12,8 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS', 'HANG', 'THROW'];
 const TEXTS = ['No space left on device', 'Input/output error', 'Too many open files', 'Read-only file system'];
 const [CODE, CALLS, FIRST, COUNT] = [0, 1, 2, 3];
+/** A daemon that runs from its sources also loads files from `packages/store`. */
+const STORE_PATH = /(?<!\/packages)\/store(\/|$)/;
 
 type Call = (...args: unknown[]) => unknown;
 
