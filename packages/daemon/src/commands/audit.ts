@@ -33,9 +33,11 @@ function entriesText(entries: readonly AuditEntry[], names: Names): string {
 }
 
 function line({ at, phase, action, who, what, before, after, error }: AuditEntry, names: Names): string {
-  const change =
-    before === undefined && after === undefined ? '' : ` ${JSON.stringify(before)} → ${JSON.stringify(after)}`;
-  return `${at} ${phase.padEnd(6)} ${action} ${whoText(who, names)} ${JSON.stringify(what)}${change}${error ? ` ${error.code}: ${error.message}` : ''}`;
+  const words = [at, phase.padEnd(6), action, whoText(who, names), JSON.stringify(what)];
+  if (before !== undefined) words.push(JSON.stringify(before));
+  if (after !== undefined) words.push('→', JSON.stringify(after));
+  if (error) words.push(`${error.code}: ${error.message}`);
+  return words.join(' ');
 }
 
 function whoText(who: AuditEntry['who'], names: Names): string {

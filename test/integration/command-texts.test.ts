@@ -1,0 +1,72 @@
+// What operators read. Most other tests call the commands with --json.
+import { mkdir, utimes, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+
+let cluster: Cluster;
+let seeder: Member;
+let node: Member;
+const at = (...path: string[]): string => join(cluster.root, ...path);
+
+/** The output of a command that must succeed. */
+async function textOf(...words: string[]): Promise<string> {
+  const { code, out, err } = await cluster.run(...words);
+  expect(code, err).toBe(0);
+  expect(out).not.toMatch(/undefined|NaN|\[object /);
+  return out;
+}
+
+const on = (member: Member, ...words: string[]): Promise<string> => textOf(...words, '--data', member.directory);
+
+beforeAll(async () => {
+  cluster = await createCluster();
+  await mkdir(at('images'));
+  const random = createSeededRandom(1);
+  for (const name of ['one.raw', 'two.raw']) {
+    await writeFile(at('images', name), random.bytes(2 ** 20));
+    await utimes(at('images', name), 1, 1); // The watch waits for a file that was just written.
+  }
+  seeder = await cluster.startSeeder([], ['--origin', 'directory', '--origin-path', at('images'), '--watch', '1m']);
+  node = await cluster.startNode('node', ['--bootstrap', seeder.address]);
+  const isSeeded = async (): Promise<boolean> => (await on(seeder, 'watch')).includes('2 seeded');
+  await vi.waitUntil(isSeeded, { timeout: 120_000 });
+});
+afterAll(() => cluster.stop());
+
+test('watch shows the last listing, and the images of a stage', async () => {
+  const text = await on(seeder, 'watch', '--stage', 'seeded');
+  expect(text).toMatch(/^listed +\d{4}-.*: 2 in /m);
+  expect(text).toMatch(/two.raw +1.00 MiB +seeded/);
+});
+
+test('images and explain show a download, with its purpose', async () => {
+  await on(node, 'fetch', 'one.raw', at('fetched.raw'));
+  expect(await on(node, 'images')).toMatch(/^one.raw +1.00 MiB +1.00 MiB /m);
+  await expect.poll(() => on(node, 'explain')).toMatch(/one.raw +quarry fetch .* 1.00 MiB +1.00 MiB /);
+  expect(await on(node, 'explain', 'one.raw')).toMatch(/1.00 MiB from seeders.*Purpose: quarry fetch.*█/s);
+});
+
+test('plan reads a batch from a file, and rehearse compares its result with the forecast', async () => {
+  await writeFile(at('batch'), `two.raw ${node.id}\n`);
+  expect(await on(seeder, 'plan', '--file', at('batch'))).toMatch(/^1 unshelve on 1 host.*1.00 MiB to download/s);
+  const text = await on(seeder, 'rehearse', '--file', at('batch'));
+  expect(text).toMatch(/Rehearsal of 1 unshelve on 1 host.*from the store +1.00 MiB +1.00 MiB/s);
+});
+
+test('scan estimates a storm', async () => {
+  const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
+  expect(text).toMatch(/10 unshelves at once on 5 hosts.*today +10.0 MiB/s);
+});
+
+test('limits and ban show their changes, and audit lists them', async () => {
+  expect(await on(seeder, 'limits', '--upload-rate', '5MiB/s')).toContain('5.00 MiB/s');
+  expect(await on(seeder, 'ban')).toBe('No host is banned.\n');
+  await on(seeder, 'ban', node.id, '--reason', 'broken disk');
+  expect(await on(seeder, 'ban')).toMatch(new RegExp(`${node.id} .* broken disk`));
+  const audit = await on(seeder, 'audit');
+  expect(audit).toMatch(/limits by .* on this host .*5242880/);
+  expect(audit).toMatch(/ban by .* on this host .*broken disk/);
+});
