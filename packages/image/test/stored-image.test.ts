@@ -1,10 +1,23 @@
 import { createHash } from 'node:crypto';
-import { chmod, link, lstat, mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import {
+  chmod,
+  link,
+  lstat,
+  mkdir,
+  mkdtemp,
+  open,
+  readdir,
+  readFile,
+  rm,
+  stat,
+  symlink,
+  writeFile,
+} from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { destinationFailure } from '../src/file/destination.ts';
 import { checkImageHash, checkRoom, createPartFile, dataBytesOf, writeStoredImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
@@ -111,6 +124,21 @@ describe('a destination', () => {
     expect(await readFile(destination, 'utf8')).toBe('precious');
     await overwrite(destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
+  });
+
+  test('whose owner no new file can get is overwritten in place, and keeps nothing of its old content', async () => {
+    const destination = join(directory, 'image');
+    await writeFile(destination, noise(image.length + CHUNK, 3));
+    const { ino } = await stat(destination);
+    await using anyFile = await open(destination);
+    // Only root could create the file of another user.
+    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
+    await overwrite(destination);
+    expect((await readFile(destination)).equals(image)).toBe(true);
+    const after = await stat(destination);
+    expect(after.ino).toBe(ino);
+    expect(after.blocks * 512).toBeLessThan(12 * CHUNK);
+    expect(await readdir(directory)).toEqual(['image']);
   });
 
   test('that appears while the image is written is left alone too', async () => {

@@ -42,6 +42,16 @@ describe('credentials', () => {
     await chmod(path, 0o600);
   });
 
+  test('are read from a file that the openrc file sources, unless others may read the password there', async () => {
+    await writeFile(join(directory, 'secret'), "OS_PASSWORD='other'\n", { mode: 0o600 });
+    await writeFile(join(directory, 'names'), 'OS_USERNAME=seeder\n', { mode: 0o644 });
+    await write(`${LINES}source ./missing\nsource ./names\n. ${directory}/secret\n`);
+    const { identity } = await readCredentials(path, {});
+    expect(identity).toMatchObject({ password: { user: { name: 'seeder', password: 'other' } } });
+    await chmod(join(directory, 'secret'), 0o644);
+    await expect(readCredentials(path, {})).rejects.toThrow(/secret.*other users may read it/);
+  });
+
   test('are read from what Kolla writes', async () => {
     await write(`# Clear any old environment that may conflict.
 for key in $( set | awk '{FS="="}  /^OS_/ {print $1}' ); do unset $key ; done

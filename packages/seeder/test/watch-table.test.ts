@@ -25,6 +25,18 @@ function readAll(table: WatchTable, wallMs = 0): string[] {
 }
 
 describe('a table of a watched store', () => {
+  test.for([0, 10_000, 86_400_000])(
+    'an image that is left to another seeder after %i ms returns within a minute',
+    (atMs) => {
+      const table = tableOf();
+      const image = listedImage('a');
+      table.list([image], { isWhole: true, wallMs: 0 });
+      table.deferred(image.ref, atMs);
+      expect(readAll(table, atMs)).toEqual([]);
+      expect(readAll(table, atMs + 60_000)).toEqual([image.ref]);
+    },
+  );
+
   test('of a second list only what has changed is read', () => {
     const table = tableOf();
     const images = many(200);
