@@ -7,7 +7,7 @@ import { daemonFlags, memoryOf } from '@quarry/storm';
 import { serveBytes } from '../../packages/origin/test/support/serve-bytes.ts';
 import { startHttpServer } from '../../packages/origin/test/support/http-server.ts';
 import { version } from '../../packages/daemon/src/version.ts';
-import { createCluster, daemonScript as script, runQuarry } from './support/cluster.ts';
+import { createCluster, daemonScript as script, mainScript, runQuarry } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -60,7 +60,10 @@ test('a node from the bundle reads an image from an HTTP server', async () => {
 
 // 51 MiB were measured, 12 of them for the transfer thread. Memory shared with other processes is not counted, since it
 // depends on them.
-test.runIf(process.platform === 'linux')('an idle node from the bundle has less than 62 MiB to itself', async () => {
+// With coverage, the daemons run from their sources, which need more memory.
+const canMeasure = process.platform === 'linux' && script !== mainScript;
+
+test.runIf(canMeasure)('an idle node from the bundle has less than 62 MiB to itself', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });
   const node = await cluster.startNode('node');
   await node.client.call(showStatus);

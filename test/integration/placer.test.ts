@@ -21,7 +21,7 @@ function suite(commandOf: (placer: readonly string[], socketPath: string) => rea
   beforeEach(async () => {
     host = await createNovaHost();
     const socketPath = join(host.nova.instancesPath, 'placer.sock');
-    const quarry = [process.execPath, process.env.QUARRY_TEST_DAEMON ?? ''];
+    const quarry = [process.execPath, '--conditions=source', process.env.QUARRY_TEST_DAEMON ?? ''];
     const words = ['placer', '--nova-set', `instances_path=${host.nova.instancesPath}`];
     const [program = '', ...rest] = commandOf([...quarry, ...words], socketPath);
     child = spawn(program, rest, { stdio: 'ignore' });

@@ -35,7 +35,7 @@ function setPlan(text = 'EIO 0 0'): void {
 function isInStore(target: unknown): boolean {
   const fd = (target as { fd?: number } | undefined)?.fd ?? target;
   try {
-    return /\/store(\/|$)/.test(typeof fd === 'number' ? fs.readlinkSync(`/proc/self/fd/${fd}`) : String(target));
+    return STORE_PATH.test(typeof fd === 'number' ? fs.readlinkSync(`/proc/self/fd/${fd}`) : String(target));
   } catch {
     return false; // the file is closed
   }

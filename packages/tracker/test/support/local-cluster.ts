@@ -45,6 +45,7 @@ function withLateTimers(clock: Clock, lateMs: () => number): Clock {
   return {
     now: () => clock.now(),
     wallMs: () => clock.wallMs(),
+    cpuMs: () => clock.cpuMs(),
     sleep: (ms, options) => clock.sleep(ms + lateMs(), options),
     after: (ms, callback) => clock.after(ms + lateMs(), callback),
   };
