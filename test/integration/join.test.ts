@@ -1,7 +1,7 @@
 // A cluster as an operator makes it: one command on the storage host, and one on each compute host.
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
-import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { copyFile, mkdir, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import { connect, createServer as createTcpServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
@@ -119,6 +119,15 @@ describe('quarry join', () => {
     expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
     const moved = await runQuarry([...words, '--glance', 'http://other:9292']);
     expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('another Glance') });
+  });
+
+  test('writes settings that the user of the daemon can read, whatever the umask is', async () => {
+    const config = await configure('strict');
+    const umask = process.umask(0o077);
+    onTestFinished(() => void process.umask(umask));
+    expect(await runQuarry(['join', token, '--config', config, '--no-start'])).toMatchObject({ code: 0 });
+    expect((await stat(at('strict', 'quarry.d'))).mode & 0o777).toBe(0o755);
+    expect((await stat(at('strict', 'quarry.d', 'join.toml'))).mode & 0o777).toBe(0o644);
   });
 
   test('refuses a host of another cluster, unless it shall leave that', async () => {

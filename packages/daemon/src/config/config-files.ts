@@ -26,12 +26,22 @@ export function dropInsOf(file: string): string {
 /**
  * Lists the file, then its drop-in files sorted by name. Later files win. If the drop-in directory exists, the file
  * itself may be missing.
+ * @throws ConfigError CONFIG_UNREADABLE
  */
 export function layersOf(file: string): readonly string[] {
   const directory = dropInsOf(file);
-  if (!isReadable(directory)) return [file];
-  const more = readdirSync(directory).filter((name) => name.endsWith('.toml'));
+  if (!existsSync(directory)) return [file];
+  const more = listDropIns(directory).filter((name) => name.endsWith('.toml'));
   return [...(existsSync(file) ? [file] : []), ...more.toSorted().map((name) => join(directory, name))];
+}
+
+function listDropIns(path: string): string[] {
+  try {
+    return readdirSync(path);
+  } catch (cause) {
+    const message = `cannot read the settings in ${path}: ${messageOf(cause)}. The user of Quarry must be able to list this directory`;
+    throw new ConfigError('CONFIG_UNREADABLE', message, { cause, details: { path } });
+  }
 }
 
 export function isReadable(path: string): boolean {

@@ -30,7 +30,7 @@ const RECENT_DOWNLOAD_MS = 2000;
 /** An idle host looks at its state less often. */
 const IDLE_SECONDS = 5;
 
-/** What a report is compared with, to find the changes. */
+/** The values of the last check. A report is sent only if they change. */
 interface Seen {
   readonly stateJson: string;
   readonly days: readonly DayTotals[];

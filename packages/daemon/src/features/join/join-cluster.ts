@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { readFile, stat } from 'node:fs/promises';
+import { chmod, readFile, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { text } from 'node:stream/consumers';
@@ -315,7 +315,11 @@ function joinFileOf(file: string): string {
 async function changeFile(path: string, content: string, options: Parameters<typeof replaceFile>[2]): Promise<boolean> {
   // A file that cannot be read is replaced. If that fails too, its error is reported.
   if ((await readFile(path, 'utf8').catch(() => undefined)) === content) return false;
-  await makeDirectory(dirname(path)).catch(refused(path));
+  const directory = dirname(path);
+  if (!existsSync(directory)) {
+    await makeDirectory(directory).catch(refused(path));
+    await chmod(directory, 0o755).catch(refused(path)); // The daemon has another user, and the umask may exclude it.
+  }
   await replaceFile(path, content, options).catch(refused(path));
   return true;
 }

@@ -1,0 +1,23 @@
+import { spawnSync } from 'node:child_process';
+import { chmod, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+
+/** Root may read everything, so the script becomes the user "nobody". */
+const SCRIPT = `
+  const { layersOf } = await import(${JSON.stringify(new URL('../src/config/config-files.ts', import.meta.url).href)});
+  if (process.getuid() === 0) process.setuid(65534);
+  layersOf(process.argv[1]);`;
+
+test('a directory of settings that the daemon may not list is an error, and is not ignored', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-settings-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  await chmod(directory, 0o755);
+  await writeFile(join(directory, 'quarry.toml'), '');
+  await mkdir(join(directory, 'quarry.d'), { mode: 0o000 });
+  const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT, join(directory, 'quarry.toml')];
+  const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  await chmod(join(directory, 'quarry.d'), 0o700);
+  expect(stderr).toContain(`cannot read the settings in ${join(directory, 'quarry.d')}`);
+});
