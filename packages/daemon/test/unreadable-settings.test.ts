@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 
-/** Root may read everything, so the script becomes the user "nobody". */
+/** Root may read everything, so the script becomes "nobody", who may be unable to enter the parent directories. */
 const SCRIPT = `
   const { layersOf } = await import(${JSON.stringify(new URL('../src/config/config-files.ts', import.meta.url).href)});
   if (process.getuid() === 0) process.setuid(65534);
-  layersOf(process.argv[1]);`;
+  layersOf('quarry.toml');`;
 
 test('a directory of settings that the daemon may not list is an error, and is not ignored', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-settings-'));
@@ -16,8 +16,8 @@ test('a directory of settings that the daemon may not list is an error, and is n
   await chmod(directory, 0o755);
   await writeFile(join(directory, 'quarry.toml'), '');
   await mkdir(join(directory, 'quarry.d'), { mode: 0o000 });
-  const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT, join(directory, 'quarry.toml')];
-  const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+  const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT];
+  const { stderr } = spawnSync(process.execPath, args, { cwd: directory, encoding: 'utf8' });
   await chmod(join(directory, 'quarry.d'), 0o700);
-  expect(stderr).toContain(`cannot read the settings in ${join(directory, 'quarry.d')}`);
+  expect(stderr).toContain('cannot read the settings in quarry.d');
 });
