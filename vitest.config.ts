@@ -38,7 +38,7 @@ const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
   'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views}.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms}.test.ts',
-  'packages/store/test/{agreement,crash,damage,disk-full}.test.ts',
+  'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange}.test.ts',
   'packages/nova/test/{killed-placer,place-disk}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',

@@ -1,5 +1,5 @@
 // `quarry scan` as an operator runs it: without a daemon, a key or a data directory.
-import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -50,6 +50,13 @@ describe('quarry scan', () => {
     const paths = raw.map(({ path }) => path);
     expect(report.uniqueBytes).toBe((await uniqueBytes([], paths, 'cdc-64k')).bytes);
     expect(report.zeroBytes).toBeGreaterThan(0);
+  });
+
+  test('of a link reads the file that it names', async () => {
+    const path = images[0]?.path ?? '';
+    await symlink(path, join(dir, 'latest.qcow2'));
+    const { readBytes, uniqueBytes: unique } = await scan(path);
+    expect(await scan(join(dir, 'latest.qcow2'))).toMatchObject({ readBytes, uniqueBytes: unique });
   });
 
   test('prints a table for people, never what is in an image', async () => {

@@ -214,6 +214,13 @@ describe('a damaged chunk', () => {
   });
 });
 
+test('a read ends if the store loses its chunks after each download', async () => {
+  const node = createFetchNode(seeder, [seeder]);
+  const readable: PackStore['readable'] = () => createChunkSet(100);
+  await using file = openImageFile({ ...node, store: { ...node.store, readable } }, found);
+  await expect(collect(file.read([chunkRange(3)]))).rejects.toThrow(`loses byte ${3 * CHUNK} of the image`);
+});
+
 test('closing a file ends its reads, its fills and its reading ahead, and frees its packs', async () => {
   const node = manualNode(seeder);
   const file = openImageFile(node, found);

@@ -1,18 +1,21 @@
 // The placer's part for base files, with real files and a real lock.
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { truncateSync } from 'node:fs';
 import * as fs from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { encodeDisk } from '@quarry/qcow2';
 import { silentLogger } from '@quarry/runtime';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { describeIf, describeWith } from '../../../test/setup/describe-with.ts';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { findLazyInstances, removeOwnFiles } from '../src/lazy-instances.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import type { PlacerProcess } from '../src/placer/open-placer.ts';
-import type { Placement } from '../src/placer/placer.ts';
+import { createPlacerClient } from '../src/placer/placer-client.ts';
+import { createPlacerServer } from '../src/placer/placer-server.ts';
+import type { Placement, Placer } from '../src/placer/placer.ts';
 import { createLinkService } from '../src/prepare/link-service.ts';
 import { createNovaHost, instance, original as image, placerDeps } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
@@ -21,6 +24,7 @@ const raw = Buffer.alloc(2 ** 17, 'a disk ');
 const lazyName = 'ab'.repeat(32);
 const download = { image, request: 'req-nova' };
 const file = { name: 'a.taken', rawBytes: raw.length };
+const options = { signal: new AbortController().signal };
 
 let host: NovaHost;
 let placer: PlacerProcess;
@@ -36,6 +40,15 @@ const namesInBase = async (): Promise<string[]> =>
   (await fs.readdir(host.nova.baseDirectory)).filter((name) => name !== 'quarry');
 
 const lock = (): ReturnType<NovaHost['lock']> => host.lock(image);
+
+/** The placer as the daemon reaches it: through its socket. */
+async function connectTo(served: Placer): Promise<Placer> {
+  const socketPath = join(host.nova.instancesPath, 'placer.sock');
+  const server = createPlacerServer(served, silentLogger).listen(socketPath);
+  onTestFinished(() => server[Symbol.asyncDispose]());
+  await once(server, 'listening');
+  return createPlacerClient({ socketPath });
+}
 
 beforeEach(async () => {
   host = await createNovaHost();
@@ -80,10 +93,19 @@ test('the daemon can change no name outside of its directory, and not the mount 
 describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its rights back', () => {
   const NOVA = 65_533;
   const DAEMON = 65_534;
-
-  test('a file that becomes a base file is readable for QEMU', async () => {
+  beforeEach(async () => {
     for (const directory of [host.nova.instancesPath, host.nova.baseDirectory, own])
       await fs.chown(directory, NOVA, NOVA);
+  });
+
+  test('its directory gets the mode that it had before a chmod', async () => {
+    const { mode } = await fs.stat(own);
+    await fs.chmod(own, 0o500);
+    await createLinkService(await connectTo(placer), silentLogger).restoreAccess?.(options);
+    expect((await fs.stat(own)).mode).toBe(mode);
+  });
+
+  test('a file that becomes a base file is readable for QEMU', async () => {
     const modes = new Set<string>();
     let isDone = false;
     const linkFiles = async (): Promise<void> => {
@@ -104,7 +126,6 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'while the daemon gets its 
 });
 
 describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () => {
-  const options = { signal: new AbortController().signal };
   beforeEach(async () => {
     await placer.addBase({ image, ...file, name: lazyName, isLazy: true });
     await host.spawn();
@@ -123,13 +144,14 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
   });
 
   test('is abandoned only if Nova can fetch the image, and the instance still gets the complete file', async () => {
-    const abandon = (isReplaceable: boolean) => placer.abandonLink({ image, lazyName, isReplaceable });
+    const links = createLinkService(await connectTo(placer), silentLogger);
+    const link = { label: image, name: lazyName, directory: own };
+    const abandon = (isReplaceable: boolean) => links.abandonLink?.({ ...link, isReplaceable }, options);
     expect([await abandon(false), await namesInBase()]).toEqual([{ path: base, isUsed: true }, [basename(base)]]);
     expect([await abandon(true), await namesInBase()]).toEqual([{ path: base, isUsed: true }, []]);
     expect(await findLazyInstances(host.nova.instancesPath)).toEqual([instance]);
 
-    const complete = { label: image, name: lazyName, directory: own, path: join(own, file.name), isAbandoned: true };
-    const replace = () => createLinkService(placer, silentLogger).replaceLink(complete, options);
+    const replace = () => links.replaceLink({ ...link, path: join(own, file.name), isAbandoned: true }, options);
     const unlock = await lock();
     await expect(replace()).rejects.toThrow('still fetching');
     await Promise.all([unlock(), write(file.name)]);

@@ -120,8 +120,8 @@ function listen<Listener>(listeners: Set<Listener>, listener: Listener): () => v
 function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: DiskWatch): DiskStore['packs'] {
   const packs = () => opened().packs;
   return {
-    onPresent: (listener) => listen(slot.onPresent, listener),
-    onAbsent: (listener) => listen(slot.onAbsent, listener),
+    onPresent: (listener) => slot.store?.packs.onPresent(listener) ?? listen(slot.onPresent, listener),
+    onAbsent: (listener) => slot.store?.packs.onAbsent(listener) ?? listen(slot.onAbsent, listener),
     reference(ids) {
       if (slot.store) return packs().reference(ids);
       const early: { readonly packs: PackId[]; reference?: PackReference } = { packs: [...ids] };

@@ -1,5 +1,4 @@
 import type { Clone } from '@quarry/network';
-import type { Lifecycle } from '@quarry/runtime';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
@@ -12,24 +11,13 @@ const WARNING_MS = 600_000;
  * that started later leaves the cluster until its restart. Seeders only warn.
  */
 export function handleClones(
-  { config, self, warnings, clock, logger }: Base & Disk,
+  { config, self, warnings, logger }: Pick<Base & Disk, 'config' | 'self' | 'warnings' | 'logger'>,
   leaveCluster: () => void,
-  lifecycle: Lifecycle,
 ): (clone: Clone) => void {
   const problem = `another running host has the same identity as this one (${self.peer}), so one of them is a clone`;
-  let cancelEnd = (): void => {};
-  lifecycle.onClose('the search for clones', () => cancelEnd());
-
-  const warnAsSeeder = (): void => {
-    warnings.set(
-      TOPIC,
-      `${problem}. On the clone, delete ${config.node.dataDirectory}/identity.key and restart Quarry`,
-    );
-    cancelEnd();
-    if (!lifecycle.signal.aborted) cancelEnd = clock.after(WARNING_MS, () => warnings.set(TOPIC, undefined));
-  };
+  const advice = `On the clone, delete ${config.node.dataDirectory}/identity.key and restart Quarry`;
   return ({ isThisHost }) => {
-    if (self.role === 'seeder') return warnAsSeeder();
+    if (self.role === 'seeder') return warnings.set(TOPIC, `${problem}. ${advice}`, { forMs: WARNING_MS });
     if (!isThisHost) return logger.info('another running host has the same identity. It leaves the cluster');
     warnings.set(
       TOPIC,

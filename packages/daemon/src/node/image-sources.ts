@@ -206,18 +206,15 @@ async function eachOrSkipped<Item, Source>(
   return sources;
 }
 
-/** Offers one image of an origin under the name of a link to it. */
+/** Offers one file of a directory under the name of a link to it. */
 function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
   if (ref === name) return origin;
   return {
-    kind: origin.kind,
+    ...origin,
     describe: async (_, abortOptions) => ({ ...(await origin.describe(ref, abortOptions)), ref: imageRef(name), name }),
-    list: (options) => origin.list(options),
     open: (image, options) => origin.open({ ...image, ref }, options),
-    canRange: (image) => origin.canRange({ ...image, ref }),
     holesOf: async (image, abortOptions) => (await origin.holesOf?.({ ...image, ref }, abortOptions)) ?? [],
     fileOf: (image) => origin.fileOf?.({ ...image, ref }),
-    close: () => origin.close(),
   };
 }
 

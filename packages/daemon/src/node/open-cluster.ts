@@ -50,7 +50,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     hasLeft = true;
     for (const peer of network.peers()) network.hangUp(peer);
   };
-  const onClone = handleClones(deps, leaveCluster, lifecycle);
+  const onClone = handleClones(deps, leaveCluster);
   const network = await openNetwork(config, { ...deps, onClone, banned: operator.banned.all, admits }, lifecycle);
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
   const growHeap = createHeapGrowth({ clock }, process);

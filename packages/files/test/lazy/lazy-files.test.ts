@@ -209,6 +209,15 @@ test('a read that still waits when its file is released fails, so that its serve
   await refused;
 });
 
+test('each owner gets a copy if the complete file cannot get a second name', async () => {
+  await using host = await createLazyHost(seeder);
+  for (const label of ['one', 'two']) await open(host, view, label);
+  Object.assign(host.world, { refusesLinks: true, mayFill: true });
+  await untilGone(host);
+  for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
+  await expectNothingKept(host);
+});
+
 test('no chunk comes twice', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;

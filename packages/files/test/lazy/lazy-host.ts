@@ -6,7 +6,7 @@ import { chunksOf } from '@quarry/content';
 import type { PackStore } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { CodedError, createFileNames, createLifecycle, systemClock } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
+import type { Clock, FileNames } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
@@ -35,6 +35,8 @@ export async function createLazyHost(seeder: TestNode) {
     isPlacerAway: false,
     /** A `chmod` has taken the right to write the file. */
     isClosedToDaemon: false,
+    /** QEMU owns the complete file, so Linux refuses a second name for it. */
+    refusesLinks: false,
     isKept: true,
     isDraining: false,
     /** Whether a disk names the link of an idle owner. */
@@ -64,6 +66,14 @@ export async function createLazyHost(seeder: TestNode) {
       if (world.isClosedToDaemon) throw Object.assign(new Error('permission denied'), { code: 'EACCES' });
       return await call(...args);
     };
+  const names = createFileNames();
+  const fileNames: FileNames = {
+    ...names,
+    async link(path, newPath) {
+      if (world.refusesLinks && path.endsWith('.raw')) throw Object.assign(new Error('refused'), { code: 'EPERM' });
+      await names.link(path, newPath);
+    },
+  };
   const start = async () => {
     const lifecycle = createLifecycle();
     const node = { ...createTestNode(), clock };
@@ -95,7 +105,7 @@ export async function createLazyHost(seeder: TestNode) {
       {
         ...deps,
         swarm: { ...deps.swarm, fetch, reportNoSource },
-        fileNames: createFileNames(),
+        fileNames,
         host: {
           directories: [directory],
           hasBaseFiles: true,

@@ -1,0 +1,39 @@
+import type { Clone } from '@quarry/network';
+import { createVirtualClock, silentLogger as logger } from '@quarry/runtime';
+import type { Role } from '@quarry/tracker';
+import { expect, test, vi } from 'vitest';
+import { createWarnings } from '../../src/common/warnings.ts';
+import { loadConfig } from '../../src/load-config.ts';
+import type { Disk } from '../../src/node/open-disk.ts';
+import { handleClones } from '../../src/node/handle-clones.ts';
+
+const HOUR_MS = 3_600_000;
+
+function findClone(role: Role, clone: Clone) {
+  const clock = createVirtualClock();
+  const warnings = createWarnings({ logger, clock });
+  const leaveCluster = vi.fn();
+  const config = loadConfig({ flags: { 'node.dataDirectory': '/data' } });
+  const self = { role, peer: 'twin' } as Disk['self'];
+  handleClones({ config, self, warnings, logger }, leaveCluster)(clone);
+  return { clock, warnings, leaveCluster };
+}
+
+test('the node that started later leaves the cluster, and warns until its restart', async () => {
+  const { clock, warnings, leaveCluster } = findClone('node', { isThisHost: true });
+  await clock.advance(HOUR_MS);
+  expect(leaveCluster).toHaveBeenCalledOnce();
+  expect(warnings.all).toEqual([expect.stringContaining('quarry join --force')]);
+});
+
+test('the node that started first stays, and does not warn', () => {
+  const { warnings, leaveCluster } = findClone('node', { isThisHost: false });
+  expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
+});
+
+test.for([false, true])('a seeder stays, and warns for some time (it started later: %s)', async (isThisHost) => {
+  const { clock, warnings, leaveCluster } = findClone('seeder', { isThisHost });
+  expect(warnings.all).toEqual([expect.stringContaining('delete /data/identity.key')]);
+  await clock.advance(HOUR_MS);
+  expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
+});
