@@ -1,9 +1,12 @@
 // What operators read. Most other tests call the commands with --json.
-import { mkdir, utimes, writeFile } from 'node:fs/promises';
+import { execFile } from 'node:child_process';
+import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, test, vi } from 'vitest';
-import { createCluster } from './support/cluster.ts';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
 let cluster: Cluster;
@@ -59,6 +62,35 @@ test('plan reads a batch from a file, and rehearse compares its result with the 
 test('scan estimates a storm', async () => {
   const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
   expect(text).toMatch(/10 unshelves at once on 5 hosts.*today +10.0 MiB/s);
+});
+
+test('scan says that its figures are a range if it reads only a sample', async () => {
+  expect(await textOf('scan', at('images'), '--sample', '50%')).toMatch(/read 1 of 2 images.*all 2 images: .* unique/s);
+});
+
+test('plan chooses a number of hosts, and names the best one for an image', async () => {
+  expect(await on(seeder, 'plan', 'one.raw', '--hosts', '1')).toMatch(/^1 unshelve on 1 host.*best on.*100.0 %/s);
+  const refused = await cluster.run('plan', 'one.raw', '--hosts', '2', '--data', seeder.directory);
+  expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--hosts is 2') });
+});
+
+test('status --watch prints lines until it is interrupted', async () => {
+  const watch = startProcess('status', nodeCommand(daemonScript, 'status', '--watch', '--data', node.directory));
+  onTestFinished(() => watch.kill());
+  const line = await watch.findLine((text) => /^\d{4}-.*Z /.test(text), { signal: new AbortController().signal });
+  expect(line).not.toMatch(/undefined|NaN/);
+});
+
+test('fetch writes an image to a pipe, and its summary to the standard error', async () => {
+  const [file = '', ...words] = nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory);
+  const { stdout, stderr } = await promisify(execFile)(file, words, { encoding: 'buffer', maxBuffer: 2 ** 21 });
+  expect(stdout.equals(await readFile(at('images', 'two.raw')))).toBe(true);
+  expect(String(stderr)).toContain('1.00 MiB');
+});
+
+test('purge and gc say what they have freed', async () => {
+  expect(await on(node, 'purge', 'two.raw')).toBe('Deleted 1 image from this host and freed 1.00 MiB.\n');
+  expect(await on(node, 'gc', '--max', '1KiB')).toMatch(/^Freed 1.00 MiB/);
 });
 
 test('limits and ban show their changes, and audit lists them', async () => {

@@ -8,6 +8,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
+import { runQuarry } from './support/cluster.ts';
 
 describeWithOpenStack('credentials for a real Keystone', () => {
   let dir: string;
@@ -83,6 +84,12 @@ describeWithOpenStack('credentials for a real Keystone', () => {
       OS_APPLICATION_CREDENTIAL_SECRET: secret,
     });
     expect(await listTwice(path)).toEqual({ images: [1, 1], tokens: 2 });
+  });
+
+  test('a command takes its token from an openrc file, and reads a private image', async () => {
+    const origin = ['--origin', 'glance', '--origin-url', cloud.glance.url];
+    const { out, err } = await runQuarry(['scan', '--json', ...origin, '--origin-credentials', await openrc(password)]);
+    expect(JSON.parse(out), err).toMatchObject({ readBytes: 1000 });
   });
 
   test('a wrong password is called that, and is repeated nowhere', async () => {

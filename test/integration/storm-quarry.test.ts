@@ -15,9 +15,11 @@ import type { StormNetwork } from '../../packages/storm/src/network/storm-networ
 import { makeSourceImages } from '../../packages/storm/src/source-images.ts';
 import type { SourceImages } from '../../packages/storm/src/source-images.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { daemonScript as bundle } from './support/cluster.ts';
+import { daemonScript, mainScript } from './support/cluster.ts';
 
 const signal = new AbortController().signal;
+/** With coverage the tests have no bundle. A storm cannot run the sources, so it makes its own. */
+const bundle = daemonScript === mainScript ? undefined : daemonScript;
 
 /** Four hosts in two racks, an image of 4 MiB. */
 const stormOf = (more: string): Storm => {

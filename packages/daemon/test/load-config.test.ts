@@ -100,6 +100,14 @@ describe('configuration', () => {
     expect(errorOf(() => loadConfig({ set: ['store.maxBytes'] })).code).toBe('CONFIG_BAD_VALUE');
   });
 
+  test.for([
+    [['watch.everyMs=1m'], 'watch.everyMs'],
+    [['origin.inPlace=true'], 'origin.inPlace'],
+    [['origin.tokenFile=/token', 'origin.credentialsFile=/openrc'], 'both set'],
+  ] as const)('refuses settings that do not fit together: %j', ([set, named]) => {
+    expect(errorOf(() => loadConfig({ set })).message).toContain(named);
+  });
+
   test('refuses a small size without a unit, which was probably forgotten', () => {
     expect(errorOf(() => loadConfig({ flags: { 'store.maxBytes': '20' } })).message).toContain('20GiB');
     expect(loadConfig({ flags: { 'store.maxBytes': '20000000000' } }).store.maxBytes).toBe(2e10);

@@ -1,7 +1,7 @@
 // The manifest of a private image opens only that image, and a descriptor of guesses finds nothing.
 import { createHash } from 'node:crypto';
-import { chunkNeeds, countChunks, createPackDescriptor, digestOf, domain, fullChunkSet } from '@quarry/content';
-import { imageRef, packSalt, publicDomain, signImageRecord, verifyPiece } from '@quarry/content';
+import { addChunk, chunkNeeds, countChunks, createChunkSet, createPackDescriptor, digestOf } from '@quarry/content';
+import { domain, fullChunkSet, imageRef, packSalt, publicDomain, signImageRecord, verifyPiece } from '@quarry/content';
 import type { Manifest, PackDescriptor } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { ImageSource } from '@quarry/image';
@@ -135,6 +135,25 @@ test('a descriptor with a false length does not make a host delete the chunk tha
     expect((await readImage(node, manifest)).equals(diskOf([0, 1]))).toBe(true);
     await node.store.discard([forged.id]);
   }
+});
+
+test('a local copy names the chunks that were evicted after its plan, and copies their neighbours', async () => {
+  const [seeder, node] = [createTestNode(), createTestNode()];
+  const shared = { domain: publicDomain };
+  const [original] = await descriptorsOf(node, (await ingest(node, 'original', [0, 1, 2], shared)).manifest);
+  const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [3, 0, 1, 2], shared)).manifest);
+  if (!original || !pack) throw new Error('an image has no pack');
+  const { copies } = await planFetch(node, new Map([[pack.id, fullChunkSet(4)]]), () => pack);
+  await node.store.addPack(pack);
+  const evicted = createChunkSet(3);
+  addChunk(evicted, 1);
+  await node.store.dropChunks(original.id, evicted);
+  expect(await copyLocal(node, pack, copies[0] as PackCopies)).toEqual([2]);
+  for (const [chunk, block] of [
+    [1, 0],
+    [3, 2],
+  ] as const)
+    expect(diskOf([block]).equals(await node.store.readChunks(pack.id, chunk, 1))).toBe(true);
 });
 
 test('a host that reads an image again does not take a pack with a copied salt for its own', async () => {

@@ -1,6 +1,9 @@
-import { hostname } from 'node:os';
-import { expect, test } from 'vitest';
-import { findConfigProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+import { rmdir, symlink, writeFile } from 'node:fs/promises';
+import { hostname, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { findConfigProblems, findLazyProblems, findProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+import { createNovaHost } from './support/nova-host.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>
   findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ message }) => message);
@@ -41,4 +44,27 @@ test.for([
   ['[glance]\nverify_glance_signatures = true', 'Nova verifies signatures of images'],
 ] as const)('%j does not fit', ([text, problem]) => {
   expect(problemsOf(text)).toEqual([problem]);
+});
+
+test('a missing directory of instances is a problem, and so is a _base that leads out of it', async () => {
+  const { nova, remove } = await createNovaHost();
+  onTestFinished(remove);
+  expect(await findProblems(nova)).toEqual([]);
+  const missing = await findProblems({ ...nova, instancesPath: join(nova.instancesPath, 'missing') });
+  expect(missing).toMatchObject([{ message: expect.stringMatching(/^cannot write to .*: ENOENT/) }]);
+  await rmdir(nova.baseDirectory);
+  await symlink(tmpdir(), nova.baseDirectory);
+  expect(await findProblems(nova)).toMatchObject([{ message: expect.stringContaining('link to another directory') }]);
+});
+
+test.for([
+  { hoursAgo: 23, isShared: true },
+  { hoursAgo: 25, isShared: false },
+])('another host that used the directory $hoursAgo hours ago forbids links: $isShared', async (other) => {
+  const { nova, remove } = await createNovaHost();
+  onTestFinished(remove);
+  const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };
+  await writeFile(join(nova.instancesPath, 'compute_nodes'), JSON.stringify(times));
+  const problems = await findLazyProblems(nova);
+  expect(problems.some(({ message }) => message.startsWith('other hosts use'))).toBe(other.isShared);
 });

@@ -5,6 +5,7 @@ import { sampleManifest } from '@quarry/content/conformance';
 import { createVirtualClock, isDiskFault, silentLogger } from '@quarry/runtime';
 import { Level } from 'level';
 import { expect, onTestFinished, test, vi } from 'vitest';
+import { addWhole } from '../../content/test/conformance/pack-store/subject.ts';
 import { openOptionalStore } from '../src/index.ts';
 
 async function openStore(directory?: string) {
@@ -34,6 +35,24 @@ test.each(['garbage', 'quarry-store 99\n'])(
     await vi.waitFor(() => expect(store.loss().aborted).toBe(false), { timeout: 60_000 });
   },
 );
+
+test('a reference from before the store was open protects its pack afterwards', async () => {
+  const first = await openStore();
+  const { id } = (await addWhole(first.store.packs, { seed: 1 })).descriptor;
+  await first.store.close();
+  const formatFile = join(first.root, 'FORMAT');
+  const format = await readFile(formatFile);
+  await writeFile(formatFile, 'garbage');
+  const { store, clock } = await openStore(first.root);
+  const reference = store.packs.reference([id]);
+  await expect(store.packs.evict(0)).rejects.toMatchObject({ code: 'STORE_IO' });
+  await writeFile(formatFile, format);
+  await clock.advance(5000);
+  await vi.waitFor(() => expect(store.loss().aborted).toBe(false), { timeout: 60_000 });
+  expect(await store.packs.evict(0)).toMatchObject({ evictedPacks: 0 });
+  reference.release();
+  expect(await store.packs.evict(0)).toMatchObject({ evictedPacks: 1 });
+});
 
 test('a file system without locks is a fault of the disk', async () => {
   const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });

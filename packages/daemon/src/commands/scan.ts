@@ -14,6 +14,7 @@ const originKeys: readonly ConfigKey[] = [
   'origin.path',
   'origin.url',
   'origin.tokenFile',
+  'origin.credentialsFile',
   'origin.idleTimeoutMs',
 ];
 
@@ -48,7 +49,7 @@ export function addScan({ program }: Cli, context: CliContext): void {
         'quarry scan --origin glance --origin-url http://controller:9292 --origin-token-file token',
       ),
     );
-  addConfigFlags(command, originKeys, originKeys.slice(0, 4)).action(async (what: string[]) => {
+  addConfigFlags(command, originKeys, originKeys.slice(0, 5)).action(async (what: string[]) => {
     const flags = command.opts<ScanFlags>();
     const plan = stormPlanOf(flags);
     const options = {

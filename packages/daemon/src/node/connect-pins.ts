@@ -89,7 +89,8 @@ function hasValidSignature(record: ImageRecord): boolean {
   }
 }
 
-function describeOutlived(
+/** The warning of a seeder whose pins keep deleted images. Undefined without such pins. */
+export function describeOutlived(
   pins: readonly { readonly image: ImageRef; readonly requester: string }[],
   names: ReadonlyMap<string, string>,
 ): string | undefined {

@@ -1,5 +1,5 @@
-import { mkdtemp, readdir, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { mkdtemp, readdir, readlink, rm, writeFile } from 'node:fs/promises';
+import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { runCli } from '../../src/commands/run-cli.ts';
@@ -32,6 +32,9 @@ describe('wrong words end with 2 and a message that names them', () => {
     [['node', '--store-size', '20', '--data', '/tmp'], '--store-size'],
     [['node', '--set', 'store.maxByte=20GiB'], 'store.maxBytes'],
     [['ban', 'compute-7'], '--reason'],
+    [['audit', '--since', 'long ago'], '--since'],
+    [['scan', '/tmp', '--rate', 'fast'], '--rate'],
+    [['scan', '/tmp', '--storm', 'many'], '--storm'],
     [['seed', '/no/such/file'], '/no/such/file'],
     [['config', 'show', '--config', '/no/such.toml'], '/no/such.toml'],
   ])('%j', async (words, named) => {
@@ -57,4 +60,22 @@ test('a daemon without a certificate says how to get one', async () => {
   const { code, err } = await run('node', '--data', directory, '--listen', '/ip4/127.0.0.1/tcp/0');
   expect(code).toBe(2);
   expect(err).toContain('quarry join --show');
+});
+
+test('base-directory creates its directory only for a host that needs it, and keeps it from then on', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-base-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const link = join(directory, 'link');
+  const config = join(directory, 'quarry.toml');
+  const runWith = async (setting: string): Promise<void> => {
+    await writeFile(config, `[nova]\ninstancesPath = "${directory}"\n${setting}\n`);
+    const outcome = await run('base-directory', '--user', userInfo().username, '--link', link, '--config', config);
+    expect(outcome).toMatchObject({ code: 0, err: '' });
+  };
+  await runWith('');
+  expect(await readdir(directory)).toEqual(['quarry.toml']);
+  await runWith('url = "http://nova"');
+  await runWith('');
+  expect(await readlink(link)).toBe(join(directory, '_base/quarry'));
+  expect(await readdir(link)).toEqual([]);
 });

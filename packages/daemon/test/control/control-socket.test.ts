@@ -42,6 +42,13 @@ function request(headers: Readonly<Record<string, string>>): Promise<number | un
   });
 }
 
+test('a second daemon does not take the socket, and a path that is too long is refused', async () => {
+  const serve = (name: string) => serveControl(createRouteTable([]), join(directory, name), lifecycle);
+  await expect(serve('s')).rejects.toThrow('another daemon uses');
+  await expect(serve('s'.repeat(108))).rejects.toThrow('longer than 107 bytes');
+  expect(await request({})).toBe(200);
+});
+
 test('a program is answered', async () => {
   expect(await request({})).toBe(200);
   expect(await request({ host: 'quarry' })).toBe(200);

@@ -1,13 +1,23 @@
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { sampleRecord } from '@quarry/content/conformance';
 import { createMemoryImageCatalog } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { createMemberReports } from '../../src/cluster/member-reports.ts';
 import type { MemberReports } from '../../src/cluster/member-reports.ts';
-import { createImageLabels, createImageNames, matchImages } from '../../src/images/image-names.ts';
+import {
+  createImageLabels,
+  createImageNames,
+  matchImages,
+  nameInOrigin,
+  parseImageHash,
+} from '../../src/images/image-names.ts';
 import type { ImageLabels, ImageNames } from '../../src/images/image-names.ts';
+import { openDirectory } from '../../src/node/image-sources.ts';
 import { memberOf } from '../support/member.ts';
 
 const DEBIAN = '0a770000-0000-4000-8000-000000000001';
@@ -131,4 +141,19 @@ test('a name means the image of its URL, also after another image was hidden or 
   const seeder = await host({ [DEBIAN]: 'debian', [OTHER_DEBIAN]: 'debian', [UBUNTU]: 'latest' });
   const { names } = await host({}, seeder, { debian: OTHER_DEBIAN, latest: DEBIAN });
   expect([await names.find('debian', {}), await names.find('latest', {})]).toEqual([OTHER_DEBIAN, DEBIAN]);
+});
+
+test('a file of a directory is found by its name in either Unicode form', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-names-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const origin = openDirectory(directory);
+  onTestFinished(() => origin.close());
+  const name = 'café.raw'.normalize('NFD');
+  await writeFile(join(directory, name), 'a disk');
+  for (const form of ['NFC', 'NFD']) expect(await nameInOrigin(origin, name.normalize(form), { signal })).toBe(name);
+  expect(await nameInOrigin(origin, 'thé.raw', { signal })).toBe('thé.raw');
+});
+
+test.for(['', 'sha256', 'md5:00', `sha256:${'0'.repeat(63)}`, `sha256:${'g'.repeat(64)}`])('%j is no hash', (text) => {
+  expect(() => parseImageHash(text)).toThrow('not a hash');
 });

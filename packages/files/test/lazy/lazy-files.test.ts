@@ -218,6 +218,17 @@ test('each owner gets a copy if the complete file cannot get a second name', asy
   await expectNothingKept(host);
 });
 
+test('a damaged state is set aside, and the other files become complete', async () => {
+  await using host = await createLazyHost(seeder);
+  const state = `${await open(host, view, 'one')}.state`;
+  await open(host, plain, 'two');
+  await host.restart({ whileStopped: () => writeFile(join(host.directory, state), '{') });
+  host.world.mayFill = true;
+  await untilGone(host);
+  expect(await readdir(host.directory)).toContain(`${state}.damaged`);
+  expect((await readFile(join(host.root, 'two'))).equals(plain.bytes)).toBe(true);
+});
+
 test('no chunk comes twice', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;

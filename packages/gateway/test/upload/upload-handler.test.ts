@@ -81,6 +81,19 @@ describe('an upload', () => {
     expect([record.status, images.published.size, images.ingesting]).toEqual(['queued', 0, 0]);
   });
 
+  test('whose client sends no more data is ended, and leaves nothing', async () => {
+    const { glance, images, url, uploaded } = await open({ clientIdleMs: 50 });
+    const record = glance.add();
+    glance.puts = [(scene) => scene.take().catch(() => {})];
+    const request = http.request(`${url}/v2/images/${record.id}/file`, { method: 'PUT' });
+    request.on('error', () => {});
+    request.write(Buffer.alloc(1000));
+    expect(await uploaded()).toMatchObject({ seeded: 'not-seeded', reason: 'GATEWAY_STALLED' });
+    request.destroy();
+    expect(images.published.size).toBe(0);
+    await expect.poll(() => record.status).toBe('queued');
+  });
+
   test.for([401, 403, 404, 409, 415] as const)(
     'that Glance refuses on its headers with %i ends so, with nothing read',
     async (status) => {

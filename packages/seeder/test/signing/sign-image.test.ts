@@ -68,10 +68,10 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
 
   test('signs the offer of a file with large holes', async () => {
     const seeder = await start();
-    const bytes = Buffer.alloc(40 * MIB);
+    const bytes = Buffer.alloc(140 * MIB);
     await using file = await open(join(seeder.directory, 'sparse'), 'w');
     await file.truncate(bytes.length);
-    for (const [seed, position] of [0, 20 * MIB].entries()) {
+    for (const [seed, position] of [0, 70 * MIB].entries()) {
       const data = Buffer.concat(diskChunks(2, seed));
       data.copy(bytes, position);
       await file.write(data, { position });
@@ -80,6 +80,7 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
     const offers = [await trueOffer(seeder.addHost(), image, bytes)];
     expect(await seeder.signing.signImage(seeder.origin, image, { offers })).toMatchObject({ way: 'offered' });
     expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+    expect(seeder.originUse.readBytes).toBeLessThan(bytes.length / 2);
   });
 
   test.for([
