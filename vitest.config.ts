@@ -11,7 +11,8 @@ const common = {
   // The condition is for modules that are loaded outside of vite, such as worker threads.
   // Both cores run tests: threads that collect garbage would take a tenth more CPU time.
   execArgv: ['--conditions=source', '--single-threaded-gc'],
-  maxWorkers: availableParallelism(),
+  // Tests wait for sockets, timers and processes much of the time. One more worker keeps the cores busy.
+  maxWorkers: availableParallelism() + 1,
   // Generous, since a busy machine must not fail a test. A test that waits for ever still ends.
   testTimeout: 120_000,
   hookTimeout: 120_000,
@@ -25,8 +26,6 @@ const withProcesses = {
   testTimeout: 300_000,
   hookTimeout: 300_000,
 };
-/** The other integration tests wait for processes and for Glance much of the time. */
-const integrationWorkers = availableParallelism() + 1;
 
 /** One download, one crash and one attack with real daemons: the part of the integration tests that `npm test` runs. */
 const essentials = ['test/integration/essentials.test.ts'];
@@ -36,16 +35,20 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
 /** Unit tests that `npm test` has no time for: those of the laboratory, and those with many processes or large files. */
 const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
-  'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views}.test.ts',
+  'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views,views/hostile-qemu-img}.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms}.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store}.test.ts',
-  'packages/network/test/{buffer-limits,join-exchange}.test.ts',
-  'packages/nova/test/{killed-placer,place-disk}.test.ts',
+  'packages/network/test/{buffer-limits,join-exchange,streams}.test.ts',
+  'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
-  'packages/origin/test/origin-laws.test.ts',
-  'packages/pins/test/rehearsal.test.ts',
-  'packages/daemon/test/{commands/read-only,damaged-state,scan/scan-images}.test.ts',
-  'test/dedup/*.test.ts',
+  'packages/origin/test/{glance-list,http-like-curl,origin-laws}.test.ts',
+  'packages/image/test/{image-hasher,sparse-source}.test.ts',
+  'packages/download/test/images/storms.test.ts',
+  'packages/runtime/test/thread-pool.test.ts',
+  'packages/pins/test/{rehearsal,shelved}.test.ts',
+  'packages/daemon/test/{commands/read-only,damaged-state,newer-data,scan/scan-images}.test.ts',
+  'packages/daemon/test/features/nova/whole-base-file.test.ts',
+  'test/{dedup/*,forecast}.test.ts',
 ];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
@@ -64,7 +67,6 @@ const projects = [
     include: ['test/integration/**/*.test.ts', ...clusters],
     exclude: essentials,
     globalSetup: [...withProcesses.globalSetup, 'test/setup/shared-keystone.ts'],
-    maxWorkers: integrationWorkers,
     sequence: { groupOrder: 1 },
   },
 ];

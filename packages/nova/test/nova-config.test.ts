@@ -3,10 +3,17 @@ import { hostname, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { findConfigProblems, findLazyProblems, findProblems, parseNovaConfig } from '../src/placer/nova-config.ts';
+import type { NovaConfig } from '../src/placer/nova-config.ts';
 import { createNovaHost } from './support/nova-host.ts';
 
 const problemsOf = (...texts: readonly string[]): readonly string[] =>
   findConfigProblems({ ...parseNovaConfig(texts), unreadable: [] }).map(({ message }) => message);
+
+async function createNova(): Promise<NovaConfig> {
+  const host = await createNovaHost();
+  onTestFinished(() => host.remove());
+  return host.nova;
+}
 
 test('the defaults are those of Nova, and fit', () => {
   expect(parseNovaConfig([''])).toEqual({
@@ -47,8 +54,7 @@ test.for([
 });
 
 test('a missing directory of instances is a problem, and so is a _base that leads out of it', async () => {
-  const { nova, remove } = await createNovaHost();
-  onTestFinished(remove);
+  const nova = await createNova();
   expect(await findProblems(nova)).toEqual([]);
   const missing = await findProblems({ ...nova, instancesPath: join(nova.instancesPath, 'missing') });
   expect(missing).toMatchObject([{ message: expect.stringMatching(/^cannot write to .*: ENOENT/) }]);
@@ -61,8 +67,7 @@ test.for([
   { hoursAgo: 23, isShared: true },
   { hoursAgo: 25, isShared: false },
 ])('another host that used the directory $hoursAgo hours ago forbids links: $isShared', async (other) => {
-  const { nova, remove } = await createNovaHost();
-  onTestFinished(remove);
+  const nova = await createNova();
   const times = { here: 1e9, there: 1e9 - other.hoursAgo * 3600 };
   await writeFile(join(nova.instancesPath, 'compute_nodes'), JSON.stringify(times));
   const problems = await findLazyProblems(nova);
