@@ -215,6 +215,7 @@ describeWithChromium('the console', () => {
         await page.locator('tbody tr', { hasText: 'rack-1' }).filter({ hasText: 'MiB' }).waitFor();
         await show(page, 'downloads');
         await page.getByLabel('Running downloads').locator('tbody tr', { hasText: 'other' }).waitFor();
+        await page.getByLabel('Recent downloads').getByText('quarry fetch').first().waitFor();
         await page.getByLabel('Recent downloads').getByRole('button', { name: 'base', exact: true }).click();
         await page.locator('h4', { hasText: 'base on' }).waitFor();
         await page.locator('meter').first().waitFor();

@@ -134,6 +134,32 @@ export interface BytesBySource {
 /** Adds the name or address of the host that downloads. Empty: unknown. */
 export type WithHost<T extends { readonly node: string }> = T & { readonly host: string };
 
+/**
+ * Why a host downloads an image.
+ * - `gateway`: Nova or a client of public images has requested it. `file`: `quarry fetch` has.
+ * - `base`: for a whole base file. `lazy`: for a lazy file. `unshelve`: for the disk of an instance.
+ * - `prefetch`: a pin keeps it for later, such as the copy of a shelved snapshot.
+ * - `rehearsal`: it only measures the time.
+ * - `seed`: a seeder takes it from other hosts to sign it.
+ */
+export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'rehearsal' | 'seed';
+
+const PURPOSES: Readonly<Record<DownloadVia, string>> = {
+  gateway: 'ordinary download',
+  file: 'quarry fetch',
+  base: 'base file',
+  lazy: 'lazy base file',
+  unshelve: 'fast unshelve',
+  prefetch: 'copy for later',
+  rehearsal: 'rehearsal',
+  seed: 'signing',
+};
+
+/** The purpose of a download in words. A host with another version can name an unknown purpose. */
+export function purposeOf(via: string): string {
+  return Object.hasOwn(PURPOSES, via) ? PURPOSES[via as DownloadVia] : via;
+}
+
 /** The fields that running and ended downloads have in common. */
 interface DownloadOnHost {
   /** The id of the download. It is unique on its host. */

@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { summaryPaths } from '@quarry/summaries';
+import { purposeOf, summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary, RunningSummary, WithHost } from '@quarry/summaries';
 import {
   formatBytes,
@@ -22,11 +22,13 @@ const ONCE_MS = 600_000;
 type Running = WithHost<RunningSummary>;
 type Ended = WithHost<DownloadSummary>;
 
-const textOf = ({ image, host, node, zone }: Running | Ended): string => [image, host, node, zone].join(' ');
+const purposeText = ({ via }: Running | Ended): string => purposeOf(via);
+const textOf = (row: Running | Ended): string => [row.image, row.host, row.node, row.zone, purposeText(row)].join(' ');
 
 const RUNNING: readonly Column<Running>[] = [
   { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
   { title: 'Host', show: hostName, by: hostName },
+  { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Sources', show: ({ bytesBySource }) => sourcesText(bytesBySource) },
   {
     title: 'Done',
@@ -50,6 +52,7 @@ const RUNNING: readonly Column<Running>[] = [
 const ENDED: readonly Column<Ended>[] = [
   { title: 'Image', show: ({ image }) => image, by: ({ image }) => image },
   { title: 'Host', show: hostName, by: hostName },
+  { title: 'Purpose', show: purposeText, by: purposeText },
   { title: 'Began', show: ({ beganAtMs }) => formatDateTime(beganAtMs), by: ({ beganAtMs }) => beganAtMs },
   { title: 'Took', show: ({ durationMs }) => formatDuration(durationMs), by: ({ durationMs }) => durationMs },
   { title: 'Size', show: ({ imageBytes }) => formatBytes(imageBytes), by: ({ imageBytes }) => imageBytes },

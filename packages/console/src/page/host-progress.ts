@@ -47,12 +47,17 @@ export function slowestFirst(hosts: readonly HostProgress[]): readonly HostProgr
 export function stateText(host: HostProgress): string {
   const { downloads, elapsedMs, etaMs } = host;
   const failed = `${counted(downloads.failed, 'download')} failed`;
-  if (!isRunning(host)) return downloads.failed > 0 ? failed : `took ${formatElapsed(elapsedMs)}`;
+  if (!isRunning(host)) return downloads.failed > 0 ? failed : doneText(host);
   const time =
     etaMs === null
       ? ` after ${formatElapsed(elapsedMs)}`
       : `, about ${formatElapsed(Math.ceil(etaMs / 1000) * 1000)} left`;
   return `${formatPercent(progressOf(host))} done${time}${downloads.failed > 0 ? `, ${failed}` : ''}`;
+}
+
+/** The time of several downloads includes the pauses between them. */
+function doneText({ downloads: { done }, elapsedMs }: HostProgress): string {
+  return done > 1 ? `${done} downloads within ${formatElapsed(elapsedMs)}` : `took ${formatElapsed(elapsedMs)}`;
 }
 
 export function causeText({ cause }: HostProgress): string {

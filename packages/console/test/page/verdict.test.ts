@@ -101,6 +101,8 @@ test('the slowest host is the one that will finish last, and not one that has ju
     }),
   );
   expect(hosts.map(stateText)[4]).toBe('1 download failed');
+  const several = hosts.map((one) => stateText({ ...one, downloads: { running: 0, done: 3, failed: 0 } }));
+  expect(several[0]).toMatch(/^3 downloads within /);
 });
 
 test('sharing and compression add up to what did not leave the store, and neither is negative', () => {

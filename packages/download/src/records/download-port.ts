@@ -1,16 +1,8 @@
 import type { ByteCounter, DownloadBytes, DownloadEnd } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
-import type { DownloadSummary } from '@quarry/summaries';
+import type { DownloadSummary, DownloadVia } from '@quarry/summaries';
 
-/**
- * Why this host downloads an image.
- * - `gateway`: Nova or a client of public images has requested it. `file`: `quarry fetch` has.
- * - `base`: for a whole base file. `lazy`: for a lazy file. `unshelve`: for the disk of an instance.
- * - `prefetch`: a pin keeps it for later, such as the copy of a shelved snapshot.
- * - `rehearsal`: it only measures the time.
- * - `seed`: this seeder takes it from other hosts to sign it.
- */
-export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'rehearsal' | 'seed';
+export type { DownloadVia };
 
 /** Gives each download its record. A download counts as running from its begin to its first end. */
 export interface Downloads {

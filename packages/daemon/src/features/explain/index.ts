@@ -1,8 +1,7 @@
 /** `quarry explain`: why a download took as long as it did. It reads the table of downloads. */
-import { summaryPaths } from '@quarry/summaries';
+import { purposeOf, summaryPaths } from '@quarry/summaries';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { PeerId } from '@quarry/content';
-import type { DownloadVia } from '@quarry/download/records';
 import { errorCode, formatBytes } from '@quarry/runtime';
 import { tryParse } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -86,22 +85,6 @@ async function open(node: Node): Promise<void> {
       { details: { fetch } },
     );
   });
-}
-
-const PURPOSES: Readonly<Record<DownloadVia, string>> = {
-  gateway: 'ordinary download',
-  file: 'quarry fetch',
-  base: 'base file',
-  lazy: 'lazy base file',
-  unshelve: 'fast unshelve',
-  prefetch: 'copy for later',
-  rehearsal: 'rehearsal',
-  seed: 'signing',
-};
-
-/** A host with another version can name an unknown purpose. */
-function purposeOf(via: string): string {
-  return Object.hasOwn(PURPOSES, via) ? PURPOSES[via as DownloadVia] : via;
 }
 
 function addCommands(cli: Cli): void {

@@ -2,6 +2,9 @@
 import { examples } from '../../cli/command-help.ts';
 import type { Feature } from '../../node/node.ts';
 
+const NO_DEPENDENTS =
+  'No instance, mount or other host needs Quarry here. Nova needs it while nova.conf names the gateway.';
+
 export const removal: Feature = {
   name: 'removal',
   async open() {},
@@ -14,7 +17,7 @@ export const removal: Feature = {
     cli.run(dependents, async (session, { files = false }: { readonly files?: boolean }) => {
       const { refuseDependents } = await import('./commands.ts');
       await refuseDependents(session, { isOnlyFiles: files });
-      session.terminal.result({ dependents: [] }, () => `Nothing needs ${files ? 'quarry-files' : 'Quarry'} here.`);
+      session.terminal.result({ dependents: [] }, () => (files ? 'Nothing needs quarry-files here.' : NO_DEPENDENTS));
     });
     const remove = cli.program
       .command('remove-images')
