@@ -1,6 +1,7 @@
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { chooseCutter } from '../src/choose-cutter.ts';
 import { limits } from '../src/limits.ts';
 
@@ -161,7 +162,7 @@ describe('the choice of a cutter', () => {
       fc.property(anyHead, fc.maxSafeInteger(), (head, bytes) => {
         expect(['fixed-64k', 'cdc-64k']).toContain(chosen(head, bytes));
       }),
-      { numRuns: 200 },
+      { numRuns: propertyRuns(200) },
     );
   });
 });

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import {
   addAll,
   addChunk,
@@ -91,7 +92,7 @@ describe('a chunk set', () => {
         }
         expect(again).toEqual(set);
       }),
-      { numRuns: 30 },
+      { numRuns: propertyRuns(30) },
     );
   });
 

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { digestHex, digestOf } from '../src/digest.ts';
 import { domain, publicDomain } from '../src/ids.ts';
 import type { PackId } from '../src/ids.ts';
@@ -34,7 +35,7 @@ describe('a pack descriptor', () => {
         const decoded = unlessRefused(() => decodePackDescriptor(bytes));
         if (decoded) expect(Buffer.compare(encodePackDescriptor(decoded), bytes)).toBe(0);
       }),
-      { numRuns: 500 },
+      { numRuns: propertyRuns(500) },
     );
   });
 

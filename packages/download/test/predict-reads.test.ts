@@ -1,6 +1,7 @@
 import type { ImageRange } from '@quarry/image';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { predictReads, type Run } from '../src/file/predict-reads.ts';
 
 const KIB = 1024;
@@ -34,7 +35,7 @@ test('a scan requests each byte once, and before it reads it, also between the r
       }
       expect(ahead.filter((range) => range !== undefined).length).toBeLessThan(25);
     }),
-    { numRuns: 20 },
+    { numRuns: propertyRuns(20) },
   );
 });
 

@@ -2,6 +2,7 @@
 import { imageRef } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import type { PublicImage } from '../src/index.ts';
 import { start } from './support/file-gateway.ts';
 import { query } from './support/start-gateway.ts';
@@ -53,7 +54,7 @@ test('curl gets the rest of its version or a true 412, also if it sends a HEAD i
       }
     }
   });
-  await fc.assert(check, { numRuns: 60 });
+  await fc.assert(check, { numRuns: propertyRuns(60) });
 });
 
 test('a part of the old version is refused after another program has read the new one', async () => {

@@ -2,6 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { createVirtualClock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createHandshakeQueue, hostsByAddress } from '../src/handshake-queue.ts';
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, at) => at);
@@ -52,7 +53,7 @@ test('a flood gets a limited rate, and delays a host by a few turns, with any ad
     }
     expect(begun(flood)).toBeLessThanOrEqual(2 * 128 + 32 + 2.5 * (2 * 20 + 4));
   });
-  await fc.assert(holds, { numRuns: 20 });
+  await fc.assert(holds, { numRuns: propertyRuns(20) });
 });
 
 test('a flood from one address delays a new host by a few turns', async () => {

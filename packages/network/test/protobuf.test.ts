@@ -2,6 +2,7 @@ import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import protobuf from 'protobufjs';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { isBadMessage, pb } from '../src/messages.ts';
 import type { FieldType } from '../src/messages.ts';
 
@@ -116,7 +117,7 @@ describe('a message', () => {
         expect(comparable(outer.decode(outer.encode(value)))).toEqual(comparable(value));
         return Number.isSafeInteger(value.size) && value.inner.count <= 1000 && value.data.length <= 300;
       }),
-      { numRuns: 500 },
+      { numRuns: propertyRuns(500) },
     );
   });
 

@@ -3,6 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createLazyPins } from '../src/cluster/lazy-pins.ts';
 import type { LazyPin } from '../src/cluster/lazy-pins.ts';
 import { createWorld, DAY_MS, imageOf, wanted } from './pin-world.ts';
@@ -63,7 +64,7 @@ test('a deleted view stays until the last lazy file is released, whatever restar
     await clock.advance(5000);
     expect([seeder.content(), (await seeder.store.pins()).size]).toEqual([{}, 0]);
   });
-  await fc.assert(property, { numRuns: 40 });
+  await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 
 test('the pin of a silent host runs out, but not in the first hour of a seeder, which warns of the deleted image', async () => {

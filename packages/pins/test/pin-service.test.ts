@@ -1,6 +1,7 @@
 // The pins of one host: who may make them, what they keep, and when they end.
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { removePins } from '../src/cluster/follow-pins.ts';
 import { nameOfPin } from '../src/pin.ts';
 import type { PinOwner } from '../src/pin.ts';
@@ -69,7 +70,7 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
     }
     await Promise.all([seeder.stop(), node.stop()]);
   });
-  await fc.assert(property, { numRuns: 30 });
+  await fc.assert(property, { numRuns: propertyRuns(30) });
 });
 
 test('the pin of a shelved snapshot copies only its private packs', async () => {
@@ -111,7 +112,7 @@ test('the last end that was requested survives a restart, and a member gets a we
       { lifeMs: Math.min(lastMs, 7 * DAY_MS) },
     ]);
   });
-  await fc.assert(property, { numRuns: 20 });
+  await fc.assert(property, { numRuns: propertyRuns(20) });
 });
 
 test('a host fetches a damaged chunk of a pinned image again', async () => {
@@ -176,7 +177,7 @@ describe('space', () => {
         expect(kept.union(new Set(packs)).size).toBeGreaterThan(maxPacks);
       }
     });
-    await fc.assert(property, { numRuns: 30 });
+    await fc.assert(property, { numRuns: propertyRuns(30) });
   });
 
   test('a seeder gives a node a quarter of it, only for private images, and evicts nothing for that', async () => {

@@ -1,6 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { segmentChannel } from '../src/decisions.ts';
 import type { Member, Role } from '../src/index.ts';
 import { DESCRIBE_CALL, descriptionMessage, memberChannel } from '../src/stream-messages.ts';
@@ -145,7 +146,7 @@ describe('the choice of the tracker', () => {
         await clock.advance(15_000);
         expect(trackersOf(hosts)).toEqual([order.toSorted()[0]]);
       }),
-      { numRuns: 20 },
+      { numRuns: propertyRuns(20) },
     );
   });
 
@@ -181,7 +182,7 @@ describe('the choice of the tracker', () => {
           expect([...hosts.keys()].reduce((sum, name) => sum + shareOf(name), 0)).toBeLessThan(1.001);
         }
       }),
-      { numRuns: 10 },
+      { numRuns: propertyRuns(10) },
     );
   });
 

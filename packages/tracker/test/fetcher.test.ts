@@ -2,6 +2,7 @@ import { addAll, addChunk, createChunkSet, minus, plainBytesOf } from '@quarry/c
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
 import type { FetchHost } from './support/fetch-cluster.ts';
 
@@ -58,7 +59,7 @@ describe('a fetch', () => {
       expect(await settle(fetches, 10_000)).toEqual(chosen.map(() => undefined));
       expect(seederBytes).toBe(plainBytesOf(pack.descriptor, all));
     });
-    await fc.assert(property, { numRuns: 8 });
+    await fc.assert(property, { numRuns: propertyRuns(8) });
   });
 
   test('reads a segment that no host has from the origin, once for the cluster', async () => {
@@ -77,7 +78,7 @@ describe('a fetch', () => {
         expect(await settle(fetches, 20_000)).toEqual(nodes.map(() => complete));
         expect(seeder.sentPieces + origin.pieces).toBeLessThanOrEqual(1.3 * PIECES);
       }),
-      { numRuns: 8, seed: 1 },
+      { numRuns: propertyRuns(8), seed: 1 },
     );
   });
 
@@ -127,7 +128,7 @@ describe('a fetch', () => {
         expect(await settle(fetches, 8000)).toEqual(wants.map(() => true));
         expect(first.fetcher.figures()).toMatchObject({ fetches: 0, streams: 0 });
       }),
-      { numRuns: 15 },
+      { numRuns: propertyRuns(15) },
     );
   });
 

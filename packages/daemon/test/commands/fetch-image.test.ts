@@ -9,6 +9,7 @@ import { createMemoryOrigin } from '@quarry/content/memory';
 import { createLifecycle, createSeededRandom, systemClock } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { anyRef, createTestNode, ingestBytes, type TestNode } from '../../../image/test/support/test-node.ts';
 import { exitCodeFor, exitCodes } from '../../src/cli/exit-codes.ts';
 import { fetchImage, type FetchRequest } from '../../src/commands/fetch-image.ts';
@@ -76,7 +77,7 @@ test('the file has the bytes of the image, and takes space only for its data, fr
     [[], false],
     [[{ isData: false, chunks: 17 }], true],
   ];
-  await fc.assert(check, { numRuns: 15, examples });
+  await fc.assert(check, { examples, numRuns: examples.length + propertyRuns(12) });
 });
 
 test('all ranges of an image come from one fetch of the swarm', async () => {

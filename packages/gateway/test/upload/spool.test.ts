@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { openSpool, type SpoolOptions } from '../../src/spool.ts';
 
 const MIB = 2 ** 20;
@@ -59,7 +60,7 @@ describe('a spool', () => {
           expect(seen.equals(expected)).toBe(true);
         await file.release();
       }),
-      { numRuns: 25 },
+      { numRuns: propertyRuns(25) },
     );
   });
 

@@ -2,6 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
+import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import type { Role } from '../../src/members/member.ts';
 import { createQuotaClient } from '../../src/quota/quota-client.ts';
 import type { QuotaClient } from '../../src/quota/quota-client.ts';
@@ -114,7 +115,7 @@ describe('the limit on bytes', () => {
       expect(sum(reads)).toBeGreaterThan(0.93 * 5 * limit);
       for (const { bytes } of reads) expect(bytes).toBeGreaterThan((0.85 * 5 * limit) / count);
     });
-    await fc.assert(property, { numRuns: 8 });
+    await fc.assert(property, { numRuns: propertyRuns(8) });
   });
 
   test('goes to a fast reader as far as slow readers do not use it', async () => {
@@ -187,7 +188,7 @@ test('both limits hold while hosts change trackers and split in any way', async 
       expect(slotsOf(hosts)).toBeLessThanOrEqual(slots);
     }
   });
-  await fc.assert(property, { numRuns: 15 });
+  await fc.assert(property, { numRuns: propertyRuns(15) });
 });
 
 describe('the limit on reads', () => {
