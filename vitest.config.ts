@@ -38,7 +38,7 @@ const slow = [
   'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views,views/hostile-qemu-img}.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms}.test.ts',
   'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store}.test.ts',
-  'packages/network/test/{buffer-limits,join-exchange,streams}.test.ts',
+  'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
   'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
   'packages/origin/test/{glance-list,http-like-curl,origin-laws}.test.ts',
