@@ -26,9 +26,10 @@ describe('the seeded random', () => {
     const buckets = new Uint32Array(16);
     for (let i = 0; i < 64_000; i += 1) {
       const x = random.next();
-      expect(x >= 0 && x < 1).toBe(true);
       buckets[Math.floor(x * 16)] = (buckets[Math.floor(x * 16)] ?? 0) + 1;
     }
+    // A number outside of [0, 1) has no bucket.
+    expect(buckets.reduce((sum, count) => sum + count)).toBe(64_000);
     // 4,000 each, give or take 5 standard deviations.
     for (const count of buckets) expect(Math.abs(count - 4000)).toBeLessThan(310);
   });

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { removeImage } from '@quarry/image';
 import fc from 'fast-check';
 import { beforeAll, expect, test, vi } from 'vitest';
+import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import { CHUNK, numbers, publishView } from './sample-view.ts';
 import type { View } from './sample-view.ts';
@@ -83,7 +84,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
     for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
     await expectNothingKept(host);
   });
-  await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? 4) });
+  await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? propertyRuns(4)) });
 });
 
 test('zeros and chunks that were read need no source, also after a deletion, an eviction and a restart', async () => {
