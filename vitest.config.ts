@@ -36,19 +36,21 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
 const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
   'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views,views/hostile-qemu-img}.test.ts',
-  'packages/tracker/test/{priorities/urgent-reads,scheduler/storms}.test.ts',
-  'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store}.test.ts',
+  'packages/seeder/test/views/view-maker.test.ts',
+  'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
+  'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store,store-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
   'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
   'packages/origin/test/{glance-list,http-like-curl,origin-laws}.test.ts',
   'packages/image/test/{image-hasher,sparse-source}.test.ts',
+  'packages/content/test/manifest-builder.test.ts',
   'packages/download/test/images/storms.test.ts',
-  'packages/runtime/test/thread-pool.test.ts',
+  'packages/runtime/test/{read-over-http,thread-pool}.test.ts',
   'packages/pins/test/{rehearsal,shelved}.test.ts',
-  'packages/daemon/test/{commands/read-only,damaged-state,newer-data,scan/scan-images}.test.ts',
+  'packages/daemon/test/{cli/log,commands/read-only,damaged-state,newer-data,scan/scan-images}.test.ts',
   'packages/daemon/test/features/nova/whole-base-file.test.ts',
-  'test/{dedup/*,forecast}.test.ts',
+  'test/{dedup/*,forecast,threaded-ingest}.test.ts',
 ];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */
