@@ -14,7 +14,7 @@ import { fillTables, pages } from './tables.ts';
 
 const RESULTS_FILE = 'benchmarks/figures/results.json';
 /** The files that can change a figure, for git. */
-const CODE = ['--', '.', ':!*.md', ':!*.test.ts', ':!docs', ':!benchmarks/figures'];
+const CODE = ['--', '.', ':!*.md', ':!*.test.ts', ':!vitest.config.ts', ':!docs', ':!benchmarks/figures'];
 const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130 };
 
 const usage = `Usage: npm run figures -- [PART…] [--list] [--tables]
