@@ -10,6 +10,7 @@ import { limitHandshake } from './input-limits.ts';
 import { answerJoins } from './join-exchange.ts';
 import type { JoinHandler } from './join-messages.ts';
 import type { NetworkOptions } from './network-options.ts';
+import { within } from './deadlines.ts';
 
 interface NodeDeps extends ClusterNoiseDeps {
   readonly identity: Identity;
@@ -70,18 +71,15 @@ const AFTER_CUT_MS = 300;
 
 /** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
 export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Promise<void> {
-  const stopped = new AbortController();
-  void Promise.resolve(node.stop())
-    .catch((error: unknown) => logger.warn('could not close all connections to other hosts', { error: String(error) }))
-    .finally(() => stopped.abort());
-  // Unlike the timers of libp2p, `sleep` keeps the process alive. Otherwise it could end in the middle of its shutdown.
-  const stopsWithin = (ms: number): Promise<boolean> =>
-    clock.sleep(ms, { signal: stopped.signal }).then(
-      () => false,
-      () => true, // the node has stopped
-    );
-  if (await stopsWithin(GRACE_MS)) return;
+  const stopped = Promise.resolve(node.stop()).then(
+    () => true,
+    (error: unknown) => {
+      logger.warn('could not close all connections to other hosts', { error: String(error) });
+      return true;
+    },
+  );
+  if (await within(clock, GRACE_MS, stopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
-  if (await stopsWithin(AFTER_CUT_MS)) return;
+  if (await within(clock, AFTER_CUT_MS, stopped)) return;
   logger.warn('the connections to other hosts did not close in time. Stopping without waiting for them');
 }

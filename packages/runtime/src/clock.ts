@@ -11,8 +11,11 @@ export interface Clock {
   cpuMs(): number;
   /** Resolves after `ms`: immediately for 0 or less, never for Infinity. Rejects with the signal's reason. */
   sleep(ms: number, options?: AbortOptions): Promise<void>;
-  /** Calls `callback` once after `ms`. The returned function cancels it. This timer does not keep the process alive. */
-  after(ms: number, callback: () => void): () => void;
+  /**
+   * Calls `callback` once after `ms`. The returned function cancels it. Unlike `sleep`, this timer keeps the process
+   * alive only with `keepsAlive`.
+   */
+  after(ms: number, callback: () => void, options?: { readonly keepsAlive: boolean }): () => void;
 }
 
 /** Maximum delay of `setTimeout`. Longer ones would end immediately. */
@@ -39,7 +42,7 @@ export const systemClock: Clock = {
     return (user + system) / 1000;
   },
   sleep: (ms, { signal } = {}) => abortable(signal, (wake) => startTimer(ms, true, wake)),
-  after: (ms, callback) => startTimer(ms, false, callback),
+  after: (ms, callback, options) => startTimer(ms, options?.keepsAlive ?? false, callback),
 };
 
 /** A timer for a state machine that returns the time of its next decision. */

@@ -172,7 +172,8 @@ export function createCleanStop(clock: Clock, end: () => void): CleanStop {
   let cancelEnd = (): void => {};
   const endLater = (): void => {
     cancelEnd();
-    cancelEnd = clock.after(allowedMs + CLOSE_WITHIN_MS, end);
+    // If a step hangs with no open handle, Node.js would otherwise exit without a message.
+    cancelEnd = clock.after(allowedMs + CLOSE_WITHIN_MS, end, { keepsAlive: true });
   };
   return {
     signal: controller.signal,
