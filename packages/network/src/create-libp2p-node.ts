@@ -5,12 +5,12 @@ import { createLibp2p } from 'libp2p';
 import type { Clock, Logger } from '@quarry/runtime';
 import { clusterNoise } from './cluster-noise.ts';
 import type { ClusterNoiseDeps } from './cluster-noise.ts';
+import { waitAtMost } from './deadlines.ts';
 import type { Identity } from './identity.ts';
 import { limitHandshake } from './input-limits.ts';
 import { answerJoins } from './join-exchange.ts';
 import type { JoinHandler } from './join-messages.ts';
 import type { NetworkOptions } from './network-options.ts';
-import { within } from './deadlines.ts';
 
 interface NodeDeps extends ClusterNoiseDeps {
   readonly identity: Identity;
@@ -71,15 +71,12 @@ const AFTER_CUT_MS = 300;
 
 /** Stops a libp2p node. A peer can delay a graceful close, so connections are aborted after `GRACE_MS`. */
 export async function stopNode(node: Libp2p, clock: Clock, logger: Logger): Promise<void> {
-  const stopped = Promise.resolve(node.stop()).then(
-    () => true,
-    (error: unknown) => {
-      logger.warn('could not close all connections to other hosts', { error: String(error) });
-      return true;
-    },
-  );
-  if (await within(clock, GRACE_MS, stopped)) return;
+  const hasStopped = Promise.resolve(node.stop())
+    .catch((error: unknown) => logger.warn('could not close all connections to other hosts', { error: String(error) }))
+    .then(() => true);
+  // The timers of libp2p do not keep the process alive until the next step of its shutdown, but `waitAtMost` does.
+  if (await waitAtMost(clock, GRACE_MS, hasStopped)) return;
   for (const connection of node.getConnections()) connection.abort(new Error('closing'));
-  if (await within(clock, AFTER_CUT_MS, stopped)) return;
+  if (await waitAtMost(clock, AFTER_CUT_MS, hasStopped)) return;
   logger.warn('the connections to other hosts did not close in time. Stopping without waiting for them');
 }

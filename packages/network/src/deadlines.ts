@@ -28,7 +28,7 @@ export async function withDeadline<T>(
  * Resolves to the result of `work`, or to undefined after `ms`. The work continues then. The process stays alive
  * meanwhile, also if `work` has no open handle.
  */
-export function within<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
+export function waitAtMost<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
   const late = Promise.withResolvers<undefined>();
   const cancel = clock.after(ms, () => late.resolve(undefined), { keepsAlive: true });
   return Promise.race([work, late.promise]).finally(cancel);

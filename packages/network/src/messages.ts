@@ -3,7 +3,7 @@ export * as pb from './protobuf.ts';
 export type { FieldType, Message } from './protobuf.ts';
 export { isBadMessage, SwarmError } from './swarm-error.ts';
 export type { SwarmErrorCode } from './swarm-error.ts';
-export { withDeadline, within } from './deadlines.ts';
+export { waitAtMost, withDeadline } from './deadlines.ts';
 export { createHandshakeQueue, hostsByAddress } from './handshake-queue.ts';
 export type { HandshakeQueue, HostsByAddress } from './handshake-queue.ts';
 export { createRequestLimit } from './peer-limits.ts';

@@ -7,7 +7,7 @@ import { hostname, networkInterfaces } from 'node:os';
 import type { Libp2p, Listener } from '@libp2p/interface';
 import { moveToFront, resolveName, setRecent } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
-import { within } from './deadlines.ts';
+import { waitAtMost } from './deadlines.ts';
 
 /** Bridges and cables of containers and virtual machines. Their addresses are the same on many hosts. */
 const VIRTUAL = /^(docker|virbr|veth|vnet|tap|qbr|qv[bo]|cali|cni|flannel|kube-|lxc|lxd|podman|br-[0-9a-f]{12}$)/;
@@ -90,7 +90,7 @@ export async function addressesForNewHosts(
 ): Promise<string[]> {
   const resolve = async (name: string): Promise<string[]> => {
     // A name without an address gives no hint.
-    const found = await within(clock, LOOKUP_MS, resolveName(name, { isConfigured: true })).catch(() => undefined);
+    const found = await waitAtMost(clock, LOOKUP_MS, resolveName(name, { isConfigured: true })).catch(() => undefined);
     return (found ?? []).map(({ address }) => address);
   };
   const name = hostname();

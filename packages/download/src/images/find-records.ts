@@ -1,6 +1,6 @@
 import { imageKeyOf, imageLocator, limits, makeImageProof } from '@quarry/content';
 import type { ImageKey, ImageRecord, PeerId, Swarm } from '@quarry/content';
-import { within } from '@quarry/network/messages';
+import { waitAtMost } from '@quarry/network/messages';
 import { createSingleFlight, moveToFront, shuffled } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { LookupAnswer } from '@quarry/tracker';
@@ -97,7 +97,7 @@ async function collect(
     () => 0,
   );
   await waves.linger(TIMEOUTS.seeder);
-  if (hasTrusted()) return void (await within(clock, HEAD_START_MS, Promise.all(fromSeeders.values())));
+  if (hasTrusted()) return void (await waitAtMost(clock, HEAD_START_MS, Promise.all(fromSeeders.values())));
   if (hosts.isIncomplete) hosts = await channel.lookUp({ topic, wants: 'few' }, { signal });
   // A peer that announces a signed record and sends another one does not end the search.
   await waves.sendQuery([parent, ...connectedFirst([...hosts.seeders, ...hosts.holders])], sendQuery);

@@ -1,5 +1,5 @@
 import type { PeerId } from '@quarry/content';
-import { within } from '@quarry/network/messages';
+import { waitAtMost } from '@quarry/network/messages';
 import { messageOf, unlessAborted } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { blobRequest } from './blob-messages.ts';
@@ -62,7 +62,7 @@ export function createWaves(clock: Clock, isDone: () => boolean, { signal }: Abo
   const wait = async (peers: readonly PeerId[], ms: number): Promise<void> => {
     for (let isInTime = ms > 0, endMs = clock.now() + ms; isInTime && !isDone(); ) {
       if (!peers.some((peer) => running.has(peer))) break;
-      isInTime = (await within(clock, endMs - clock.now(), Promise.race(running.values()))) !== undefined;
+      isInTime = (await waitAtMost(clock, endMs - clock.now(), Promise.race(running.values()))) !== undefined;
     }
     signal.throwIfAborted();
   };
