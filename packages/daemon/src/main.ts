@@ -4,7 +4,7 @@ import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
 import { createCleanStop, runCli } from './commands/run-cli.ts';
 
-const END_WITHIN_MS = 2000;
+const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
 // Every user can read the arguments of a process. A new title overwrites them.
 const words = process.argv.slice(2);
@@ -12,17 +12,23 @@ const displayed = words.map((word) => word.replace(/qjoin\d_\S+|(?<=:\/\/).*(?=@
 if (displayed.join() !== words.join()) process.title = ['quarry', ...displayed].join(' ');
 
 const stop = createCleanStop(systemClock, () => {
+  // `exit` waits for file operations that hang. Without listeners, another signal kills the process then.
+  for (const name of STOP_SIGNALS) process.removeAllListeners(name);
   process.stderr.write('quarry: stopped before everything was closed\n');
   process.exit(exitCodes.interrupted.code);
 });
-for (const name of ['SIGINT', 'SIGTERM'] as const) process.on(name, () => stop.stop(name));
-// A reader that leaves (`quarry images | head`) is no error. A command that needs its reader has set another exit code.
-process.stdout.on('error', (error: NodeJS.ErrnoException) =>
-  process.exit(error.code === 'EPIPE' ? (process.exitCode ?? 0) : exitCodes.internal.code),
-);
+for (const name of STOP_SIGNALS) process.on(name, () => stop.stop(name));
+
+/**
+ * A reader that leaves (`quarry images | head`) is no error. A command that needs its reader has set another exit code.
+ */
+function exitAfterOutput(error?: NodeJS.ErrnoException | null): never {
+  if (!error || error.code === 'EPIPE') process.exit();
+  process.stderr.write(`quarry: cannot write the output: ${error.message}\n`);
+  process.exit(exitCodes.internal.code);
+}
+process.stdout.on('error', exitAfterOutput);
 
 process.exitCode = await runCli(words, stop.signal, (ms) => stop.allow(ms));
-// an open handle of a library must not keep a finished command alive
-systemClock.after(END_WITHIN_MS, () => process.exit());
-// A daemon that has stopped would hold its process for another second, in which nothing listens for Nova.
-process.stdout.write('', () => process.exit());
+// The process waits until the reader has all output, but not for open handles or for the time limit of the stop.
+process.stdout.write('', exitAfterOutput);
