@@ -11,11 +11,13 @@ import { limitedOrigin } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { originPieceSource } from '../../../download/src/file/origin-piece-source.ts';
 import { createHttpOrigin } from '@quarry/origin';
-import { createSeededRandom, silentLogger, systemClock } from '@quarry/runtime';
+import { createSeededRandom, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
 
 const IMAGE_BYTES = 8 * 1024 * 1024;
 const RUN_PIECES = 16;
+const IDLE_MS = 200;
 const ref = imageRef('noble.img');
 
 const closers: (() => Promise<unknown>)[] = [];
@@ -26,6 +28,8 @@ afterEach(async () => {
 interface Served {
   readonly source: PieceSource;
   readonly descriptor: PackDescriptor;
+  /** The origin's clock. A read stalls only if a test advances it. */
+  readonly clock: VirtualClock;
   /** Ranges that were asked for with GET. */
   readonly ranges: readonly string[];
 }
@@ -49,7 +53,8 @@ async function serve(send: (response: ServerResponse, body: Uint8Array) => void)
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
-  const origin = createHttpOrigin({ clock: systemClock }, { url: `http://127.0.0.1:${port}`, idleTimeoutMs: 200 });
+  const clock = createVirtualClock();
+  const origin = createHttpOrigin({ clock }, { url: `http://127.0.0.1:${port}`, idleTimeoutMs: IDLE_MS });
   closers.push(
     () => origin.close(),
     async () => {
@@ -89,38 +94,42 @@ async function serve(send: (response: ServerResponse, body: Uint8Array) => void)
     manifest,
     (pack) => descriptors.get(pack) as PackDescriptor,
   );
-  return { source, descriptor: descriptors.get(manifest.packs[0] as PackId) as PackDescriptor, ranges };
+  return { source, descriptor: descriptors.get(manifest.packs[0] as PackId) as PackDescriptor, clock, ranges };
 }
 
-async function readRun({ source, descriptor }: Served): Promise<{ read: number[]; error: unknown }> {
-  const read: number[] = [];
+/** Adds each piece to `read` when it arrives. Resolves to the error that ended the run, if any. */
+async function readRun({ source, descriptor }: Served, read: number[]): Promise<unknown> {
   const wants = Array.from({ length: RUN_PIECES }, (_, piece) => ({ piece, mask: fullPieceMask(descriptor, piece) }));
   try {
     for await (const { piece } of source.readPieces(descriptor.id, wants)) read.push(piece);
   } catch (error) {
-    return { read, error };
+    return error;
   }
-  return { read, error: undefined };
+  return undefined;
 }
 
 const everyPiece = Array.from({ length: RUN_PIECES }, (_, piece) => piece);
 
 test('a run of pieces costs the server one request', async () => {
   const served = await serve((response, body) => void response.end(body));
-  expect(await readRun(served)).toEqual({ read: everyPiece, error: undefined });
+  const read: number[] = [];
+  expect(await readRun(served, read)).toBeUndefined();
+  expect(read).toEqual(everyPiece);
   expect(served.ranges).toHaveLength(1);
 });
 
 test.each([
-  ['breaks off', 'ORIGIN_TRUNCATED', (response: ServerResponse) => void response.destroy()],
-  ['falls silent', 'ORIGIN_STALLED', () => {}],
-] as const)('when the server %s in the middle of a run, what came before it is good', async (_, code, stop) => {
+  ['breaks off', 'ORIGIN_TRUNCATED', (response: ServerResponse) => void response.destroy(), 0],
+  ['falls silent', 'ORIGIN_STALLED', () => {}, IDLE_MS],
+] as const)('when the server %s in the middle of a run, what came before it is good', async (_, code, stop, stepMs) => {
   const served = await serve((response, body) => {
     response.write(body.subarray(0, body.length / 2), () => stop(response));
   });
-  const { read, error } = await readRun(served);
-  expect(error).toMatchObject({ code });
+  const read: number[] = [];
+  let error: unknown;
+  void readRun(served, read).then((found) => (error = found));
+  await expect.poll(() => read.length).toBeGreaterThan(0);
+  await expect.poll(() => served.clock.advance(stepMs).then(() => error)).toMatchObject({ code });
   expect(read).toEqual(everyPiece.slice(0, read.length));
-  expect(read.length).toBeGreaterThan(0);
   expect(read.length).toBeLessThanOrEqual(RUN_PIECES / 2);
 });
