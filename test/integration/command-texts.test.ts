@@ -1,13 +1,16 @@
 // What operators read. Most other tests call the commands with --json.
-import { execFile } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
 import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+
+const run = promisify(execFile);
 
 let cluster: Cluster;
 let seeder: Member;
@@ -83,9 +86,32 @@ test('status --watch prints lines until it is interrupted', async () => {
 
 test('fetch writes an image to a pipe, and its summary to the standard error', async () => {
   const [file = '', ...words] = nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory);
-  const { stdout, stderr } = await promisify(execFile)(file, words, { encoding: 'buffer', maxBuffer: 2 ** 21 });
+  const { stdout, stderr } = await run(file, words, { encoding: 'buffer', maxBuffer: 2 ** 21 });
   expect(stdout.equals(await readFile(at('images', 'two.raw')))).toBe(true);
   expect(String(stderr)).toContain('1.00 MiB');
+});
+
+/** Runs a shell script, in which "$@" writes two.raw to the standard output. */
+const withFetch = (script: string) =>
+  run('sh', ['-c', script, 'sh', ...nodeCommand(daemonScript, 'fetch', 'two.raw', '-', '--data', node.directory)]);
+
+test.each([0, 1000, 2047])('fetch fails if its standard output takes only %i of 2048 blocks', async (blocks) => {
+  await expect(withFetch(`ulimit -f ${blocks}; "$@" > ${at('short.raw')}`)).rejects.toMatchObject({
+    code: 7,
+    stderr: expect.stringMatching(/^quarry: cannot write the output: EFBIG.*\n$/),
+  });
+});
+
+const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
+
+describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the standard output is a disk', () => {
+  test('fetch writes the image to it', async () => {
+    await writeFile(at('disk'), Buffer.alloc(2 ** 20));
+    const device = (await run('losetup', ['--find', '--show', at('disk')])).stdout.trim();
+    onTestFinished(async () => void (await run('losetup', ['--detach', device])));
+    await withFetch(`"$@" > ${device}`);
+    expect((await readFile(device)).equals(await readFile(at('images', 'two.raw')))).toBe(true);
+  });
 });
 
 test('purge and gc say what they have freed', async () => {

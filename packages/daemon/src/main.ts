@@ -2,7 +2,8 @@
 /** The `quarry` command. Ctrl-C or SIGTERM begins a clean stop. A second one ends the process at once. */
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
-import { createCleanStop, runCli } from './commands/run-cli.ts';
+import { flush, prepareStandardStreams, waitForOutput } from './cli/standard-streams.ts';
+import { createCleanStop, reportError, runCli } from './commands/run-cli.ts';
 
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
@@ -19,16 +20,13 @@ const stop = createCleanStop(systemClock, () => {
 });
 for (const name of STOP_SIGNALS) process.on(name, () => stop.stop(name));
 
-/**
- * A reader that leaves (`quarry images | head`) is no error. A command that needs its reader has set another exit code.
- */
-function exitAfterOutput(error?: NodeJS.ErrnoException | null): never {
-  if (!error || error.code === 'EPIPE') process.exit();
-  process.stderr.write(`quarry: cannot write the output: ${error.message}\n`);
-  process.exit(exitCodes.internal.code);
-}
-process.stdout.on('error', exitAfterOutput);
-
-process.exitCode = await runCli(words, stop.signal, (ms) => stop.allow(ms));
-// The process waits until the reader has all output, but not for open handles or for the time limit of the stop.
-process.stdout.write('', exitAfterOutput);
+prepareStandardStreams();
+const command = runCli(words, stop.signal, (ms) => stop.allow(ms)).then((code) => void (process.exitCode = code));
+// If the reader leaves early, the exit code is what the command has set so far.
+const exitCode = await waitForOutput(command).then(
+  () => process.exitCode,
+  (error: unknown) => reportError(error, { isJson: words.includes('--json') }),
+);
+await flush(process.stderr);
+// The process does not wait for open handles, or for the time limit of the stop.
+process.exit(exitCode);

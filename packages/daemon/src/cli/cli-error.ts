@@ -9,7 +9,9 @@ type CliErrorCode =
   /** Instances, mounts or other hosts still need Quarry on this host. The message names them. */
   | 'CLI_IN_USE'
   /** This host did not join because it cannot connect to a seeder. */
-  | 'CLI_NOT_CONNECTED';
+  | 'CLI_NOT_CONNECTED'
+  /** A write to standard output failed, so the output is incomplete. */
+  | 'CLI_OUTPUT_LOST';
 
 export class CliError extends CodedError<CliErrorCode> {}
 

@@ -21,6 +21,7 @@ type ExitName = keyof typeof exitCodes;
 /** Maps error codes to exit codes. The first matching pattern wins. */
 const patterns: readonly (readonly [RegExp, ExitName])[] = [
   [/^CLI_IN_USE$/, 'conflict'],
+  [/^CLI_OUTPUT_LOST$/, 'disk'],
   [/^CLI_(INCOMPLETE|NOT_CONNECTED)$/, 'unavailable'],
   [
     /^(CONFIG_|CLI_|SWARM_BAD_IDENTITY)|BAD_(ADDRESS|NAME|REQUEST|URL|POLICY|CREDENTIALS)$|NO_LISTING$|BAD_RANGE$|AMBIGUOUS$|OPENSTACK_FILE$|^CONTROL_(TOO_LARGE|NO_ROUTE)$/,

@@ -244,7 +244,7 @@ async function startService(context: CliContext, config: Config, options: Pick<S
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
   const warnings = createWarnings({ logger });
   // The output may be a file on the full disk.
-  for (const output of [process.stdout, process.stderr]) output.removeAllListeners('error').on('error', () => {});
+  process.stdout.removeAllListeners('error').on('error', () => {});
   process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
     if (!isDiskFault(error))
       warnings.set('bug', 'a task of this daemon failed unexpectedly. Look at its log, and restart it');

@@ -43,8 +43,7 @@ export async function runCli(
     if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
     // a connection that ended because of Ctrl-C says "reset": the user must see the reason instead
     const error: unknown = signal.aborted && !isCodedError(thrown) ? signal.reason : thrown;
-    report(error, terminal().isJson);
-    return exitCodeFor(error);
+    return reportError(error, terminal());
   }
 }
 
@@ -99,7 +98,8 @@ export function createProgram(context: CliContext): Command {
   return program;
 }
 
-function report(error: unknown, isJson: boolean): void {
+/** Prints an error to standard error, and returns its exit code. */
+export function reportError(error: unknown, { isJson }: { readonly isJson: boolean }): number {
   const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
   const message = messageOf(error);
   const details = isCodedError(error) ? error.details : {};
@@ -113,6 +113,7 @@ function report(error: unknown, isJson: boolean): void {
       : [`quarry: ${message} [${code}]`, ...more, ...stack],
   );
   process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
+  return exitCodeFor(error);
 }
 
 export function createCli(program: Command, context: CliContext): Cli {

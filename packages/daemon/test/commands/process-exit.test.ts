@@ -45,15 +45,32 @@ test('a second signal ends a process whose read of a file hangs', async () => {
   expect(await closed).toEqual([null, 'SIGTERM']);
 });
 
-test('a slow reader gets all output of a command that has finished', async () => {
-  const command = [process.execPath, ...quarry, 'config', 'docs'];
-  const withFullPipe = `(head -c ${PIPE_BYTES} /dev/zero; "$@") | (sleep 10; cat)`;
-  const slow = await run('sh', ['-c', withFullPipe, 'sh', ...command]);
-  const fast = await run(process.execPath, command.slice(1));
+/** Runs a shell script, in which "$@" is the command with these words. */
+const inShell = (script: string, ...words: string[]) =>
+  run('sh', ['-c', script, 'sh', process.execPath, ...quarry, ...words]);
+
+test.concurrent.each([
+  ['result', ['config', 'docs']],
+  ['error', ['nonsense']],
+])('a slow reader gets the whole %s of a command that has finished', async (_, words) => {
+  const slow = await inShell(`(head -c ${PIPE_BYTES} /dev/zero; "$@" 2>&1) | (sleep 10; cat)`, ...words);
+  const fast = await inShell('"$@" 2>&1 | cat', ...words);
   expect(slow.stdout.slice(PIPE_BYTES)).toBe(fast.stdout);
 });
 
 test('a command fails if its output is on a full disk', async () => {
-  const result = run('sh', ['-c', '"$@" > /dev/full', 'sh', process.execPath, ...quarry, 'config', 'docs']);
-  await expect(result).rejects.toMatchObject({ stderr: expect.stringMatching(/cannot write the output: ENOSPC/) });
+  await expect(inShell('"$@" > /dev/full', 'config', 'docs')).rejects.toMatchObject({
+    code: 7,
+    stderr: expect.stringMatching(/^quarry: cannot write the output: ENOSPC.*\[CLI_OUTPUT_LOST]\n$/),
+  });
+});
+
+test.each(['config docs', '--help'])('%s fails if a file takes only a part of its output', async (command) => {
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
+  const result = inShell(`ulimit -f 1; "$@" > ${directory.path}/output`, ...command.split(' '));
+  await expect(result).rejects.toMatchObject({ code: 7, stderr: expect.stringContaining('CLI_OUTPUT_LOST') });
+});
+
+test('a command keeps its exit code if it cannot print its error', async () => {
+  await expect(inShell('"$@" 2> /dev/full', 'nonsense')).rejects.toMatchObject({ code: 2 });
 });
