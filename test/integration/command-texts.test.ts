@@ -1,5 +1,6 @@
 // What operators read. Most other tests call the commands with --json.
-import { execFile, spawnSync } from 'node:child_process';
+import { execFile, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -98,8 +99,32 @@ const withFetch = (script: string) =>
 test.each([0, 1000, 2047])('fetch fails if its standard output takes only %i of 2048 blocks', async (blocks) => {
   await expect(withFetch(`ulimit -f ${blocks}; "$@" > ${at('short.raw')}`)).rejects.toMatchObject({
     code: 7,
-    stderr: expect.stringMatching(/^quarry: cannot write the output: EFBIG.*\n$/),
+    stderr: expect.stringMatching(/^quarry: standard output cannot be written: EFBIG.*\n$/),
   });
+});
+
+test('fetch fails and says why if its reader leaves', async () => {
+  const { stderr } = await withFetch('("$@"; echo "exit code $?" >&2) | head -c 1 > /dev/null');
+  expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
+});
+
+test('status --watch ends if its reader has left', async () => {
+  const watch = nodeCommand(daemonScript, 'status', '--watch', '--data', node.directory);
+  const { stderr } = await run('sh', ['-c', '("$@"; echo "exit code $?" >&2) | true', 'sh', ...watch]);
+  expect(stderr).toBe('exit code 0\n');
+});
+
+test.each(['node', 'seed'])('%s runs until SIGTERM, also if its output is on a full disk', async (role) => {
+  const data = ['--data', at(`full-${role}`)];
+  const network = ['--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
+  const command = nodeCommand(daemonScript, role, ...data, ...network);
+  const daemon = spawn('sh', ['-c', 'exec "$@" > /dev/full 2>&1', 'sh', ...command]);
+  onTestFinished(() => void daemon.kill('SIGKILL'));
+  const closed = once(daemon, 'close');
+  await expect.poll(async () => (await cluster.run('status', ...data)).code).toBe(0);
+  await textOf('images', ...data);
+  daemon.kill('SIGTERM');
+  expect(await closed).toEqual([0, null]);
 });
 
 const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;

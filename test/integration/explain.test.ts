@@ -99,7 +99,7 @@ test('the reason of a download that the command could not write', async () => {
   await fetchTo(node, 'disk');
   const outcome = await quarry(node, 'fetch', 'disk', '/dev/full', '--data', node.directory);
   expect(outcome.err).toContain('ENOSPC');
-  await expect.poll(async () => (await explain(node, 'disk')).error).toBe('ENOSPC');
+  await expect.poll(async () => (await explain(node, 'disk')).error).toBe('IMAGE_DESTINATION_UNUSABLE');
   expect((await explain(node, 'disk')).cause).toContain('no space left on device');
   await node.kill();
 });

@@ -2,7 +2,7 @@
 /** The `quarry` command. Ctrl-C or SIGTERM begins a clean stop. A second one ends the process at once. */
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
-import { flush, prepareStandardStreams, waitForOutput } from './cli/standard-streams.ts';
+import { checkOutput, prepareStandardStreams, waitForWrites } from './cli/standard-streams.ts';
 import { createCleanStop, reportError, runCli } from './commands/run-cli.ts';
 
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
@@ -21,12 +21,12 @@ const stop = createCleanStop(systemClock, () => {
 for (const name of STOP_SIGNALS) process.on(name, () => stop.stop(name));
 
 prepareStandardStreams();
-const command = runCli(words, stop.signal, (ms) => stop.allow(ms)).then((code) => void (process.exitCode = code));
-// If the reader leaves early, the exit code is what the command has set so far.
-const exitCode = await waitForOutput(command).then(
-  () => process.exitCode,
-  (error: unknown) => reportError(error, { isJson: words.includes('--json') }),
-);
-await flush(process.stderr);
+process.exitCode = await runCli(words, stop.signal, (ms) => stop.allow(ms));
+try {
+  await checkOutput();
+} catch (error) {
+  process.exitCode = reportError(error, { isJson: words.includes('--json') });
+}
+await waitForWrites(process.stderr);
 // The process does not wait for open handles, or for the time limit of the stop.
-process.exit(exitCode);
+process.exit();

@@ -7,6 +7,7 @@ import { configKeys } from '../catalogue.ts';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import { skipOutputCheck } from '../cli/standard-streams.ts';
 import { createLog } from '../cli/log.ts';
 import type { DaemonLog } from '../cli/log.ts';
 import { shortId } from '../cli/terminal.ts';
@@ -243,8 +244,7 @@ async function startService(context: CliContext, config: Config, options: Pick<S
   const isAlive = async (): Promise<unknown> => await daemon?.call(api.showStatus);
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
   const warnings = createWarnings({ logger });
-  // The output may be a file on the full disk.
-  process.stdout.removeAllListeners('error').on('error', () => {});
+  skipOutputCheck();
   process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
     if (!isDiskFault(error))
       warnings.set('bug', 'a task of this daemon failed unexpectedly. Look at its log, and restart it');

@@ -3,8 +3,8 @@ import { resolve } from 'node:path';
 import { formatBytes, formatDuration, printableData } from '@quarry/runtime';
 import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
-import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import { skipOutputCheck } from '../cli/standard-streams.ts';
 import { createControlClient } from '../control/control-client.ts';
 import type { FetchToFileReport } from './fetch-image.ts';
 import { addConfigFlags, clientKeys, configOf } from './flags.ts';
@@ -30,10 +30,10 @@ export function addFetch({ program }: Cli, context: CliContext): void {
     const destination = await destinationFile(dest, image);
     const { isStandardOutput } = await import('./image-target.ts');
     const { fetchImage } = await import('./fetch-image.ts');
-    const isPiped = isStandardOutput(destination);
+    const isPiped = await isStandardOutput(destination);
     if (isPiped && process.stdout.isTTY)
       throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
-    if (isPiped) process.exitCode = exitCodes.disk.code; // if the reader leaves before the end
+    if (isPiped) skipOutputCheck();
     const report = await fetchImage(
       createControlClient(config.control.socket),
       { image, destination, overwrite, checkHash, expectedHash: expectHash },
@@ -44,7 +44,6 @@ export function addFetch({ program }: Cli, context: CliContext): void {
         `Warning: ${report.rivals + 1} seeders have different images called ${image}. This is the latest one. Rename one, or use --expect-hash`,
       );
     if (!isPiped) return terminal.result(report, fetchSummary);
-    process.exitCode = exitCodes.ok.code;
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
   });
 }

@@ -1,10 +1,11 @@
 /** Where `quarry fetch` writes an image: a file, a block device, or a stream such as standard output. */
-import { constants } from 'node:fs';
+import { constants, fdatasync, fstatSync } from 'node:fs';
 import { lstat, open, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
+import { promisify } from 'node:util';
 import { createPartFile, findDestination, ImageError, refuseForeignLinks } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
-import { createWriteBehind, formatBytes, systemRandom } from '@quarry/runtime';
+import { createWriteBehind, formatBytes, messageOf, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../common/call-types.ts';
 
 export interface ImageTarget {
@@ -26,11 +27,16 @@ export interface ImageTarget {
 /** Writes to a stream, for example standard output. Resolves when the stream takes more. */
 type WriteOut = (bytes: Uint8Array) => Promise<void>;
 
-const standardOutput = new Set(['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1']);
+const STDOUT = 1;
 const zeros = new Uint8Array(2 ** 20);
 
-export function isStandardOutput(destination: string): boolean {
-  return standardOutput.has(destination);
+/** True for `-`, and for each path of the same file, such as /dev/stdout. */
+export async function isStandardOutput(destination: string): Promise<boolean> {
+  if (destination === '-') return true;
+  const output = fstatSync(STDOUT, { bigint: true });
+  // The destination need not exist yet. Opening it reports other errors.
+  const found = await stat(destination, { bigint: true }).catch(() => undefined);
+  return found?.dev === output.dev && found.ino === output.ino;
 }
 
 /**
@@ -41,17 +47,22 @@ export async function openImageTarget(
   destination: string,
   options: { readonly mayOverwrite: boolean; readonly writeOut: WriteOut },
 ): Promise<ImageTarget> {
-  if (isStandardOutput(destination)) return streamTarget(options.writeOut, async () => {});
+  if (await isStandardOutput(destination)) {
+    const target = streamTarget('standard output', { write: options.writeOut, end: syncStandardOutput });
+    return { ...target, discard: async () => {} };
+  }
   // The destination need not exist yet. Opening it reports other errors.
   const found = await stat(destination).catch(() => undefined);
   await refuseForeignLinks(destination);
   if (found?.isBlockDevice()) return await deviceTarget(destination, options.mayOverwrite);
   if (found?.isCharacterDevice() || found?.isFIFO()) {
     const file = await opened(destination, constants.O_WRONLY);
-    return streamTarget(
-      (bytes) => writeAll(file, bytes, null),
-      () => file.close(),
-    );
+    const target = streamTarget(destination, {
+      write: (bytes) => writeAll(file, bytes, null),
+      end: () => file.close(),
+    });
+    // The caller reports the error that made it discard the image.
+    return { ...target, discard: () => file.close().catch(() => {}) };
   }
   return await fileTarget(destination, options.mayOverwrite);
 }
@@ -104,22 +115,30 @@ async function deviceTarget(destination: string, mayOverwrite: boolean): Promise
   };
 }
 
-function streamTarget(write: WriteOut, close: () => Promise<void>): ImageTarget {
-  const target = filledTarget(write);
-  const closeOnce = async (): Promise<void> => {
-    const last = close;
-    close = async () => {};
-    await last();
+interface Stream {
+  readonly write: WriteOut;
+  /** Called after the last write. */
+  readonly end: () => Promise<void>;
+}
+
+function streamTarget(name: string, stream: Stream): Omit<ImageTarget, 'discard'> {
+  const fail = (cause: unknown): never => {
+    throw new ImageError('IMAGE_DESTINATION_UNUSABLE', `${name} cannot be written: ${messageOf(cause)}`, { cause });
   };
+  const target = filledTarget((bytes) => stream.write(bytes).catch(fail));
   return {
     ...target,
     async finish() {
       await target.finish();
-      await closeOnce();
+      await stream.end().catch(fail);
     },
-    // The caller reports the error that made it discard the image.
-    discard: () => closeOnce().catch(() => {}),
   };
+}
+
+/** A disk reports some errors only now, for example a thin volume that is full. */
+async function syncStandardOutput(): Promise<void> {
+  const found = fstatSync(STDOUT);
+  if (found.isFile() || found.isBlockDevice()) await promisify(fdatasync)(STDOUT);
 }
 
 /** Writes the zeros between and after the parts that arrive. */

@@ -10,6 +10,7 @@ import {
   within,
 } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
+import { outputFailed } from '../cli/standard-streams.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
@@ -36,7 +37,7 @@ export function addStatus(cli: Cli): void {
     .option('--metrics', 'show Prometheus metrics instead')
     .addHelpText('after', '\nExamples:\n  quarry status\n  quarry status --watch');
   cli.run(command, async (session, options: { watch?: boolean; verbose?: boolean; metrics?: boolean }) => {
-    const { send, terminal, clock, signal } = session;
+    const { send, terminal, clock } = session;
     if (options.metrics) {
       const text = await send(api.showMetrics);
       return terminal.result(text, () => text.trimEnd());
@@ -47,6 +48,7 @@ export function addStatus(cli: Cli): void {
       const report = await readStatus(session);
       return terminal.result(report.status, () => toText(report));
     }
+    const signal = AbortSignal.any([session.signal, outputFailed]);
     try {
       for (;;) {
         const report = await readStatus(session);
