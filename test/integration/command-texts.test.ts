@@ -1,7 +1,7 @@
 // What operators read. Most other tests call the commands with --json.
 import { execFile, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
@@ -106,6 +106,39 @@ test.each([0, 1000, 2047])('fetch fails if its standard output takes only %i of 
 test('fetch fails and says why if its reader leaves', async () => {
   const { stderr } = await withFetch('("$@"; echo "exit code $?" >&2) | head -c 1 > /dev/null');
   expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
+});
+
+/** Fetches two.raw in a new directory. It has a `file` with the text "old", and a `link` to that file. */
+async function fetchRedirected(rest: string): Promise<{ code: string; file: Buffer }> {
+  const cwd = await mkdtemp(at('redirected-'));
+  const command = nodeCommand(daemonScript, 'fetch', '--data', node.directory, 'two.raw');
+  const script = `printf old > file; ln -s file link; fetch() { "$@"; echo $? > code; }; fetch "$@" ${rest}`;
+  await run('sh', ['-c', script, 'sh', ...command], { cwd });
+  return { code: await readFile(join(cwd, 'code'), 'utf8'), file: await readFile(join(cwd, 'file')) };
+}
+
+test.each(['/dev/stdout > file', '/dev/fd/3 3>&1 | cat > file', 'link --overwrite > /dev/null 2>&1'])(
+  'fetch to %s writes only the image',
+  async (rest) => {
+    const { code, file } = await fetchRedirected(rest);
+    expect(code).toBe('0\n');
+    expect(file.equals(await readFile(at('images', 'two.raw')))).toBe(true);
+  },
+);
+
+test.each([
+  'file --overwrite >> file',
+  'link --overwrite 2>> file',
+  '- >> file 2>&1',
+  '/dev/stdout 2>&1 | cat >> file',
+])('fetch to %s is refused, because messages would share a file with the image', async (rest) => {
+  const { code, file } = await fetchRedirected(rest);
+  expect(code).toBe('2\n');
+  expect(file.toString()).toMatch(/^old(quarry: .* would get both the image and messages: .*\n)?$/);
+});
+
+test('fetch sends both the image and its messages to /dev/null', async () => {
+  expect((await fetchRedirected('- > /dev/null 2>&1')).code).toBe('0\n');
 });
 
 test('status --watch ends if its reader has left', async () => {

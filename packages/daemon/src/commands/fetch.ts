@@ -1,7 +1,4 @@
-import { stat } from 'node:fs/promises';
-import { resolve } from 'node:path';
 import { formatBytes, formatDuration, printableData } from '@quarry/runtime';
-import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import { skipOutputCheck } from '../cli/standard-streams.ts';
@@ -27,12 +24,10 @@ export function addFetch({ program }: Cli, context: CliContext): void {
       checkHash?: boolean;
       expectHash?: string;
     }>();
-    const destination = await destinationFile(dest, image);
-    const { isStandardOutput } = await import('./image-target.ts');
+    const { resolveDestination } = await import('./fetch-destination.ts');
     const { fetchImage } = await import('./fetch-image.ts');
-    const isPiped = await isStandardOutput(destination);
-    if (isPiped && process.stdout.isTTY)
-      throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
+    const destination = await resolveDestination(dest, image);
+    const isPiped = destination === '-';
     if (isPiped) skipOutputCheck();
     const report = await fetchImage(
       createControlClient(config.control.socket),
@@ -46,17 +41,6 @@ export function addFetch({ program }: Cli, context: CliContext): void {
     if (!isPiped) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
   });
-}
-
-async function destinationFile(dest: string, image: string): Promise<string> {
-  if (dest === '-') return dest;
-  const path = resolve(dest);
-  // The path need not exist yet. Opening the file reports other errors.
-  const isDirectory = await stat(path).then(
-    (found) => found.isDirectory(),
-    () => dest.endsWith('/'),
-  );
-  return isDirectory ? resolve(path, image.slice(image.lastIndexOf('/') + 1)) : path;
 }
 
 function fetchSummary(report: FetchToFileReport): string {

@@ -1,9 +1,9 @@
 /** Where `quarry fetch` writes an image: a file, a block device, or a stream such as standard output. */
 import { constants, fdatasync, fstatSync } from 'node:fs';
-import { lstat, open, stat } from 'node:fs/promises';
+import { lstat, open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import { createPartFile, findDestination, ImageError, refuseForeignLinks } from '@quarry/image';
+import { createPartFile, findDestination, ImageError, refuseForeignLinks, statDestination } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
 import { createWriteBehind, formatBytes, messageOf, systemRandom } from '@quarry/runtime';
 import type { ImageSize } from '../common/call-types.ts';
@@ -30,15 +30,6 @@ type WriteOut = (bytes: Uint8Array) => Promise<void>;
 const STDOUT = 1;
 const zeros = new Uint8Array(2 ** 20);
 
-/** True for `-`, and for each path of the same file, such as /dev/stdout. */
-export async function isStandardOutput(destination: string): Promise<boolean> {
-  if (destination === '-') return true;
-  const output = fstatSync(STDOUT, { bigint: true });
-  // The destination need not exist yet. Opening it reports other errors.
-  const found = await stat(destination, { bigint: true }).catch(() => undefined);
-  return found?.dev === output.dev && found.ino === output.ino;
-}
-
 /**
  * The command writes the image itself, because the daemon may have its own /tmp and other permissions than the user.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
@@ -47,12 +38,11 @@ export async function openImageTarget(
   destination: string,
   options: { readonly mayOverwrite: boolean; readonly writeOut: WriteOut },
 ): Promise<ImageTarget> {
-  if (await isStandardOutput(destination)) {
+  if (destination === '-') {
     const target = streamTarget('standard output', { write: options.writeOut, end: syncStandardOutput });
     return { ...target, discard: async () => {} };
   }
-  // The destination need not exist yet. Opening it reports other errors.
-  const found = await stat(destination).catch(() => undefined);
+  const found = await statDestination(destination);
   await refuseForeignLinks(destination);
   if (found?.isBlockDevice()) return await deviceTarget(destination, options.mayOverwrite);
   if (found?.isCharacterDevice() || found?.isFIFO()) {

@@ -32,12 +32,9 @@ async function put(destination: string, mayOverwrite = false): Promise<Buffer> {
   return Buffer.concat(out);
 }
 
-test.each(['-', '/dev/stdout', '/proc/thread-self/fd/1'])(
-  '%s is standard output, and gets all zeros',
-  async (destination) => {
-    expect((await put(destination)).equals(image)).toBe(true);
-  },
-);
+test('standard output gets all zeros', async () => {
+  expect((await put('-')).equals(image)).toBe(true);
+});
 
 test('a file is whole, sparse, and only there when everything has arrived', async () => {
   const destination = join(directory, 'image');

@@ -1,8 +1,21 @@
-import type { Stats } from 'node:fs';
+import type { BigIntStats, Stats } from 'node:fs';
 import { lstat, readlink, realpath, stat, statfs } from 'node:fs/promises';
 import { dirname, isAbsolute } from 'node:path';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
+
+/**
+ * Resolves to the status of the destination, or to undefined if it does not exist yet. Follows symbolic links.
+ * @throws ImageError IMAGE_DESTINATION_UNUSABLE
+ */
+export async function statDestination(destination: string): Promise<BigIntStats | undefined> {
+  try {
+    return await stat(destination, { bigint: true });
+  } catch (cause) {
+    if (errorCode(cause) === 'ENOENT') return undefined;
+    throw destinationFailure(destination, 'checking it', cause);
+  }
+}
 
 /**
  * Resolves the destination, and returns the status of an existing file. Follows symbolic links, like `cp`.
