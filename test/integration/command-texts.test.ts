@@ -108,30 +108,44 @@ test('fetch fails and says why if its reader leaves', async () => {
   expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
 });
 
-/** Fetches two.raw in a new directory. It has a `file` with the text "old", and a `link` to that file. */
+/** Fetches two.raw in a new directory. It has a `file` with the text "old", and links. */
 async function fetchRedirected(rest: string): Promise<{ code: string; file: Buffer }> {
   const cwd = await mkdtemp(at('redirected-'));
   const command = nodeCommand(daemonScript, 'fetch', '--data', node.directory, 'two.raw');
-  const script = `printf old > file; ln -s file link; fetch() { "$@"; echo $? > code; }; fetch "$@" ${rest}`;
-  await run('sh', ['-c', script, 'sh', ...command], { cwd });
+  const script = `
+    printf old > file
+    mkdir one two
+    ln -s file link
+    ln -s /dev/stdout output
+    ln -s ../two one/link
+    fetch() { "$@"; echo $? > code; }
+    fetch "$@" ${rest}
+    wait $! || true`;
+  await run('bash', ['-c', script, 'bash', ...command], { cwd });
   return { code: await readFile(join(cwd, 'code'), 'utf8'), file: await readFile(join(cwd, 'file')) };
 }
 
-test.each(['/dev/stdout > file', '/dev/fd/3 3>&1 | cat > file', 'link --overwrite > /dev/null 2>&1'])(
-  'fetch to %s writes only the image',
-  async (rest) => {
-    const { code, file } = await fetchRedirected(rest);
-    expect(code).toBe('0\n');
-    expect(file.equals(await readFile(at('images', 'two.raw')))).toBe(true);
-  },
-);
+test.each([
+  'output > file',
+  '/dev/fd/3 3>&1 | cat > file',
+  '>(cat > file)',
+  'one/link/../file --overwrite > /dev/null 2>&1',
+])('fetch to %s writes only the image', async (rest) => {
+  const { code, file } = await fetchRedirected(rest);
+  expect(code).toBe('0\n');
+  expect(file.equals(await readFile(at('images', 'two.raw')))).toBe(true);
+});
 
 test.each([
   'file --overwrite >> file',
   'link --overwrite 2>> file',
   '- >> file 2>&1',
   '/dev/stdout 2>&1 | cat >> file',
-])('fetch to %s is refused, because messages would share a file with the image', async (rest) => {
+  '/dev/fd/3 --overwrite 3>> file',
+  '/dev/stdin < <(true)',
+  "''",
+  "$'caf\\351'",
+])('fetch to %s is refused, and writes nothing of the image', async (rest) => {
   const { code, file } = await fetchRedirected(rest);
   expect(code).toBe('2\n');
   expect(file.toString()).toMatch(/^old(quarry: .* would get both the image and messages: .*\n)?$/);

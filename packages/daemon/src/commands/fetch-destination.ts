@@ -1,31 +1,42 @@
-/** What the `<dest>` of `quarry fetch` means. The image never shares a file with the messages of the command. */
-import { fstatSync } from 'node:fs';
+/**
+ * What the `<dest>` of `quarry fetch` means. The image never shares a file with the messages of the command. Only the
+ * kernel resolves a path: `node:path` would take `link/..` for another directory.
+ */
+import { constants, fstatSync, lstatSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import type { BigIntStats } from 'node:fs';
-import { resolve } from 'node:path';
+import { basename, dirname, isAbsolute } from 'node:path';
 import { statDestination } from '@quarry/image';
 import { CliError } from '../cli/cli-error.ts';
 
-/** A path that names an open descriptor. Any other path names a file. */
-const DESCRIPTOR_PATH = /^\/(dev\/stdout|(dev|proc\/[^/]+)\/fd\/\d+)$/;
+type StandardStream = typeof process.stdout | typeof process.stderr;
+
+const DESCRIPTOR_DIRECTORY = /^\/proc\/\d+(\/task\/\d+)?\/fd$/;
+/** Node.js puts it into an argument in the place of bytes that are not UTF-8. */
+const REPLACEMENT_CHARACTER = '\uFFFD';
 
 /**
- * Resolves to `-` for standard output, which has more names, such as /dev/stdout. Otherwise it resolves to an absolute
- * path. In a directory, the file gets the name of the image.
+ * Resolves to `-` for standard output, which has more names, such as /dev/stdout. Otherwise it resolves to a path. In a
+ * directory, the file gets the name of the image.
  * @throws CliError CLI_BAD_ARGUMENT; ImageError IMAGE_DESTINATION_UNUSABLE
  */
 export async function resolveDestination(dest: string, image: string): Promise<string> {
   if (dest === '-') return standardOutput();
-  const path = resolve(dest);
-  const found = await statDestination(path);
+  if (dest === '') throw new CliError('CLI_BAD_ARGUMENT', 'the destination is empty: name a file, or use -');
+  if (dest.includes(REPLACEMENT_CHARACTER))
+    throw new CliError('CLI_BAD_ARGUMENT', `the path ${dest} is not valid UTF-8: use - and redirect standard output`);
+  const found = await statDestination(dest);
   const isDirectory = found?.isDirectory() ?? dest.endsWith('/');
-  if (!isDirectory) return resolveFile(path, found);
-  const file = resolve(path, image.slice(image.lastIndexOf('/') + 1));
-  return resolveFile(file, await statDestination(file));
+  if (!isDirectory) return resolveFile(dest, found);
+  const path = `${dest.replace(/\/+$/, '')}/${basename(image)}`;
+  return resolveFile(path, await statDestination(path));
 }
 
 function resolveFile(path: string, found: BigIntStats | undefined): string {
   if (!found) return path;
-  if (DESCRIPTOR_PATH.test(path) && isSameFile(found, statusOf(process.stdout))) return standardOutput();
+  if (isDescriptor(path)) {
+    if (isSameFile(found, statusOf(process.stdout))) return standardOutput();
+    refuseDescriptor(path, found);
+  }
   refuseSharing(path, found, process.stdout);
   refuseSharing(path, found, process.stderr);
   return path;
@@ -38,12 +49,38 @@ function standardOutput(): '-' {
   return '-';
 }
 
-type StandardStream = typeof process.stdout | typeof process.stderr;
+/** True for /dev/fd/3, and for links to such a path. The path must exist, so its links form no loop. */
+function isDescriptor(path: string): boolean {
+  if (!lstatSync(path).isSymbolicLink()) return false;
+  if (DESCRIPTOR_DIRECTORY.test(realpathSync.native(dirname(path)))) return true;
+  const target = readlinkSync(path);
+  return isDescriptor(isAbsolute(target) ? target : `${dirname(path)}/${target}`);
+}
+
+/**
+ * Accepts only a pipe to another process, as the shell makes one for `>(command)`. A file would be replaced behind its
+ * descriptor. A pipe that this process reads is standard input, or belongs to Node.js.
+ */
+function refuseDescriptor(path: string, found: BigIntStats): void {
+  if (found.isFIFO() && !isReadByThisProcess(found)) return;
+  throw new CliError('CLI_BAD_ARGUMENT', `${path} is no pipe to another program: use - and redirect standard output`);
+}
+
+function isReadByThisProcess(pipe: BigIntStats): boolean {
+  const options = { bigint: true, throwIfNoEntry: false } as const;
+  return readdirSync('/proc/self/fd').some((descriptor) => {
+    const path = `/proc/self/fd/${descriptor}`;
+    const found = statSync(path, options);
+    if (!found || !isSameFile(found, pipe)) return false;
+    // The mode of the link shows how the descriptor was opened (proc(5)).
+    return (lstatSync(path).mode & constants.S_IRUSR) !== 0;
+  });
+}
 
 function refuseSharing(name: string, found: BigIntStats, messages: StandardStream): void {
+  if (!isSameFile(found, statusOf(messages))) return;
   // A device such as /dev/null keeps nothing that a message could damage.
-  const keepsNothing = found.isCharacterDevice() && !messages.isTTY;
-  if (keepsNothing || !isSameFile(found, statusOf(messages))) return;
+  if (found.isCharacterDevice() && !messages.isTTY) return;
   const stream = messages === process.stdout ? 'standard output' : 'standard error';
   throw new CliError('CLI_BAD_ARGUMENT', `${name} would get both the image and messages: redirect ${stream} elsewhere`);
 }
@@ -53,5 +90,6 @@ function statusOf(stream: StandardStream): BigIntStats {
 }
 
 function isSameFile(one: BigIntStats, other: BigIntStats): boolean {
+  if (one.isBlockDevice() && other.isBlockDevice()) return one.rdev === other.rdev;
   return one.dev === other.dev && one.ino === other.ino;
 }

@@ -27,8 +27,8 @@ export function addFetch({ program }: Cli, context: CliContext): void {
     const { resolveDestination } = await import('./fetch-destination.ts');
     const { fetchImage } = await import('./fetch-image.ts');
     const destination = await resolveDestination(dest, image);
-    const isPiped = destination === '-';
-    if (isPiped) skipOutputCheck();
+    const isStandardOutput = destination === '-';
+    if (isStandardOutput) skipOutputCheck();
     const report = await fetchImage(
       createControlClient(config.control.socket),
       { image, destination, overwrite, checkHash, expectedHash: expectHash },
@@ -38,7 +38,7 @@ export function addFetch({ program }: Cli, context: CliContext): void {
       terminal.note(
         `Warning: ${report.rivals + 1} seeders have different images called ${image}. This is the latest one. Rename one, or use --expect-hash`,
       );
-    if (!isPiped) return terminal.result(report, fetchSummary);
+    if (!isStandardOutput) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
   });
 }

@@ -60,6 +60,10 @@ export async function openImageTarget(
 async function fileTarget(destination: string, mayOverwrite: boolean): Promise<ImageTarget> {
   await findDestination(destination, mayOverwrite);
   let file: PartFile | undefined;
+  const created = (): PartFile => {
+    if (!file) throw new Error('the daemon did not send the size of the image');
+    return file;
+  };
   return {
     isTemporary: true,
     async onFound({ imageBytes: fileBytes, dataBytes }) {
@@ -67,8 +71,8 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
       await file?.discard();
       file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
     },
-    onData: async (bytes, offset) => await file?.write(bytes, offset),
-    finish: async () => await file?.publish(),
+    onData: async (bytes, offset) => await created().write(bytes, offset),
+    finish: async () => await created().publish(),
     discard: async () => await file?.discard(),
   };
 }

@@ -43,7 +43,7 @@ export async function findDestination(
   if (stats.isSymbolicLink()) {
     const link = stats;
     path = await realpath(path).catch((cause: unknown) => {
-      throw errorCode(cause) === 'ENOENT' ? because('ELOOP', 'it is a link to a missing file') : failed(cause);
+      throw errorCode(cause) === 'ENOENT' ? because('ELOOP', 'it is a link that leads to no file') : failed(cause);
     });
     stats = await lstat(path);
     refuseForeignLink(destination, link, stats); // the link may be newer than the first check
@@ -95,7 +95,7 @@ export function destinationExists(destination: string): ImageError {
 const ADVICE: Readonly<Record<string, string>> = {
   EISDIR: 'it is a directory. Name a file in it',
   ENOTDIR: 'a part of the path is not a directory',
-  ELOOP: 'it is a link to a missing file. Remove the link, or name the file',
+  ELOOP: 'it is a link that leads to no file. Remove the link, or name the file',
   EACCES: 'this user may not write there',
   EPERM: 'this user may not write there',
   EROFS: 'the file system is read-only',

@@ -1,6 +1,6 @@
 import type { Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname } from 'node:path';
 import { digestHex, isZero } from '@quarry/content';
 import { createWriteBehind, errorCode, syncDirectory, type Random } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
@@ -30,7 +30,7 @@ const MAX_PID_DIGITS = 7;
 const COPY_BYTES = 64 * 1024;
 /** Unit of `Stats.blocks`. */
 const STAT_BLOCK_BYTES = 512;
-/** Files that this process is writing. */
+/** Names of the files that this process is writing. */
 const active = new Set<string>();
 
 /**
@@ -53,13 +53,14 @@ export async function createPartFile(
   });
   await checkRoom(destination, options.dataBytes);
   const random = Buffer.from(deps.random.bytes(RANDOM_BYTES)).toString('hex');
-  const path = join(directory, `${prefix}${process.pid}-${random}.part`);
-  active.add(path);
+  const name = `${prefix}${process.pid}-${random}.part`;
+  const path = pathIn(directory, name);
+  active.add(name);
   let file: FileHandle | undefined;
   const discard = async (): Promise<void> => {
     await file?.close().catch(() => {}); // the content is not needed
     file = undefined;
-    if (active.delete(path)) await unlink(path).catch(() => {}); // a later download deletes the leftover
+    if (active.delete(name)) await unlink(path).catch(() => {}); // a later download deletes the leftover
   };
   try {
     file = await open(path, 'wx+');
@@ -101,14 +102,19 @@ export async function createPartFile(
         await opened.close();
         file = undefined;
         await takeName(path, destination, options.mayOverwrite);
-        active.delete(path);
+        active.delete(name);
         await syncDirectory(directory);
       } catch (cause) {
-        throw cause instanceof ImageError ? cause : failed('renaming the temporary file', cause);
+        throw cause instanceof ImageError ? cause : failed('moving the temporary file into its place', cause);
       }
     },
     discard,
   };
+}
+
+/** `join` would drop `link/..` from the directory, and so name another one. */
+function pathIn(directory: string, name: string): string {
+  return `${directory}/${name}`;
 }
 
 /** Where a name is too long to have ours around it, its digest stands for it. */
@@ -161,11 +167,10 @@ async function copyInto(from: FileHandle, destination: string, fileBytes: number
 
 async function removeLeftovers(directory: string, prefix: string): Promise<void> {
   for (const name of await readdir(directory)) {
-    const path = join(directory, name);
-    if (!name.startsWith(prefix) || !name.endsWith('.part') || active.has(path)) continue;
+    if (!name.startsWith(prefix) || !name.endsWith('.part') || active.has(name)) continue;
     const pid = Number(/^(\d+)-/.exec(name.slice(prefix.length))?.[1] ?? 0);
     if (pid !== process.pid && isRunning(pid)) continue;
-    await unlink(path).catch((cause: unknown) => {
+    await unlink(pathIn(directory, name)).catch((cause: unknown) => {
       if (errorCode(cause) !== 'ENOENT') throw cause;
     });
   }
