@@ -1,6 +1,6 @@
 /**
- * What the `<dest>` of `quarry fetch` means. The image never shares a file with the messages of the command. Only the
- * kernel resolves a path: `node:path` would take `link/..` for another directory.
+ * What the `<dest>` of `quarry fetch` means. The image never shares a file with the messages of the command. The path
+ * is never normalised: `node:path` would take `link/..` for another directory.
  */
 import { constants, fstatSync, lstatSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import type { BigIntStats } from 'node:fs';

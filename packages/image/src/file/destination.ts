@@ -1,8 +1,13 @@
 import type { BigIntStats, Stats } from 'node:fs';
-import { lstat, readlink, realpath, stat, statfs } from 'node:fs/promises';
+import { lstat, readlink, stat, statfs } from 'node:fs/promises';
 import { dirname, isAbsolute } from 'node:path';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
+
+/** Linux follows at most this many links in a path (path_resolution(7)). */
+const MAX_LINKS = 40;
+/** The type of /proc in statfs(2). */
+const PROC_SUPER_MAGIC = 0x9fa0;
 
 /**
  * Resolves to the status of the destination, or to undefined if it does not exist yet. Follows symbolic links.
@@ -26,31 +31,53 @@ export async function findDestination(
   mayOverwrite: boolean,
 ): Promise<{ readonly path: string; readonly replaced: Stats | undefined }> {
   const failed = (cause: unknown): ImageError => destinationFailure(destination, 'checking it', cause);
-  const because = (code: string, message: string): ImageError => failed(Object.assign(new Error(message), { code }));
   await refuseForeignLinks(destination);
-  let path = destination;
-  let stats = await lstat(path).catch((cause: unknown) => {
+  const named = await lstat(destination).catch((cause: unknown) => {
     if (errorCode(cause) === 'ENOENT') return undefined;
     throw failed(cause);
   });
-  if (!stats) {
-    await stat(dirname(path)).catch((cause: unknown) => {
+  if (!named) {
+    await stat(dirname(destination)).catch((cause: unknown) => {
       throw failed(cause);
     });
-    return { path, replaced: undefined };
+    return { path: destination, replaced: undefined };
   }
-  if (!mayOverwrite && !stats.isDirectory()) throw destinationExists(destination);
-  if (stats.isSymbolicLink()) {
-    const link = stats;
-    path = await realpath(path).catch((cause: unknown) => {
-      throw errorCode(cause) === 'ENOENT' ? because('ELOOP', 'it is a link that leads to no file') : failed(cause);
-    });
-    stats = await lstat(path);
-    refuseForeignLink(destination, link, stats); // the link may be newer than the first check
-  }
-  if (stats.isDirectory()) throw because('EISDIR', 'it is a directory');
-  if (!stats.isFile()) throw because('EINVAL', 'it is a device, a pipe or a socket');
+  if (!mayOverwrite && !named.isDirectory()) throw destinationExists(destination);
+  const { path, stats } = await followLinks(destination).catch((cause: unknown) => {
+    throw failed(errorCode(cause) === 'ENOENT' ? systemError('ELOOP') : cause);
+  });
+  if (named.isSymbolicLink()) refuseForeignLink(destination, named, stats); // it may be newer than the first check
+  if (stats.isDirectory()) throw failed(systemError('EISDIR'));
+  if (!stats.isFile()) throw failed(systemError('EINVAL'));
   return { path, replaced: stats };
+}
+
+/**
+ * Follows links until the last part of the path is none. The kernel resolves the directories. `realpath` would drop
+ * /proc/PID/root from the path of a container's file, and so name a file of the host.
+ */
+async function followLinks(given: string): Promise<{ readonly path: string; readonly stats: Stats }> {
+  await stat(given); // the kernel refuses some links in shared directories (fs.protected_symlinks)
+  let path = given;
+  for (let followed = 0; followed <= MAX_LINKS; followed++) {
+    const stats = await lstat(path);
+    if (!stats.isSymbolicLink()) return { path, stats };
+    // The kernel does not follow the text of such a link, so the text may name another file (symlink(7)).
+    const { type } = await statfs(dirname(path));
+    if (type === PROC_SUPER_MAGIC) throw new Error(`${path} is a link of /proc. Name the file itself`);
+    path = await targetOf(path);
+  }
+  throw systemError('ELOOP');
+}
+
+/** `join` would drop `link/..` from the path, and so name another file. */
+async function targetOf(link: string): Promise<string> {
+  const target = await readlink(link);
+  return isAbsolute(target) ? target : `${dirname(link)}/${target}`;
+}
+
+function systemError(code: string): Error {
+  return Object.assign(new Error(code), { code });
 }
 
 /**
@@ -66,8 +93,7 @@ export async function refuseForeignLinks(given: string): Promise<void> {
   if (!link?.isSymbolicLink() || !target) return;
   refuseForeignLink(path, link, target);
   // The target may lead through further links. They form no loop, because `stat` has succeeded.
-  const next = await readlink(path);
-  await refuseForeignLinks(isAbsolute(next) ? next : `${dirname(path)}/${next}`);
+  await refuseForeignLinks(await targetOf(path));
 }
 
 function refuseForeignLink(path: string, link: Stats, target: Stats): void {

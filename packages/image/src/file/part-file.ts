@@ -60,7 +60,8 @@ export async function createPartFile(
   const discard = async (): Promise<void> => {
     await file?.close().catch(() => {}); // the content is not needed
     file = undefined;
-    if (active.delete(name)) await unlink(path).catch(() => {}); // a later download deletes the leftover
+    if (!active.delete(name)) return;
+    await unlink(path).catch(() => {}); // a later download deletes the leftover
   };
   try {
     file = await open(path, 'wx+');
