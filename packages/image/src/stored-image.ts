@@ -87,8 +87,7 @@ export async function writeStoredImage(
     for await (const { offset, bytes } of readStoredImage(deps, manifest, { signal }))
       for (let at = 0; bytes && at < bytes.length; at += writeBytes)
         await file.write(bytes.subarray(at, at + writeBytes), offset + at);
-    signal?.throwIfAborted();
-    await file.publish();
+    await file.publish({ signal });
   } finally {
     await file.discard();
   }

@@ -18,11 +18,14 @@ const LINKS = {
   // The kernel finds two/file. A normalised path would name one/file.
   'one/back': 'across/../file',
   'host-only': 'only-on-host',
+  // Each target fits into a path, and both together do not.
+  long: `${'./'.repeat(1500)}longer`,
+  longer: `${'./'.repeat(1500)}file`,
   loop: 'loop',
   dangling: 'nothing',
 };
 const FILES = ['file', 'one/file', 'two/file'];
-const LINKS_TO_FILES = ['link', 'chain', 'one/up', 'one/back', 'one/across/../link'];
+const LINKS_TO_FILES = ['link', 'chain', 'one/up', 'one/back', 'one/across/../link', 'long'];
 
 let directory = '';
 beforeEach(async () => {
@@ -59,6 +62,16 @@ test.each(['loop', 'dangling'])('the link %s is refused', async (name) => {
   await expect(overwrite(join(directory, name))).rejects.toThrow('it is a link that leads to no file');
 });
 
+test('a link to a path that is not UTF-8 is refused', async () => {
+  const target = Buffer.from([0xff]);
+  const decoded = join(directory, target.toString());
+  await writeFile(Buffer.concat([Buffer.from(`${directory}/`), target]), 'old');
+  await writeFile(decoded, 'old');
+  await symlink(target, join(directory, 'latin'));
+  await expect(overwrite(join(directory, 'latin'))).rejects.toThrow('not valid UTF-8');
+  expect(await readFile(decoded, 'utf8')).toBe('old');
+});
+
 test('a link of /proc is refused, because its text may name another file', async () => {
   const deleted = await open(join(directory, 'file'));
   onTestFinished(() => deleted.close());
@@ -93,6 +106,13 @@ describeIf(canMount ? [] : ['permission to mount a small disk'], 'in a container
     await overwrite(`${inside}/${name}`);
     expect(await readFile(`${inside}/${name}`, 'utf8')).toBe('new');
     expect(await countReplaced(inside)).toBe(1);
+    expect(await countReplaced(directory)).toBe(0);
+  });
+
+  test('an absolute link is refused, because it leads to the host', async () => {
+    const inside = await startContainer();
+    await symlink(join(directory, 'file'), `${inside}/absolute`);
+    await expect(overwrite(`${inside}/absolute`)).rejects.toThrow('may leave its container');
     expect(await countReplaced(directory)).toBe(0);
   });
 

@@ -141,6 +141,31 @@ describe('a destination', () => {
     expect(await readdir(directory)).toEqual(['image']);
   });
 
+  test.each([
+    ['before', 'old'],
+    ['during', ''],
+  ])('is never a part of the image after an abort %s the copy over it', async (when, left) => {
+    const destination = join(directory, 'image');
+    await writeFile(destination, 'old');
+    await using anyFile = await open(destination);
+    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
+    const size = { fileBytes: image.length, dataBytes: image.length };
+    const file = await createPartFile(createTestNode(), destination, { ...size, mayOverwrite: true });
+    await file.write(image, 0);
+    const stop = new AbortController();
+    const reason = new Error('stopped');
+    if (when === 'before') stop.abort(reason);
+    // The abort arrives while the first bytes are copied.
+    using _read = vi.spyOn(Object.getPrototypeOf(anyFile), 'read').mockImplementationOnce(async () => {
+      stop.abort(reason);
+      return { bytesRead: CHUNK };
+    });
+    await expect(file.publish({ signal: stop.signal })).rejects.toBe(reason);
+    await file.discard();
+    expect(await readFile(destination, 'utf8')).toBe(left);
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
   test('that appears while the image is written is left alone too', async () => {
     const destination = join(directory, 'image');
     const file = await createPartFile(createTestNode(), destination, {

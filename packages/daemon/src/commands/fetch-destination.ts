@@ -2,15 +2,14 @@
  * What the `<dest>` of `quarry fetch` means. The image never shares a file with the messages of the command. The path
  * is never normalised: `node:path` would take `link/..` for another directory.
  */
-import { constants, fstatSync, lstatSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
+import { constants, fstatSync, lstatSync, readdirSync, statSync } from 'node:fs';
 import type { BigIntStats } from 'node:fs';
-import { basename, dirname, isAbsolute } from 'node:path';
-import { statDestination } from '@quarry/image';
+import { basename } from 'node:path';
+import { followDestination, statDestination } from '@quarry/image';
 import { CliError } from '../cli/cli-error.ts';
 
 type StandardStream = typeof process.stdout | typeof process.stderr;
 
-const DESCRIPTOR_DIRECTORY = /^\/proc\/\d+(\/task\/\d+)?\/fd$/;
 /** Node.js puts it into an argument in the place of bytes that are not UTF-8. */
 const REPLACEMENT_CHARACTER = '\uFFFD';
 
@@ -26,14 +25,14 @@ export async function resolveDestination(dest: string, image: string): Promise<s
     throw new CliError('CLI_BAD_ARGUMENT', `the path ${dest} is not valid UTF-8: use - and redirect standard output`);
   const found = await statDestination(dest);
   const isDirectory = found?.isDirectory() ?? dest.endsWith('/');
-  if (!isDirectory) return resolveFile(dest, found);
+  if (!isDirectory) return await resolveFile(dest, found);
   const path = `${dest.replace(/\/+$/, '')}/${basename(image)}`;
-  return resolveFile(path, await statDestination(path));
+  return await resolveFile(path, await statDestination(path));
 }
 
-function resolveFile(path: string, found: BigIntStats | undefined): string {
+async function resolveFile(path: string, found: BigIntStats | undefined): Promise<string> {
   if (!found) return path;
-  if (isDescriptor(path)) {
+  if (await isDescriptor(path)) {
     if (isSameFile(found, statusOf(process.stdout))) return standardOutput();
     refuseDescriptor(path, found);
   }
@@ -49,12 +48,10 @@ function standardOutput(): '-' {
   return '-';
 }
 
-/** True for /dev/fd/3, and for links to such a path. The path must exist, so its links form no loop. */
-function isDescriptor(path: string): boolean {
-  if (!lstatSync(path).isSymbolicLink()) return false;
-  if (DESCRIPTOR_DIRECTORY.test(realpathSync.native(dirname(path)))) return true;
-  const target = readlinkSync(path);
-  return isDescriptor(isAbsolute(target) ? target : `${dirname(path)}/${target}`);
+/** True for /dev/fd/3 and the other links of /proc, and for links to them. */
+async function isDescriptor(path: string): Promise<boolean> {
+  const { stats } = await followDestination(path);
+  return stats.isSymbolicLink();
 }
 
 /**

@@ -78,7 +78,7 @@ export async function fetchImage(
         onReady: (ready) => void copy(ready).catch(fail),
       },
     );
-    await target.finish();
+    await target.finish({ signal });
     return { ...served, destination, isHashChecked };
   } catch (error) {
     working.signal.throwIfAborted();

@@ -1,11 +1,11 @@
 /** Where `quarry fetch` writes an image: a file, a block device, or a stream such as standard output. */
 import { constants, fdatasync, fstatSync } from 'node:fs';
-import { lstat, open } from 'node:fs/promises';
+import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
-import { createPartFile, findDestination, ImageError, refuseForeignLinks, statDestination } from '@quarry/image';
+import { createPartFile, findDestination, followDestination, ImageError, statDestination } from '@quarry/image';
 import type { PartFile } from '@quarry/image';
-import { createWriteBehind, formatBytes, messageOf, systemRandom } from '@quarry/runtime';
+import { createWriteBehind, formatBytes, messageOf, systemRandom, type AbortOptions } from '@quarry/runtime';
 import type { ImageSize } from '../common/call-types.ts';
 
 export interface ImageTarget {
@@ -19,7 +19,7 @@ export interface ImageTarget {
   /** Called in order. Bytes that are left out are zeros. */
   readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
   /** The image is whole: fills up its end, waits for the disk, and gives a file its name. */
-  finish(): Promise<void>;
+  finish(options?: AbortOptions): Promise<void>;
   /** After a failure: removes an unfinished file. Does nothing after `finish`. */
   discard(): Promise<void>;
 }
@@ -43,7 +43,6 @@ export async function openImageTarget(
     return { ...target, discard: async () => {} };
   }
   const found = await statDestination(destination);
-  await refuseForeignLinks(destination);
   if (found?.isBlockDevice()) return await deviceTarget(destination, options.mayOverwrite);
   if (found?.isCharacterDevice() || found?.isFIFO()) {
     const file = await opened(destination, constants.O_WRONLY);
@@ -72,7 +71,7 @@ async function fileTarget(destination: string, mayOverwrite: boolean): Promise<I
       file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
     },
     onData: async (bytes, offset) => await created().write(bytes, offset),
-    finish: async () => await created().publish(),
+    finish: async (options) => await created().publish(options),
     discard: async () => await file?.discard(),
   };
 }
@@ -160,15 +159,16 @@ function filledTarget(write: (bytes: Uint8Array, offset: number) => Promise<void
   };
 }
 
-async function opened(path: string, flags: number): Promise<FileHandle> {
+async function opened(destination: string, flags: number): Promise<FileHandle> {
+  const { path, stats } = await followDestination(destination);
+  // Another user may put a link there after this check. Only the kernel makes the links of /proc.
+  const linkFlags = stats.isSymbolicLink() ? 0 : constants.O_NOFOLLOW;
   try {
-    // Another user may have put a link there since the path was checked.
-    const { uid } = await lstat(path);
-    return await open(path, flags | (process.getuid?.() === 0 && uid !== 0 ? constants.O_NOFOLLOW : 0));
+    return await open(path, flags | linkFlags);
   } catch (cause) {
     const { code = '' } = cause as NodeJS.ErrnoException;
     const why = code === 'EBUSY' ? 'it is in use or mounted' : `this user may not write there, or it is gone (${code})`;
-    throw new ImageError('IMAGE_DESTINATION_UNUSABLE', `${path} cannot be written: ${why}`, { cause });
+    throw new ImageError('IMAGE_DESTINATION_UNUSABLE', `${destination} cannot be written: ${why}`, { cause });
   }
 }
 

@@ -16,23 +16,32 @@ describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', (
   });
   afterEach(() => rm(directory, { recursive: true }));
 
-  test.each(['file', 'directory/shadow', 'device', 'own/shadow', 'own-file', 'own-slashes'])(
-    'is not written through the link %s of another user',
-    async (name) => {
-      await mkdir(join(directory, 'etc'));
-      await writeFile(join(directory, 'etc/shadow'), 'secret');
-      for (const [link, target] of Object.entries({ file: 'etc/shadow', directory: 'etc', device: '/dev/null' })) {
-        await symlink(target, join(directory, link));
-        await lchown(join(directory, link), USER, USER);
-      }
-      await symlink(join(directory, 'directory'), join(directory, 'own'));
-      await symlink('directory/shadow', join(directory, 'own-file'));
-      await symlink('directory//shadow', join(directory, 'own-slashes'));
-      const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
-      await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
-      await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
-    },
-  );
+  test.each([
+    'file',
+    'directory/shadow',
+    'device',
+    'own/shadow',
+    'own-file',
+    'own-slashes',
+    'long/shadow',
+    'directory/new',
+  ])('is not written through the link %s of another user', async (name) => {
+    await mkdir(join(directory, 'etc'));
+    await writeFile(join(directory, 'etc/shadow'), 'secret');
+    for (const [link, target] of Object.entries({ file: 'etc/shadow', directory: 'etc', device: '/dev/null' })) {
+      await symlink(target, join(directory, link));
+      await lchown(join(directory, link), USER, USER);
+    }
+    await symlink(join(directory, 'directory'), join(directory, 'own'));
+    await symlink('directory/shadow', join(directory, 'own-file'));
+    await symlink('directory//shadow', join(directory, 'own-slashes'));
+    // Each target fits into a path, and both together do not.
+    await symlink(`${'./'.repeat(1500)}longer`, join(directory, 'long'));
+    await symlink(`${'./'.repeat(1500)}directory`, join(directory, 'longer'));
+    const opening = openImageTarget(join(directory, name), { mayOverwrite: true, writeOut: async () => {} });
+    await expect(opening).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_UNUSABLE' });
+    await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  });
 
   test('the owner of a directory cannot hide its links behind a path that is too long', async () => {
     // Each half is short enough for the system, and both together are not.

@@ -3,7 +3,7 @@ import { constants, existsSync, lstatSync, readlinkSync, realpathSync, rmSync, s
 import { open } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import process from 'node:process';
-import { refuseForeignLinks } from '@quarry/image';
+import { followLinks } from '@quarry/image';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { Permissions } from '../fuse/fuse-format.ts';
@@ -88,8 +88,8 @@ export async function clearMountPath(givenPath: string, free: (path: string) => 
 
 async function realPathOf(givenPath: string): Promise<string> {
   const path = resolve(givenPath);
-  await refuseForeignLinks(dirname(path));
-  return join(realpathSync(dirname(path)), basename(path));
+  const directory = await followLinks(dirname(path));
+  return join(realpathSync(directory.path), basename(path));
 }
 
 /** `target` leads to the same file as `path`, and no other user can redirect it. */

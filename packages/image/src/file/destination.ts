@@ -1,13 +1,9 @@
 import type { BigIntStats, Stats } from 'node:fs';
-import { lstat, readlink, stat, statfs } from 'node:fs/promises';
-import { dirname, isAbsolute } from 'node:path';
+import { lstat, stat, statfs } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
-
-/** Linux follows at most this many links in a path (path_resolution(7)). */
-const MAX_LINKS = 40;
-/** The type of /proc in statfs(2). */
-const PROC_SUPER_MAGIC = 0x9fa0;
+import { followLinks, type FollowedPath } from './follow-links.ts';
 
 /**
  * Resolves to the status of the destination, or to undefined if it does not exist yet. Follows symbolic links.
@@ -23,6 +19,18 @@ export async function statDestination(destination: string): Promise<BigIntStats 
 }
 
 /**
+ * Follows the links in the path of a destination that exists.
+ * @throws ImageError IMAGE_DESTINATION_UNUSABLE
+ */
+export async function followDestination(destination: string): Promise<FollowedPath> {
+  try {
+    return await followLinks(destination);
+  } catch (cause) {
+    throw destinationFailure(destination, 'checking it', errorCode(cause) === 'ENOENT' ? systemError('ELOOP') : cause);
+  }
+}
+
+/**
  * Resolves the destination, and returns the status of an existing file. Follows symbolic links, like `cp`.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE
  */
@@ -30,76 +38,25 @@ export async function findDestination(
   destination: string,
   mayOverwrite: boolean,
 ): Promise<{ readonly path: string; readonly replaced: Stats | undefined }> {
-  const failed = (cause: unknown): ImageError => destinationFailure(destination, 'checking it', cause);
-  await refuseForeignLinks(destination);
+  const fail = (cause: unknown): never => {
+    throw destinationFailure(destination, 'checking it', cause);
+  };
   const named = await lstat(destination).catch((cause: unknown) => {
-    if (errorCode(cause) === 'ENOENT') return undefined;
-    throw failed(cause);
+    return errorCode(cause) === 'ENOENT' ? undefined : fail(cause);
   });
   if (!named) {
-    await stat(dirname(destination)).catch((cause: unknown) => {
-      throw failed(cause);
-    });
+    await followLinks(dirname(destination)).catch(fail);
     return { path: destination, replaced: undefined };
   }
-  if (!mayOverwrite && !named.isDirectory()) throw destinationExists(destination);
-  const { path, stats } = await followLinks(destination).catch((cause: unknown) => {
-    throw failed(errorCode(cause) === 'ENOENT' ? systemError('ELOOP') : cause);
-  });
-  if (named.isSymbolicLink()) refuseForeignLink(destination, named, stats); // it may be newer than the first check
-  if (stats.isDirectory()) throw failed(systemError('EISDIR'));
-  if (!stats.isFile()) throw failed(systemError('EINVAL'));
+  const { path, stats } = await followDestination(destination);
+  if (stats.isDirectory()) fail(systemError('EISDIR'));
+  if (!stats.isFile()) fail(systemError('EINVAL'));
+  if (!mayOverwrite) throw destinationExists(destination);
   return { path, replaced: stats };
-}
-
-/**
- * Follows links until the last part of the path is none. The kernel resolves the directories. `realpath` would drop
- * /proc/PID/root from the path of a container's file, and so name a file of the host.
- */
-async function followLinks(given: string): Promise<{ readonly path: string; readonly stats: Stats }> {
-  await stat(given); // the kernel refuses some links in shared directories (fs.protected_symlinks)
-  let path = given;
-  for (let followed = 0; followed <= MAX_LINKS; followed++) {
-    const stats = await lstat(path);
-    if (!stats.isSymbolicLink()) return { path, stats };
-    // The kernel does not follow the text of such a link, so the text may name another file (symlink(7)).
-    const { type } = await statfs(dirname(path));
-    if (type === PROC_SUPER_MAGIC) throw new Error(`${path} is a link of /proc. Name the file itself`);
-    path = await targetOf(path);
-  }
-  throw systemError('ELOOP');
-}
-
-/** `join` would drop `link/..` from the path, and so name another file. */
-async function targetOf(link: string): Promise<string> {
-  const target = await readlink(link);
-  return isAbsolute(target) ? target : `${dirname(link)}/${target}`;
 }
 
 function systemError(code: string): Error {
   return Object.assign(new Error(code), { code });
-}
-
-/**
- * Root does not follow a link of another user to a file that is not that user's: the daemon could point it anywhere.
- * @throws ImageError IMAGE_DESTINATION_UNUSABLE
- */
-export async function refuseForeignLinks(given: string): Promise<void> {
-  const path = given.replace(/(?<=.)\/+$/, ''); // with a slash at the end, `lstat` would follow the link
-  if (dirname(path) === path) return;
-  await refuseForeignLinks(dirname(path));
-  // A path that cannot be followed fails when it is opened.
-  const [link, target] = await Promise.all([lstat(path), stat(path)]).catch(() => []);
-  if (!link?.isSymbolicLink() || !target) return;
-  refuseForeignLink(path, link, target);
-  // The target may lead through further links. They form no loop, because `stat` has succeeded.
-  await refuseForeignLinks(await targetOf(path));
-}
-
-function refuseForeignLink(path: string, link: Stats, target: Stats): void {
-  if (process.getuid?.() !== 0 || link.uid === 0 || link.uid === target.uid) return;
-  const message = `${path} is a link that belongs to user ${link.uid}. Root does not write through it: name its target`;
-  throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { details: { destination: path } });
 }
 
 /** Refuses before anything is written: a full disk also stops the guests and programs that write there. */
@@ -129,8 +86,9 @@ const ADVICE: Readonly<Record<string, string>> = {
   EINVAL: 'it is not a regular file',
 };
 
-/** Turns an error of the file system into an ImageError with advice. */
+/** Turns an error of the file system into an ImageError with advice. An ImageError stays as it is. */
 export function destinationFailure(destination: string, doing: string, cause: unknown): ImageError {
+  if (cause instanceof ImageError) return cause;
   const systemCode = errorCode(cause);
   const details = { destination, systemCode };
   if (systemCode === 'ENOSPC' || systemCode === 'EDQUOT') {

@@ -2,16 +2,20 @@ import type { Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { digestHex, isZero } from '@quarry/content';
-import { createWriteBehind, errorCode, syncDirectory, type Random } from '@quarry/runtime';
-import { ImageError } from '../image-error.ts';
+import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Random } from '@quarry/runtime';
+import type { ImageError } from '../image-error.ts';
 import { checkRoom, destinationExists, destinationFailure, findDestination } from './destination.ts';
+import { pathIn } from './follow-links.ts';
 
 /** A file that takes its name only when it is whole. */
 export interface PartFile {
   /** Positional; calls may overlap. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
-  /** Syncs the file and gives it its name. */
-  publish(): Promise<void>;
+  /**
+   * Syncs the file and gives it its name. If it cannot get the owner of an old file, it is copied over that file. A
+   * failure or an abort during this copy leaves the old file empty.
+   */
+  publish(options?: AbortOptions): Promise<void>;
   /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
   discard(): Promise<void>;
 }
@@ -92,11 +96,14 @@ export async function createPartFile(
         throw failed('writing', cause);
       }
     },
-    async publish() {
+    async publish({ signal } = {}) {
       try {
         await behind.settle();
+        signal?.throwIfAborted();
         if (mustKeepFile) {
-          await copyInto(opened, destination, options.fileBytes);
+          await unlink(path); // a process that is killed during the copy then leaves no second file
+          active.delete(name);
+          await copyInto(opened, destination, options.fileBytes, { signal });
           return await discard();
         }
         await opened.sync();
@@ -106,16 +113,12 @@ export async function createPartFile(
         active.delete(name);
         await syncDirectory(directory);
       } catch (cause) {
-        throw cause instanceof ImageError ? cause : failed('moving the temporary file into its place', cause);
+        signal?.throwIfAborted();
+        throw failed('moving the temporary file into its place', cause);
       }
     },
     discard,
   };
-}
-
-/** `join` would drop `link/..` from the directory, and so name another one. */
-function pathIn(directory: string, name: string): string {
-  return `${directory}/${name}`;
 }
 
 /** Where a name is too long to have ours around it, its digest stands for it. */
@@ -142,12 +145,18 @@ async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<b
  * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only
  * at the end, and none if the copy fails, so that a part never looks like the whole image.
  */
-async function copyInto(from: FileHandle, destination: string, fileBytes: number): Promise<void> {
+async function copyInto(
+  from: FileHandle,
+  destination: string,
+  fileBytes: number,
+  { signal }: AbortOptions,
+): Promise<void> {
   const to = await open(destination, 'r+');
   try {
     await to.truncate(0);
     const buffer = Buffer.alloc(COPY_BYTES);
     for (let at = 0; at < fileBytes; ) {
+      signal?.throwIfAborted();
       const { bytesRead } = await from.read(buffer, 0, COPY_BYTES, at);
       if (bytesRead === 0) throw new Error(`the new file has only ${at} of ${fileBytes} bytes`);
       const bytes = buffer.subarray(0, bytesRead);
