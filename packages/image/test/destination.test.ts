@@ -112,7 +112,7 @@ describeIf(canMount ? [] : ['permission to mount a small disk'], 'in a container
   test('an absolute link is refused, because it leads to the host', async () => {
     const inside = await startContainer();
     await symlink(join(directory, 'file'), `${inside}/absolute`);
-    await expect(overwrite(`${inside}/absolute`)).rejects.toThrow('may leave its container');
+    await expect(overwrite(`${inside}/absolute`)).rejects.toThrow('has an absolute target');
     expect(await countReplaced(directory)).toBe(0);
   });
 

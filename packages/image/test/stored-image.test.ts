@@ -12,6 +12,7 @@ import {
   stat,
   symlink,
   writeFile,
+  type FileHandle,
 } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -156,13 +157,51 @@ describe('a destination', () => {
     const reason = new Error('stopped');
     if (when === 'before') stop.abort(reason);
     // The abort arrives while the first bytes are copied.
-    using _read = vi.spyOn(Object.getPrototypeOf(anyFile), 'read').mockImplementationOnce(async () => {
+    using _read = vi.spyOn(Object.getPrototypeOf(anyFile) as FileHandle, 'read').mockImplementationOnce(async () => {
       stop.abort(reason);
-      return { bytesRead: CHUNK };
+      return { bytesRead: CHUNK, buffer: image };
     });
     await expect(file.publish({ signal: stop.signal })).rejects.toBe(reason);
     await file.discard();
     expect(await readFile(destination, 'utf8')).toBe(left);
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test('is not copied over another file that has taken its place', async () => {
+    const destination = join(directory, 'image');
+    const other = join(directory, 'other');
+    for (const path of [destination, other]) await writeFile(path, 'old');
+    await using anyFile = await open(destination);
+    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
+    const file = await createPartFile(createTestNode(), destination, {
+      fileBytes: 1,
+      dataBytes: 1,
+      mayOverwrite: true,
+    });
+    await rm(destination);
+    await symlink(other, destination);
+    await expect(file.publish()).rejects.toThrow('another file has taken its place');
+    await file.discard();
+    expect(await readFile(other, 'utf8')).toBe('old');
+  });
+
+  test('stays as it was after an abort during the last sync', async () => {
+    const destination = join(directory, 'image');
+    await writeFile(destination, 'old');
+    await using anyFile = await open(destination);
+    const file = await createPartFile(createTestNode(), destination, {
+      fileBytes: 1,
+      dataBytes: 1,
+      mayOverwrite: true,
+    });
+    const stop = new AbortController();
+    const reason = new Error('stopped');
+    using _sync = vi
+      .spyOn(Object.getPrototypeOf(anyFile) as FileHandle, 'sync')
+      .mockImplementation(async () => stop.abort(reason));
+    await expect(file.publish({ signal: stop.signal })).rejects.toBe(reason);
+    await file.discard();
+    expect(await readFile(destination, 'utf8')).toBe('old');
     expect(await readdir(directory)).toEqual(['image']);
   });
 

@@ -32,7 +32,7 @@ export async function resolveDestination(dest: string, image: string): Promise<s
 
 async function resolveFile(path: string, found: BigIntStats | undefined): Promise<string> {
   if (!found) return path;
-  if (await isDescriptor(path)) {
+  if (await endsInProcLink(path)) {
     if (isSameFile(found, statusOf(process.stdout))) return standardOutput();
     refuseDescriptor(path, found);
   }
@@ -48,8 +48,8 @@ function standardOutput(): '-' {
   return '-';
 }
 
-/** True for /dev/fd/3 and the other links of /proc, and for links to them. */
-async function isDescriptor(path: string): Promise<boolean> {
+/** True for descriptors, such as /dev/fd/3 and /dev/stdout. `followDestination` follows all links but those of /proc. */
+async function endsInProcLink(path: string): Promise<boolean> {
   const { stats } = await followDestination(path);
   return stats.isSymbolicLink();
 }

@@ -161,7 +161,7 @@ function filledTarget(write: (bytes: Uint8Array, offset: number) => Promise<void
 
 async function opened(destination: string, flags: number): Promise<FileHandle> {
   const { path, stats } = await followDestination(destination);
-  // Another user may put a link there after this check. Only the kernel makes the links of /proc.
+  // Another user may put a link there after this check. A link that remains is one of /proc, and must be followed.
   const linkFlags = stats.isSymbolicLink() ? 0 : constants.O_NOFOLLOW;
   try {
     return await open(path, flags | linkFlags);

@@ -19,13 +19,14 @@ export async function statDestination(destination: string): Promise<BigIntStats 
 }
 
 /**
- * Follows the links in the path of a destination that exists.
+ * Follows the links in the path of a destination that exists, if only as a link.
  * @throws ImageError IMAGE_DESTINATION_UNUSABLE
  */
 export async function followDestination(destination: string): Promise<FollowedPath> {
   try {
     return await followLinks(destination);
   } catch (cause) {
+    // The name exists, so ENOENT means a link without a target. It gets the same advice as a loop of links.
     throw destinationFailure(destination, 'checking it', errorCode(cause) === 'ENOENT' ? systemError('ELOOP') : cause);
   }
 }

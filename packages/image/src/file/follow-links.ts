@@ -64,8 +64,8 @@ async function readTarget(link: string, { hasPassedProcLink }: Walk): Promise<st
   const bytes = await readlink(link, 'buffer');
   if (!isUtf8(bytes)) throw unsafeLink(link, 'leads to a path that is not valid UTF-8');
   const target = bytes.toString();
-  // The kernel starts an absolute target at the root of this process, also below /proc/PID/root.
-  if (hasPassedProcLink && isAbsolute(target)) throw unsafeLink(link, `may leave its container for ${target}`);
+  // The kernel starts an absolute target at the root of this process, so it would lead out of a container.
+  if (hasPassedProcLink && isAbsolute(target)) throw unsafeLink(link, 'has an absolute target behind a link of /proc');
   return target;
 }
 

@@ -103,12 +103,14 @@ export async function createPartFile(
         if (mustKeepFile) {
           await unlink(path); // a process that is killed during the copy then leaves no second file
           active.delete(name);
-          await copyInto(opened, destination, options.fileBytes, { signal });
+          await using old = await openSameFile(destination, replaced);
+          await copyInto(opened, old, options.fileBytes, { signal });
           return await discard();
         }
         await opened.sync();
         await opened.close();
         file = undefined;
+        signal?.throwIfAborted();
         await takeName(path, destination, options.mayOverwrite);
         active.delete(name);
         await syncDirectory(directory);
@@ -141,17 +143,20 @@ async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<b
   }
 }
 
+/** Another user may have put a link into the path during the download. */
+async function openSameFile(path: string, expected: Stats): Promise<FileHandle> {
+  const file = await open(path, 'r+');
+  const { dev, ino } = await file.stat();
+  if (dev === expected.dev && ino === expected.ino) return file;
+  await file.close();
+  throw new Error('another file has taken its place');
+}
+
 /**
  * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only
  * at the end, and none if the copy fails, so that a part never looks like the whole image.
  */
-async function copyInto(
-  from: FileHandle,
-  destination: string,
-  fileBytes: number,
-  { signal }: AbortOptions,
-): Promise<void> {
-  const to = await open(destination, 'r+');
+async function copyInto(from: FileHandle, to: FileHandle, fileBytes: number, { signal }: AbortOptions): Promise<void> {
   try {
     await to.truncate(0);
     const buffer = Buffer.alloc(COPY_BYTES);
@@ -170,8 +175,6 @@ async function copyInto(
   } catch (error) {
     await to.truncate(0).catch(() => {}); // the first error is more important
     throw error;
-  } finally {
-    await to.close();
   }
 }
 
