@@ -11,7 +11,6 @@
 #   haproxy                            stands before Quarry and Glance, and leaves Quarry out when it is dead
 #   nginx-light                        a file server to measure ours against, and a proxy in front of the gateway
 #   qemu-utils                         qemu-img, which writes qcow2 as Nova writes it
-#   qemu-block-extra                   lets qemu-img read a URL
 #   e2fsprogs                          mkfs.ext4, for images with a real file system in them
 #   chromium                           the browser that opens the console            (81 MB to load, 360 MB on disk)
 #   aria2                              BitTorrent, with which a storm compares Quarry
@@ -30,7 +29,7 @@ set -euo pipefail
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools btrfs-progs haproxy nginx-light qemu-utils e2fsprogs chromium curl openssl
-  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs qemu-block-extra
+  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer
 

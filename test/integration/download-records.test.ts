@@ -8,12 +8,14 @@ import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
-import { openMounted } from '../../packages/daemon/src/features/mount/api.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
+import { missingForFuse } from './support/fuse-host.ts';
 import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
+import { rawImageOf, startLazyHost, type LazyHost } from './support/lazy-host.ts';
 import { bytesOf, expectSameBytesEverywhere } from './support/reported-bytes.ts';
-import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
+import { startSmallGlance, type GlanceImage } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -23,11 +25,10 @@ const random = createSeededRandom(62);
 /** A raw disk with this many megabytes of data, and a hole. */
 function diskOf(dataMib: number): GlanceImage & { readonly dataBytes: number } {
   const bytes = Buffer.concat([random.bytes(MIB), Buffer.alloc(2 * MIB), random.bytes((dataMib - 1) * MIB)]);
-  bytes.fill(0, 0, 512).writeUInt16BE(0x55aa, 510);
-  return { ...imageOfBytes(bytes, 'public'), fields: { disk_format: 'raw' }, dataBytes: dataMib * MIB };
+  return { ...rawImageOf(bytes), dataBytes: dataMib * MIB };
 }
 
-const kinds = ['gateway', 'public', 'file', 'lazy', 'prefetch'] as const;
+const kinds = ['gateway', 'file', 'lazy', 'prefetch'] as const;
 type Kind = (typeof kinds)[number];
 
 /** The kinds of one case download the same image at the same time. */
@@ -41,32 +42,38 @@ let cluster: Cluster;
 let glance: Awaited<ReturnType<typeof startSmallGlance>>;
 let seeder: Seeder;
 let nodes: GatewayNode[];
+const lazyHosts = new Map<GatewayNode, LazyHost>();
 
-beforeAll(async () => {
+async function startHosts(): Promise<void> {
   cluster = await createCluster();
   glance = await startSmallGlance([...cases.map(({ disk }) => disk), unsigned]);
   seeder = await startGlanceSeeder(cluster, glance.url);
   for (const { disk } of cases) await seeder.seed(disk.id, { getsView: true });
-  const start = (name: string) =>
-    startGatewayNode(cluster, name, glance.url, [...seeder.joining, '--zone', name, '--public-images', 'true']);
+  const start = async (name: string): Promise<GatewayNode> => {
+    const host = await startLazyHost(cluster, name);
+    const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, '--zone', name, ...host.flags]);
+    lazyHosts.set(node, host);
+    return node;
+  };
   nodes = await Promise.all([start('a'), start('b')]);
   for (const { client } of nodes) await until(async () => (await client.call(showStatus)).members === 3);
-});
-afterAll(async () => {
+}
+
+async function stopHosts(): Promise<void> {
+  for (const host of lazyHosts.values()) await host[Symbol.asyncDispose]();
   await cluster?.stop();
   glance?.stop();
-});
+}
 
 async function download(node: GatewayNode, kind: Kind, { id, bytes }: GlanceImage): Promise<void> {
   const path = join(node.directory, `${kind}-${id}`);
   if (kind === 'file') await fetchImage(node.client, { image: id, destination: path });
-  else if (kind === 'lazy') await node.client.call(openMounted, { image: id, path, timeoutMs: 60_000 });
+  else if (kind === 'lazy') await lazyHosts.get(node)?.open(node, id);
   else if (kind === 'prefetch') {
     const { zone } = await node.client.call(showStatus);
     expect(await cluster.run('prefetch', id, '--zone', zone, '--data', seeder.directory)).toMatchObject({ code: 0 });
   } else {
-    const url = kind === 'public' ? `${node.url}/images/${id}` : `${node.url}/v2/images/${id}/file`;
-    const answer = await fetch(url, { headers: { 'x-auth-token': 'any' } });
+    const answer = await fetch(`${node.url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'any' } });
     expect(bytes.equals(await answer.bytes())).toBe(true);
   }
 }
@@ -82,49 +89,50 @@ async function awaitRecords(node: GatewayNode, { id }: GlanceImage, vias: readon
   return (await expectSameBytesEverywhere(node)).filter(({ image }) => image === id);
 }
 
-test.for(cases)('$together: all reports agree, and each chunk that has arrived counts once', async (chosen) => {
-  const { together, disk } = chosen;
-  for (const node of nodes) {
-    const storedBytes = async (): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
-    const before = await storedBytes();
-    await Promise.all(together.map((kind) => download(node, kind, disk)));
-    // A prefetch has nothing to download if the others were quicker.
-    const sure = together.filter((kind) => kind !== 'prefetch' || together.length === 1);
-    const records = await awaitRecords(
-      node,
-      disk,
-      sure.map((kind) => (kind === 'public' ? 'gateway' : kind)),
-    );
-    expect(await storedBytes()).toBe(before + disk.dataBytes);
-    expect(receivedOf(bytesOf(records))).toBe(disk.dataBytes);
-    // Nova gets the hole, too.
-    for (const { via, bytesBySource } of records)
-      expect(totalOf(bytesBySource)).toBe(via === 'gateway' ? disk.bytes.length : disk.dataBytes);
-  }
-});
+describeIf(missingForFuse, 'the records of downloads', () => {
+  beforeAll(startHosts);
+  afterAll(stopHosts);
 
-test('no source has sent less than the records say, and the console of the seeder has the sum of all hosts', async () => {
-  const [first, second] = nodes as [GatewayNode, GatewayNode];
-  const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
-  const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
-  // A stream that the tracker replaces may have sent chunks that also come from its successor.
-  const sentBy = (member: Member) => readMetric(member, 'quarry_sent_plain_bytes_total');
-  expect(ofFirst).toMatchObject({ peer: 0, origin: 0 });
-  expect(ofSecond.peer).toBeGreaterThan(0);
-  expect(ofSecond.peer).toBeLessThanOrEqual(await sentBy(first));
-  expect(ofFirst.seeder + ofSecond.seeder).toBeLessThanOrEqual(await sentBy(seeder.member()));
+  test.for(cases)('$together: all reports agree, and each chunk that has arrived counts once', async (chosen) => {
+    const { together, disk } = chosen;
+    for (const node of nodes) {
+      const storedBytes = async (): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
+      const before = await storedBytes();
+      await Promise.all(together.map((kind) => download(node, kind, disk)));
+      // A prefetch has nothing to download if the others were quicker.
+      const sure = together.filter((kind) => kind !== 'prefetch' || together.length === 1);
+      const records = await awaitRecords(node, disk, sure);
+      expect(await storedBytes()).toBe(before + disk.dataBytes);
+      expect(receivedOf(bytesOf(records))).toBe(disk.dataBytes);
+      // Nova gets the hole, too.
+      for (const { via, bytesBySource } of records)
+        expect(totalOf(bytesBySource)).toBe(via === 'gateway' ? disk.bytes.length : disk.dataBytes);
+    }
+  });
 
-  const today = await Promise.all(nodes.map(async ({ client }) => (await client.call(showStatus)).today));
-  const overview = () => seeder.member().client.call(query<Overview>(summaryPaths.overview));
-  await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(bytesOf(today));
-});
+  test('no source has sent less than the records say, and the console of the seeder has the sum of all hosts', async () => {
+    const [first, second] = nodes as [GatewayNode, GatewayNode];
+    const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
+    const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
+    // A stream that the tracker replaces may have sent chunks that also come from its successor.
+    const sentBy = (member: Member) => readMetric(member, 'quarry_sent_plain_bytes_total');
+    expect(ofFirst).toMatchObject({ peer: 0, origin: 0 });
+    expect(ofSecond.peer).toBeGreaterThan(0);
+    expect(ofSecond.peer).toBeLessThanOrEqual(await sentBy(first));
+    expect(ofFirst.seeder + ofSecond.seeder).toBeLessThanOrEqual(await sentBy(seeder.member()));
 
-test('a host without a seeder reports the bytes that Glance has sent', async () => {
-  const alone = await startGatewayNode(cluster, 'alone', glance.url);
-  onTestFinished(() => alone.kill());
-  await download(alone, 'gateway', unsigned);
-  const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: unsigned.bytes.length };
-  expect(await awaitRecords(alone, unsigned, ['gateway'])).toMatchObject([{ isOk: true, bytesBySource }]);
-  expect(await readMetric(alone, 'quarry_origin_egress_bytes_total')).toBe(unsigned.bytes.length);
-  expect(glance.readsOf(unsigned)).toBe(1);
+    const today = await Promise.all(nodes.map(async ({ client }) => (await client.call(showStatus)).today));
+    const overview = () => seeder.member().client.call(query<Overview>(summaryPaths.overview));
+    await expect.poll(async () => (await overview()).saved?.today.bytesBySource, LONG_POLL).toEqual(bytesOf(today));
+  });
+
+  test('a host without a seeder reports the bytes that Glance has sent', async () => {
+    const alone = await startGatewayNode(cluster, 'alone', glance.url);
+    onTestFinished(() => alone.kill());
+    await download(alone, 'gateway', unsigned);
+    const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: unsigned.bytes.length };
+    expect(await awaitRecords(alone, unsigned, ['gateway'])).toMatchObject([{ isOk: true, bytesBySource }]);
+    expect(await readMetric(alone, 'quarry_origin_egress_bytes_total')).toBe(unsigned.bytes.length);
+    expect(glance.readsOf(unsigned)).toBe(1);
+  });
 });

@@ -4,16 +4,21 @@ import { segmentCount } from '@quarry/content';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { listBans } from '../../packages/daemon/src/control/control-api.ts';
+import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
+import { missingForFuse } from './support/fuse-host.ts';
 import { needOf, pretendToRead, serveAt } from './support/hostile-acts.ts';
+import { rawImageOf, startLazyHost } from './support/lazy-host.ts';
 import { until } from './support/until.ts';
 
-const [image, other] = [newImage(16), newImage(16)];
+const image = rawImageOf(newImage(16).bytes);
+const other = newImage(16);
 
 /** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */
-async function prepare(bytesPerSecond: number, { bytes = image.bytes } = {}) {
-  const world = await createAttackedCluster([image]);
+async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasView = false } = {}) {
+  const world = await createAttackedCluster([image], { flags: ['--guest-views', String(hasView)] });
   const victim = await world.startNode('victim');
   const scout = await world.hostile.start();
   const { pack, descriptor } = await learn(scout, world.seeder, image);
@@ -44,30 +49,6 @@ describe('a source', { retry: 1 }, () => {
     expect(world.sent.requests).toBeGreaterThan(0);
     expect(world.sent.bytes).toBeLessThanOrEqual(20 * rate);
     expect(await originBytesOf(world.victim)).toBe(0);
-  });
-
-  test('that is silent, and comes back after each request, delays no read of a guest by 10 s', async ({ expect }) => {
-    await using world = await prepare(0);
-    // The slow link keeps the image incomplete, so each read needs a source.
-    const { url } = await world.startNode('guest', '--public-images', '--download-rate', '500kB/s');
-    const { credentials } = world.scout;
-    await world.scout.network.close();
-    let requests = 0;
-    for (const round of range(6)) {
-      const host = await world.hostile.join(world.seeder, { credentials, address: `127.0.0.${2 + round}` });
-      host.update(segmentChannel, {
-        ...noUpdate,
-        holdings: [{ pack: world.pack, whole: world.segments, partial: [] }],
-      });
-      await learn(host, world.seeder, image); // the seeder has then received the offer
-      const first = image.bytes.length - (round + 1) * 2 ** 21;
-      const options = { headers: { range: `bytes=${first}-${first + 4095}` }, signal: AbortSignal.timeout(10_000) };
-      const answer = await fetch(`${url}/images/${image.id}`, options);
-      expect(image.bytes.subarray(first, first + 4096).equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
-      requests += host.dataRequests.length;
-      await host.network.close();
-    }
-    expect(requests).toBeGreaterThan(0);
   });
 
   test('that has a tenth of the speed of another one gets little work', async ({ expect }) => {
@@ -145,5 +126,34 @@ describe('a reader', { retry: 1 }, () => {
     expect(await boots(world.victim, image)).toBe(true);
     expect((await statusOf(world.seeder)).offenders).toEqual([]);
     expect((await statusOf(honest)).network.bulk.sentBytes).toBeGreaterThan(image.bytes.length / 2);
+  });
+});
+
+describeIf(missingForFuse, 'a source of a lazy file', () => {
+  test('that is silent, and comes back after each request, delays no read of a guest by 10 s', { retry: 1 }, async ({
+    expect,
+  }) => {
+    await using world = await prepare(0, { hasView: true });
+    await using guestHost = await startLazyHost(world, 'guest');
+    // The slow link keeps the image incomplete, so each read needs a source.
+    const guest = await world.startNode('guest', ...guestHost.flags, '--download-rate', '500kB/s');
+    const { socket, name } = await guestHost.open(guest, image.id);
+    const { credentials } = world.scout;
+    await world.scout.network.close();
+    let requests = 0;
+    for (const round of range(6)) {
+      const host = await world.hostile.join(world.seeder, { credentials, address: `127.0.0.${2 + round}` });
+      host.update(segmentChannel, {
+        ...noUpdate,
+        holdings: [{ pack: world.pack, whole: world.segments, partial: [] }],
+      });
+      await learn(host, world.seeder, image); // the seeder has then received the offer
+      const first = image.bytes.length - (round + 1) * 2 ** 21;
+      const bytes = await readLazy(socket, { name, offset: first, length: 4096 }, AbortSignal.timeout(10_000));
+      expect(image.bytes.subarray(first, first + 4096).equals(bytes)).toBe(true);
+      requests += host.dataRequests.length;
+      await host.network.close();
+    }
+    expect(requests).toBeGreaterThan(0);
   });
 });

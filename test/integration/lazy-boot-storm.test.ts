@@ -1,18 +1,18 @@
 // Hosts boot at the same time from an image that only the seeder has. Each replays the reads of a real boot.
 //
-//   QUARRY_BOOT_HOSTS=20 npm test -- lazy-boot-storm
+//   QUARRY_BOOT_HOSTS=20 npm test -- lazy-boot-storm     # as root
 import { randomBytes } from 'node:crypto';
-import { existsSync } from 'node:fs';
-import { open, readFile } from 'node:fs/promises';
+import { constants, open, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout } from 'node:timers/promises';
-import { messageOf } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
-import { listImages, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { openMounted } from '../../packages/daemon/src/features/mount/api.ts';
-import { createRangeClient } from '../../packages/files/src/mount/range-client.ts';
-import { lazyRawPath, maxLazyRangeBytes } from '../../packages/files/src/protocol/lazy-protocol.ts';
-import { createCluster, type Member } from './support/cluster.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { maxLazyRangeBytes } from '../../packages/files/src/protocol/lazy-protocol.ts';
+import { createCluster } from './support/cluster.ts';
+import { startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { startLazyHost, type LazyBase, type LazyHost } from './support/lazy-host.ts';
+import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 interface Range {
@@ -23,7 +23,6 @@ interface Range {
 const HOSTS = Number(process.env.QUARRY_BOOT_HOSTS ?? 0);
 const TIMEOUT_MS = 100_000 * HOSTS;
 const MAX_COPIES = 1.2;
-const RETRY_MS = 200;
 const SECTOR_BYTES = 512;
 const recording = await readFile(new URL('support/debian-boot.txt', import.meta.url), 'utf8');
 
@@ -50,26 +49,13 @@ async function readRange(path: string, { offset, length }: Range): Promise<Buffe
 }
 
 /** The guest never pauses, so the download in the background gets as little ahead of it as possible. */
-async function boot({ client }: Member, disk: string, signal: AbortSignal): Promise<void> {
-  const request = { image: 'debian.raw', path: '/somewhere', timeoutMs: TIMEOUT_MS };
-  const awaitRetry = (error: unknown): Promise<undefined> => {
-    process.stdout.write(`a request is repeated: ${messageOf(error)}\n`);
-    return setTimeout(RETRY_MS, undefined, { signal });
-  };
-  // With many daemons on few cores, the search for a descriptor can time out.
-  const openFile = () => client.call(openMounted, request).catch(awaitRetry);
-  let file = await openFile();
-  while (!file) file = await openFile();
-  const { socket, name, directory, bytes } = file;
-  const reader = createRangeClient(socket);
-  onTestFinished(() => reader.forget(name));
+async function boot({ client }: GatewayNode, { path }: LazyBase, disk: string): Promise<void> {
+  // Like QEMU, it bypasses the page cache, so the kernel reads nothing ahead.
+  await using base = await open(path, constants.O_DIRECT);
+  const target = Buffer.alloc(maxLazyRangeBytes);
   for (const range of rangesOf('read')) {
-    let read: Uint8Array | undefined;
-    // As `quarry files` does, it repeats a failed request until the file is complete.
-    while (!read && !existsSync(lazyRawPath(directory, name)))
-      read = await reader.read({ name, ...range }, bytes, { signal }).catch(awaitRetry);
-    if (!read) break;
-    expect((await readRange(disk, range)).equals(read)).toBe(true);
+    const { bytesRead } = await base.read(target, 0, range.length, range.offset);
+    expect((await readRange(disk, range)).equals(target.subarray(0, bytesRead))).toBe(true);
   }
   const listLazy = async () => (await client.call(showStatus)).lazyFiles;
   await expect.poll(listLazy, { timeout: TIMEOUT_MS, interval: 1000 }).toEqual([]);
@@ -79,22 +65,32 @@ async function boot({ client }: Member, disk: string, signal: AbortSignal): Prom
 test.runIf(HOSTS > 0)(
   `the seeder sends at most ${MAX_COPIES} copies to ${HOSTS} hosts`,
   { timeout: TIMEOUT_MS },
-  async ({ signal }) => {
+  async () => {
     const cluster = await createCluster();
     onTestFinished(() => cluster.stop());
     const disk = join(cluster.root, 'debian.raw');
     await writeDisk(disk);
-    const seeder = await cluster.startSeeder([disk]);
-    await until(async () => (await seeder.client.call(listImages, {})).some((image) => 'guestViewBytes' in image));
-    const hosts: Member[] = [];
-    while (hosts.length < HOSTS)
-      hosts.push(await cluster.startNode(`host-${hosts.length}`, ['--bootstrap', seeder.address]));
-    for (const { client } of hosts)
+    await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', disk, `${disk}.qcow2`]);
+    const image = imageOfBytes(await readFile(`${disk}.qcow2`), 'public');
+    const glance = await startSmallGlance([{ ...image, fields: { name: 'debian' } }]);
+    onTestFinished(glance.stop);
+    const seeder = await startGlanceSeeder(cluster, glance.url);
+    await seeder.seed(image.id, { getsView: true });
+    await using started = new AsyncDisposableStack();
+    const hosts = new Map<GatewayNode, LazyHost>();
+    while (hosts.size < HOSTS) {
+      const name = `host-${hosts.size}`;
+      const host = started.use(await startLazyHost(cluster, name));
+      hosts.set(await startGatewayNode(cluster, name, glance.url, [...seeder.joining, ...host.flags]), host);
+    }
+    for (const { client } of hosts.keys())
       await until(async () => (await client.call(showStatus)).tracker?.peer === seeder.id);
 
-    await Promise.all(hosts.map((host) => boot(host, disk, signal)));
+    await Promise.all([...hosts].map(async ([node, host]) => boot(node, await host.open(node, image.id), disk)));
 
-    const sentBytes = Number(/^quarry_sent_plain_bytes_total (\d+)$/m.exec(await seeder.client.call(showMetrics))?.[1]);
+    const sentBytes = Number(
+      /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await seeder.member().client.call(showMetrics))?.[1],
+    );
     const copies = sentBytes / rangesOf('data').reduce((sum, { length }) => sum + length, 0);
     process.stdout.write(`${HOSTS} hosts: the seeder has sent ${copies.toFixed(3)} copies\n`);
     expect(copies).toBeGreaterThanOrEqual(1);

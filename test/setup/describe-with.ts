@@ -20,7 +20,6 @@ const PACKAGES = {
   python3: '/usr/bin/python3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
   'python3-setuptools': '/usr/lib/python3/dist-packages/setuptools',
-  'qemu-block-extra': '/usr/share/doc/qemu-block-extra',
   'qemu-utils': 'qemu-img',
   rpm: 'rpmbuild',
   systemd: 'systemd-socket-activate',

@@ -4,7 +4,7 @@ import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { configKeys, settingOf } from './catalogue.ts';
 import { isReadable, layersOf, readToml } from './config/config-files.ts';
-import { ConfigError, DEFAULT_GATEWAY } from './config/config.ts';
+import { ConfigError } from './config/config.ts';
 import type { Config, ConfigKey } from './config/config.ts';
 import { parseHostAndPort } from './config/value-kind.ts';
 
@@ -99,9 +99,7 @@ function finish(config: Config): Config {
   if (kind === 'none' && (path !== '' || url !== ''))
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');
-  const { publicImages } = config.gateway;
-  if (config.gateway.listen !== '' && (glance !== '' || !publicImages))
-    checkUrl('gateway.glance', glance, 'gateway.listen is set without gateway.publicImages');
+  if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.origin;
@@ -137,7 +135,7 @@ function finish(config: Config): Config {
       bulkListen: bulkListenOf(config.network),
     },
     origin: { ...config.origin, url },
-    gateway: { ...config.gateway, glance, listen: config.gateway.listen || (publicImages ? DEFAULT_GATEWAY : '') },
+    gateway: { ...config.gateway, glance },
     control: { ...config.control, socket: config.control.socket || join(dataDirectory, 'control.sock') },
   };
 }

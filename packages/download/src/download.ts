@@ -112,9 +112,9 @@ export async function openDriver(driver: Driver): Promise<OpenedDownload> {
 }
 
 /** Reads the first buffer now. `stop` ends a read that is under way when the caller ends the iteration. */
-export async function withFirstBlock(
+async function withFirstBlock(
   bytes: AsyncGenerator<Uint8Array, void, undefined>,
-  stop: () => Promise<void> = async () => {},
+  stop: () => Promise<void>,
 ): Promise<AsyncIterableIterator<Uint8Array>> {
   const ready = [await bytes.next()];
   const iterator: AsyncIterableIterator<Uint8Array> = {

@@ -15,7 +15,6 @@ export {
   findManifest,
   findPublicView,
   findViewWhenSigned,
-  withFirstBlock,
 } from './download.ts';
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
@@ -31,7 +30,7 @@ export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
 export { getDescriptors, listImage } from './resolving/descriptors.ts';
-export { findImage, fits, retryUntilFound, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
+export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';
 export type { GlanceTokens } from './images/sign-messages.ts';

@@ -1,8 +1,8 @@
 /**
  * files: images that guests read before they are complete. This entry is the part that runs in the daemon.
  *   lazy/       fills each file, and answers reads of missing blocks. Start at `open-lazy-files.ts`
- *   protocol/   the directory and the socket between the daemon and the servers
- *   mount/      the servers `quarry files` and `quarry mount`. They have their own entries, and load nothing of `lazy/`
+ *   protocol/   the directory and the socket between the daemon and the server
+ *   mount/      the server `quarry files`. It has its own entry, and loads nothing of `lazy/`
  *   fuse/       a FUSE server that survives being killed
  */
 export type { LazyFilesHost, LazyImages, LazyObserver } from './lazy/lazy-deps.ts';

@@ -2,13 +2,12 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo, Socket } from 'node:net';
 import { createClientConnections, errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
 import { createServer } from './create-server.ts';
-import { callerOf, publicRoute, route } from './exchange.ts';
+import { callerOf, route } from './exchange.ts';
 import type { Exchange, GatewayDeps, Handler, Route } from './exchange.ts';
 import { forward, forwardDeletion } from './forward.ts';
 import { clientDisconnected, GatewayError } from './gateway-error.ts';
 import { createUpstream, type Upstream, type UpstreamOptions } from './glance/upstream.ts';
 import { withDefaults, type GatewayNumbers } from './options.ts';
-import { createPublicHandler } from './public/serve-public.ts';
 import { answerError } from './ranges/write-body.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
@@ -17,8 +16,8 @@ import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits } from './upload/upload-permits.ts';
 
 export interface GatewayOptions extends Partial<GatewayNumbers> {
-  /** The real Glance. Without it, the gateway serves only public images. */
-  readonly glance?: Pick<UpstreamOptions, 'url' | 'caFile'> | undefined;
+  /** The real Glance. */
+  readonly glance: Pick<UpstreamOptions, 'url' | 'caFile'>;
 }
 
 /** `fd`: a socket that listens already, as systemd hands it over. */
@@ -39,7 +38,7 @@ export interface Gateway {
 export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gateway {
   const { clock, logger, observer } = deps;
   const numbers = withDefaults(options);
-  const upstream = options.glance && createUpstream(deps, { ...numbers, ...options.glance });
+  const upstream = createUpstream(deps, { ...numbers, ...options.glance });
   const clients = createClientConnections(clock, {
     ...numbers,
     fileShare: 1 / 2,
@@ -47,8 +46,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     onCrowded: (waiting) =>
       logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
   });
-  const publicImages = deps.publicImages && createPublicHandler({ ...deps, numbers, clients }, deps.publicImages);
-  const handlers: Handlers = { ...(upstream && glanceHandlers(deps, upstream, numbers)), public: publicImages?.serve };
+  const handlers = createHandlers(deps, upstream, numbers);
   /** The value is true if the socket comes from systemd. */
   const servers = new Map<Server, boolean>();
   const running = new Map<AbortController, Promise<void>>();
@@ -65,7 +63,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     const startedAtMs = clock.now();
     const method = request.method ?? '';
     const exchange: Exchange = {
-      route: (publicImages && publicRoute(method, request.url ?? '')) ?? route(method, request.url ?? ''),
+      route: route(method, request.url ?? ''),
       request,
       response,
       caller: callerOf(request),
@@ -75,13 +73,13 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       accept: () => clients.accept(response, String(request.headers['x-auth-token'])),
     };
     const { kind } = exchange.route;
-    if (kind === 'public' || request.headers['x-auth-token'] === undefined) anonymous.add(ending);
+    if (request.headers['x-auth-token'] === undefined) anonymous.add(ending);
     response.on('error', () => {}); // the client has left, and 'close' follows
     response.once('close', () => {
       if (response.headersSent) observer.answered(kind, response.statusCode, clock.now() - startedAtMs);
       if (!response.writableFinished) ending.abort(clientDisconnected());
     });
-    const answered = answer(handlers[kind] ?? withoutGlance, exchange, logger).finally(() => {
+    const answered = answer(handlers[kind], exchange, logger).finally(() => {
       running.delete(ending);
       if (isClosing) for (const server of servers.keys()) server.closeIdleConnections();
     });
@@ -132,7 +130,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
         for (const ending of running.keys()) if (anonymous.has(ending)) ending.abort(reason);
         cancelAnonymous = clock.after(numbers.stallMs, abortAnonymous);
       };
-      let cancelAnonymous = upstream && hasSystemdSocket ? clock.after(numbers.stallMs, abortAnonymous) : undefined;
+      let cancelAnonymous = hasSystemdSocket ? clock.after(numbers.stallMs, abortAnonymous) : undefined;
       const cancel = clock.after(graceMs, abortAll);
       if (graceMs <= 0) abortAll();
       await Promise.allSettled(running.values());
@@ -142,16 +140,15 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       cancel();
       cancelAnonymous?.();
       clients.close();
-      upstream?.close();
-      publicImages?.close();
+      upstream.close();
       await Promise.all(closed);
     },
   };
 }
 
-type Handlers = Partial<Record<Route['kind'], Handler | undefined>>;
+type Handlers = Record<Route['kind'], Handler>;
 
-function glanceHandlers(deps: GatewayDeps, upstream: Upstream, numbers: GatewayNumbers): Handlers {
+function createHandlers(deps: GatewayDeps, upstream: Upstream, numbers: GatewayNumbers): Handlers {
   const { clock } = deps;
   const load = createHostLoad(deps);
   const parts = { ...deps, upstream, numbers, load, preparations: new Map(), downloads: new Map() };
@@ -171,9 +168,6 @@ function glanceHandlers(deps: GatewayDeps, upstream: Upstream, numbers: GatewayN
   };
 }
 
-const withoutGlance: Handler = async ({ response }) =>
-  answerError(response, 404, 'this gateway has no Glance (gateway.glance). It answers only GET and HEAD /images/NAME');
-
 /** Runs a handler and answers its errors. A response that has begun is aborted, so that it never looks complete. */
 async function answer(handler: Handler, exchange: Exchange, logger: Logger): Promise<void> {
   const { request, response, route: requested, signal } = exchange;
@@ -185,8 +179,7 @@ async function answer(handler: Handler, exchange: Exchange, logger: Logger): Pro
     if (code !== 'GATEWAY_CLIENT_GONE') {
       // The message only: other properties of a foreign error may hold what a client sent.
       const reason = messageOf(error);
-      const level = requested.kind === 'public' ? 'debug' : 'warn'; // clients without a token must not fill the log
-      logger[level]('a request to the gateway failed', {
+      logger.warn('a request to the gateway failed', {
         route: requested.kind,
         method,
         image: requested.image,

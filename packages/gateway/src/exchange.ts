@@ -6,7 +6,7 @@ import type { Upstream } from './glance/upstream.ts';
 import type { UpstreamAnswer } from './glance/upstream-messages.ts';
 import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
-import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks, PublicImages } from './ports.ts';
+import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
 import type { HostLoad } from './host-load.ts';
 
@@ -57,8 +57,6 @@ export interface GatewayDeps {
   /** Holds the data of a passing image until it is stored. Without it, an image that comes too fast is not stored. */
   readonly overflow?: Spool | undefined;
   readonly preparedDisks?: PreparedDisks | undefined;
-  /** Without it, `/images/NAME` is a path like any other. */
-  readonly publicImages?: PublicImages | undefined;
 }
 
 /** The parts of the gateway that handlers use. */
@@ -81,8 +79,6 @@ export function downloadKey({ request, route }: Exchange): string | undefined {
 /** The kinds of request that the gateway handles. All others are `other` and are passed on to Glance. */
 export type Route =
   | { readonly kind: 'show' | 'file-get' | 'file-put' | 'delete'; readonly image: ImageRef }
-  /** `name` is undefined if it cannot be decoded. */
-  | { readonly kind: 'public'; readonly name: string | undefined; readonly image?: undefined }
   | { readonly kind: 'other'; readonly image?: undefined };
 
 const OTHER: Route = { kind: 'other' };
@@ -101,18 +97,7 @@ export function route(method: string, target: string): Route {
   return kind === undefined ? OTHER : { kind, image: imageRef(match[1]) };
 }
 
-/** Matches `GET` and `HEAD /images/NAME`. The name is only compared with others, so it may have slashes and dots. */
-export function publicRoute(method: string, target: string): Route | undefined {
-  const [, encoded] = /^\/images\/([^?]+)/.exec(target) ?? [];
-  if (encoded === undefined || (method !== 'GET' && method !== 'HEAD')) return undefined;
-  try {
-    return { kind: 'public', name: decodeURIComponent(encoded) };
-  } catch {
-    return { kind: 'public', name: undefined };
-  }
-}
-
-function kindOf(method: string, isFile: boolean): Exclude<Route['kind'], 'public' | 'other'> | undefined {
+function kindOf(method: string, isFile: boolean): Exclude<Route['kind'], 'other'> | undefined {
   if (method === 'GET') return isFile ? 'file-get' : 'show';
   if (method === 'PUT') return isFile ? 'file-put' : undefined;
   return method === 'DELETE' && !isFile ? 'delete' : undefined;

@@ -4,7 +4,6 @@
  *   create-gateway      routes each request. `forward.ts` passes it on, `exchange.ts` has what handlers receive
  *   create-server       the HTTP server, and its timeouts
  *   read/               answers downloads. Start at `serve-file.ts`
- *   public/             answers `GET /images/NAME` without a token. Start at `serve-public.ts`
  *   ranges/             the HTTP handler for a file with ranges. Start at `serve-ranges.ts`
  *   upload/             handles uploads. Start at `upload-handler.ts`
  *   glance/             the HTTP client for Glance, and the metadata of an image

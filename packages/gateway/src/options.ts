@@ -70,8 +70,6 @@ export const gatewayDefaults = {
    * Maximum number of client connections. See ClientConnections for what happens to further ones. Nova opens up to 64.
    */
   maxConnections: 1_024,
-  /** Maximum number of public images or ranges that are sent at once. Each takes some megabytes of memory. */
-  maxPublicBodies: 64,
   /** How long a new client has for its request while others wait for a connection. */
   requestMs: 250,
   /** Connections to Glance that are kept open while nothing uses them. */

@@ -1,4 +1,4 @@
-import type { ByteRange, BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
+import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
 import type { DownloadBytes, DownloadEnd, Origin, ProgressSource } from '@quarry/content';
 
 /**
@@ -97,29 +97,6 @@ export interface ImageService {
     options: { readonly signal: AbortSignal; readonly caller?: GlanceCaller },
   ): AsyncIterable<Uint8Array>;
 }
-
-/** The images that any client may read. No answer may depend on an image that is not public now. */
-export interface PublicImages {
-  /** The image with this id, or else all with this name. Rejects if it is unknown which images are public. */
-  find(name: string, options: { readonly signal: AbortSignal }): Promise<readonly PublicImage[]>;
-}
-
-export interface PublicImage {
-  readonly ref: ImageRef;
-  readonly imageBytes: number;
-  /** Letters and digits. The same version always has the same bytes, on every host. */
-  readonly version: string;
-  /** Since when the image has this version, in Unix milliseconds. No two versions have the same second. */
-  readonly modifiedAtMs: number;
-  /** Like `ImageService.open`, for exactly this version. The caller aborts the signal when it is done. */
-  open(
-    range: ByteRange,
-    options: { readonly signal: AbortSignal; readonly follow: Follow },
-  ): Promise<OpenedPublicImage>;
-}
-
-/** Blocks are not recycled: that would use shared memory, and each aborted download would leak some of it. */
-export type OpenedPublicImage = Omit<OpenedImage, 'recycle'>;
 
 /** Prepares base files and the disks of unshelved instances, so that Nova need not download their images. */
 export interface PreparedDisks {

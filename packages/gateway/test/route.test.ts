@@ -53,7 +53,6 @@ describe('route', () => {
       fc.property(method, target, (verb, text) => {
         const { kind, image } = route(verb, text);
         if (kind === 'other') return;
-        if (kind === 'public') expect.fail('only publicRoute matches these paths');
         const path = text.split('?')[0];
         const hasFile = kind === 'file-get' || kind === 'file-put';
         expect(path).toBe(`/v2/images/${image}${hasFile ? '/file' : ''}`);

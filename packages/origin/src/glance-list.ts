@@ -33,13 +33,6 @@ export async function* listGlanceRecords(
   }
 }
 
-/** Lists the active images with the visibility `public`, except hidden ones. */
-export async function* listPublicRecords(getPage: GetPage): AsyncGenerator<GlanceRecord, void, undefined> {
-  const query = { visibility: 'public', status: 'active', sort_key: 'created_at', sort_dir: 'asc' };
-  for await (const record of listPages(getPage, query, undefined))
-    if (record.visibility === 'public' && record.status === 'active' && record.problem === undefined) yield record;
-}
-
 /** Before the Stein release, Glance answers `visibility=all` with 400. Then community images need their own list. */
 async function* listVisibilities(
   getPage: GetPage,

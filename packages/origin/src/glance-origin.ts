@@ -2,7 +2,7 @@ import { isGlanceId } from '@quarry/content';
 import type { GlanceRecord, ImageRef, ListOptions, Origin, OriginImage } from '@quarry/content';
 import type { Clock, AbortOptions } from '@quarry/runtime';
 import { createCallScope, type Call } from './call-scope.ts';
-import { listGlanceRecords, listPublicRecords } from './glance-list.ts';
+import { listGlanceRecords } from './glance-list.ts';
 import { checksumIn, imageOf, recordOf } from './glance-image.ts';
 import { createHttpClient, httpStatus, type HttpResponse } from './http-client.ts';
 import { findPresence, type GlancePresence } from './glance-presence.ts';
@@ -21,8 +21,6 @@ export interface GlanceOriginDeps {
 
 /** Glance, read with the token of this process. */
 export interface GlanceOrigin extends Origin {
-  /** Lists the images that every user finds in Glance and may download: public, active and not hidden. */
-  listPublic(abortOptions?: AbortOptions): AsyncIterable<OriginImage>;
   /** The record of one image in any status. Rejects like `describe` if Glance does not show it. */
   showRecord(ref: ImageRef, abortOptions?: AbortOptions): Promise<GlanceListing>;
   /** Finds out whether Glance has an image, even if the token may not see it. Rejects if no answer shows that. */
@@ -125,11 +123,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
           if (record.problem === undefined) yield imageOf(record);
           else onSkipped?.({ name: record.name, reason: record.problem });
         }
-      }),
-    listPublic: ({ signal } = {}) =>
-      scope.stream(signal, async function* list(call) {
-        for await (const record of listPublicRecords((query) => getJson(query, 'the image list of Glance', call)))
-          yield imageOf(record);
       }),
     listRecords: ({ signal, changedSinceMs, onSkipped } = {}) =>
       scope.stream(signal, async function* list(call) {

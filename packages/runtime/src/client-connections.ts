@@ -17,8 +17,6 @@ export interface ClientConnections {
   answer(response: ServerResponse, begin: () => void, token?: string): void;
   /** The token of this request is valid. Call this before the headers of the answer are written. */
   accept(response: ServerResponse, caller: string): void;
-  /** Whether more than half of the places are in use. */
-  isHalfFull(): boolean;
   /** Closes all connections, also those that wait. */
   close(): void;
 }
@@ -146,7 +144,6 @@ export function createClientConnections(clock: Clock, limits: ConnectionLimits):
       if (!response.headersSent) response.shouldKeepAlive = current.isKept;
       Object.assign(connection, { caller, sinceMs: clock.now(), bytesBefore: bytesOf(connection.socket) });
     },
-    isHalfFull: () => served.size > places / 2,
     close() {
       cancelSweep?.();
       while (waiting.size > 0) waiting.take()?.[0].destroy();

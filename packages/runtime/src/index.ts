@@ -56,7 +56,7 @@ export type { DataAnswer, DataRequest } from './read-over-http.ts';
 export { createSharedThreads, serveJobs } from './shared-threads.ts';
 export { createStallWatch } from './stall-watch.ts';
 export type { StallWatch } from './stall-watch.ts';
-export { isSameName, normalName, printable, printableData } from './text.ts';
+export { isSameName, printable, printableData } from './text.ts';
 export { createThreadPool } from './thread-pool.ts';
 export type { RunOptions, ThreadPool, ThreadPoolOptions } from './thread-pool.ts';
 export { counted, formatBytes, formatDuration, formatRate, parseBytes, parseDuration, parseRate } from './units.ts';

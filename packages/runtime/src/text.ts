@@ -23,6 +23,6 @@ export function isSameName(one: string, other: string): boolean {
 }
 
 /** The form in which `isSameName` compares a name. Many combining marks in a row take quadratic time. */
-export function normalName(name: string): string {
+function normalName(name: string): string {
   return printable(name).normalize('NFKC');
 }

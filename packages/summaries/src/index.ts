@@ -136,7 +136,7 @@ export type WithHost<T extends { readonly node: string }> = T & { readonly host:
 
 /**
  * Why a host downloads an image.
- * - `gateway`: Nova or a client of public images has requested it. `file`: `quarry fetch` has.
+ * - `gateway`: Nova has requested it. `file`: `quarry fetch` has.
  * - `base`: for a whole base file. `lazy`: for a lazy file. `unshelve`: for the disk of an instance.
  * - `prefetch`: a pin keeps it for later, such as the copy of a shelved snapshot.
  * - `rehearsal`: it only measures the time.

@@ -54,6 +54,7 @@ export async function createAttackedCluster(
   const launchNode = (name: string, ...more: string[]): Promise<GatewayNode> =>
     startGatewayNode(cluster, name, url, ['--bootstrap', seeder.address, ...more]);
   return {
+    root: cluster.root,
     seeder,
     hostile,
     clusterKey,

@@ -6,7 +6,7 @@ type CliErrorCode =
   | 'CLI_BAD_ARGUMENT'
   /** Only a part of the work was done. The message lists the rest. */
   | 'CLI_INCOMPLETE'
-  /** Instances, mounts or other hosts still need Quarry on this host. The message names them. */
+  /** Instances or other hosts still need Quarry on this host. The message names them. */
   | 'CLI_IN_USE'
   /** This host did not join because it cannot connect to a seeder. */
   | 'CLI_NOT_CONNECTED'

@@ -10,7 +10,7 @@ const MAX_PAGE_BYTES = MAX_REPORT_BYTES - 16_384;
 
 const laterPage = v.object({ after: v.string() });
 
-export function isLaterPage(query: unknown): query is { readonly after: string } {
+function isLaterPage(query: unknown): query is { readonly after: string } {
   return v.is(laterPage, query);
 }
 

@@ -37,7 +37,6 @@ export function addNode({ program }: Cli, context: CliContext): void {
     'network.bootstrap',
     'gateway.listen',
     'gateway.glance',
-    'gateway.publicImages',
     'store.maxBytes',
   ];
   addConfigFlags(command, configKeys, displayed).action(() => runNode(() => configOf(command), context));
@@ -53,7 +52,7 @@ export async function runNode(readConfig: () => Config, context: CliContext): Pr
   void service.ready('ready');
   await untilAborted(context.signal);
   // Downloads and uploads in progress at the gateway may end first.
-  const drainMs = config.gateway.glance !== '' || config.gateway.publicImages ? config.gateway.drainMs : 0;
+  const drainMs = config.gateway.glance !== '' ? config.gateway.drainMs : 0;
   void service.stopping(drainMs);
   if (drainMs > 0) context.stopLater(drainMs);
   await daemon.close();
@@ -121,10 +120,9 @@ files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml 
       }
       await untilAborted(context.signal);
     } finally {
-      void service.stopping(config.gateway.publicImages ? config.seeder.drainMs + config.gateway.drainMs : 0);
+      void service.stopping(0);
       if (context.signal.aborted && config.seeder.drainMs > 0)
         await drain(daemon, config.seeder.drainMs, logger, context);
-      if (config.gateway.publicImages) context.stopLater(config.gateway.drainMs);
       await daemon.close();
     }
   });

@@ -11,7 +11,6 @@ import { textTable } from '../cli/terminal.ts';
 import { finiteOrNull } from '../common/call-types.ts';
 import type { BannedPeer, ClusterReport, DrainSummary } from '../common/call-types.ts';
 import type { ConfigKey } from '../config/config.ts';
-import { mountLines } from '../common/mount-lines.ts';
 import * as api from '../control/control-api.ts';
 import { SettingOption } from './flags.ts';
 import { lazyFileLines, lazyReaderLines } from './lazy-file-lines.ts';
@@ -89,9 +88,7 @@ export function addDrain(cli: Cli): void {
       await clock.sleep(ROUND_MS, { signal });
       summary = await send(api.continueDrain, { node });
     }
-    terminal.result(summary, (shown) =>
-      [drainText(shown), ...mountLines(shown.mounts), ...lazyReaderLines(shown.lazyReaders)].join('\n'),
-    );
+    terminal.result(summary, (shown) => [drainText(shown), ...lazyReaderLines(shown.lazyReaders)].join('\n'));
     if (wait && !summary.isSafe)
       throw new CliError(
         'CLI_INCOMPLETE',

@@ -15,7 +15,6 @@ import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
-import { mountLines } from '../common/mount-lines.ts';
 import * as api from '../control/control-api.ts';
 import { showHealth } from '../features/doctor/index.ts';
 import { lazyFindings } from '../common/lazy-findings.ts';
@@ -106,7 +105,6 @@ export function statusText(report: StatusReport, { isVerbose }: { readonly isVer
     ...section('Now', activityLines(status)),
     ...section('Lazy', [
       ...lazyFileLines(status.lazyFiles),
-      ...mountLines(status.mounts),
       ...lazyReaderLines(status.lazyReaders),
       ...lazyHostLines(status.lazyHosts),
     ]),

@@ -3,7 +3,7 @@ import type { Limits, RunningSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
-import type { LazyReaders, MountSummary } from '@quarry/files/protocol';
+import type { LazyReaders } from '@quarry/files/protocol';
 import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
@@ -125,7 +125,6 @@ export interface DaemonStatus {
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
   readonly lazyReaders: LazyReaders;
-  readonly mounts: readonly MountSummary[];
   /** The names of the hosts whose lazy files need this seeder. */
   readonly lazyHosts: readonly string[];
   /** Downloads that ended today. */
@@ -264,7 +263,6 @@ export interface DrainSummary {
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
   readonly lazyReaders: LazyReaders;
-  readonly mounts: readonly MountSummary[];
 }
 
 /** Answers of the members to a cluster setting. Hosts that are away receive it from the tracker when they return. */

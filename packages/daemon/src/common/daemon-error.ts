@@ -5,12 +5,6 @@ type DaemonErrorCode =
   | 'DAEMON_IMAGE_NOT_FOUND'
   /** Several images have this name or this start of an id, or the name is not that of a public image. */
   | 'DAEMON_IMAGE_AMBIGUOUS'
-  /** The image is no disk, or no seeder makes its raw form. The message has the reason. */
-  | 'DAEMON_DISK_NOT_FOUND'
-  /** No image is kept for a mount at this path. */
-  | 'DAEMON_MOUNT_NOT_FOUND'
-  /** The path is in use, or has had a version of the image that this host has lost. */
-  | 'DAEMON_MOUNT_LOCKED'
   /** The file, directory or image to seed does not exist, or the origin cannot list its images. */
   | 'DAEMON_SEED_NOT_FOUND'
   /** The file has a name that Glance, Nova or Cinder give their files. It may be private, so it is not seeded. */
@@ -29,8 +23,6 @@ type DaemonErrorCode =
   | 'DAEMON_NO_NODES'
   /** This daemon runs a rehearsal already. */
   | 'DAEMON_REHEARSAL_EXISTS'
-  /** The store has no room for a requested public image. */
-  | 'DAEMON_NO_ROOM'
   /** The data directory cannot be created or used. */
   | 'DAEMON_DIRECTORY_UNUSABLE'
   /** A file next to the store, such as the state of a prefetch, cannot be opened or written. */

@@ -17,7 +17,7 @@ export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserv
     add(
       'error',
       `no process serves the lazy files of ${unserved.join(', ')}`,
-      'Run "systemctl start quarry-files", or "quarry mount" again. Until then, reads wait or fail.',
+      'Run "systemctl start quarry-files". Until then, reads wait or fail.',
     );
   for (const { name, instances, problem } of files) {
     const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';

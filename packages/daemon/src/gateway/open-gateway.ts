@@ -3,7 +3,7 @@ import process from 'node:process';
 import type { DownloadEnd } from '@quarry/content';
 import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool } from '@quarry/gateway';
-import type { Gateway, GatewayObserver, ImageService, PreparedDisks, PublicImages, Spool } from '@quarry/gateway';
+import type { Gateway, GatewayObserver, ImageService, PreparedDisks, Spool } from '@quarry/gateway';
 import { createRateLimit, findInheritedSocket, parseListenFds, unlessAborted } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions, RateLimit } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
@@ -14,7 +14,6 @@ import type { Metrics } from '../metrics/metrics.ts';
 /** The parts of the node that the gateway uses when the node is up. */
 interface GatewayParts {
   readonly images: ImageService;
-  readonly publicImages: PublicImages;
   readonly metrics: Metrics;
   readonly downloads: Downloads;
   readonly preparedDisks?: PreparedDisks | undefined;
@@ -51,17 +50,16 @@ export async function openGateway(
   base: { readonly clock: Clock; readonly logger: Logger },
 ): Promise<StartingGateway | undefined> {
   const { clock, logger } = base;
-  const { listen, glance, stallMs, drainMs, publicImages } = config.gateway;
+  const { listen, glance, stallMs, drainMs } = config.gateway;
   const { caFile } = config.origin;
   const { dataDirectory } = config.node;
   const hasBaseFiles = writesNovaFiles(novaSectionOf(config));
   const fd = findInheritedSocket(parseListenFds(process.env, process.pid), SOCKET_NAME)?.fd;
-  const hasWork = glance !== '' || publicImages;
-  if (fd !== undefined && !hasWork)
+  if (fd !== undefined && glance === '')
     logger.error(
       'quarry-gateway.socket listens for Nova, but gateway.glance is not set. Set it, or disable the socket',
     );
-  if (!hasWork || (listen === '' && fd === undefined)) return undefined;
+  if (glance === '' || (listen === '' && fd === undefined)) return undefined;
 
   const node = Promise.withResolvers<GatewayParts>();
   node.promise.catch(() => {}); // startDaemon reports why Quarry did not start
@@ -127,9 +125,6 @@ export async function openGateway(
           }
         },
       },
-      publicImages: publicImages
-        ? { find: async (name, options) => (await whenStarted(options)).publicImages.find(name, options) }
-        : undefined,
       observer: laterObserver(observe),
       overflow,
       preparedDisks: {
@@ -143,7 +138,7 @@ export async function openGateway(
         noteDownload: (image) => void partsIfStarted({}).then((parts) => parts?.preparedDisks?.noteDownload?.(image)),
       },
     },
-    { glance: glance === '' ? undefined : { url: glance, ...(caFile !== '' && { caFile }) }, stallMs },
+    { glance: { url: glance, ...(caFile !== '' && { caFile }) }, stallMs },
   );
   await listenForNova(gateway, { listen, glance, fd }, logger);
   return {

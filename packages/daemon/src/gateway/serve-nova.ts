@@ -13,7 +13,6 @@ import { unlessCutOff } from '../cluster/unless-cut-off.ts';
 import type { Core } from '../node/node.ts';
 import { createGatewayImages } from './gateway-images.ts';
 import type { StartingGateway } from './open-gateway.ts';
-import { createPublicImages } from './public-images.ts';
 
 /** Returns a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
 export function serveNova(
@@ -47,6 +46,6 @@ export function serveNova(
       },
       config.gateway,
     );
-    gateway.begin({ ...deps, images: service, publicImages: createPublicImages(core, connected) }, connected);
+    gateway.begin({ ...deps, images: service }, connected);
   };
 }

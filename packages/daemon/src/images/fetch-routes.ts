@@ -34,7 +34,7 @@ export function fetchRoutes(deps: FetchRoutesDeps): readonly ControlRoute[] {
         throw new ControlError('CONTROL_BAD_REQUEST', '"id" must be new, and consist of digits and small letters');
       if (deps.isDraining())
         throw new DaemonError('DAEMON_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
-      const fetch = new RunningFetch(deps, id);
+      const fetch = new RunningFetch(deps);
       running.set(id, fetch);
       try {
         return await runRecorded(deps, fetch, image, options);

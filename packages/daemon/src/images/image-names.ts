@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { asImage, imageRef, isGlanceId, publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
-import type { Clock, Lifecycle, Logger, Abortable, AbortOptions } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { MemberReports } from '../cluster/member-reports.ts';
@@ -15,7 +15,6 @@ import { DaemonError } from '../common/daemon-error.ts';
 import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
-import type { PublicEntry } from './public-list.ts';
 
 /** Names and tags of images. They come from lists of images and from answers of Glance, and survive a restart. */
 export interface ImageLabels {
@@ -95,7 +94,6 @@ export interface ImageNames {
   learn(abortOptions: AbortOptions): Promise<void>;
   /**
    * Returns the id of the image that an operator means: by its name, its id, or the first characters of the id.
-   * A name that has a URL means the same image as that URL.
    * Returns `text` if no image fits, because Glance may know more. `isLocal`: looks only at images of this node.
    * Rejects with DAEMON_IMAGE_AMBIGUOUS if several images fit, or if only images of users have the name.
    */
@@ -126,7 +124,6 @@ export function createImageNames(deps: {
   readonly labels: ImageLabels;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'requestReport' | 'findRecords' | 'listRecords'>;
   readonly memberReports: MemberReports;
-  readonly findPublic: (name: string, abortOptions: Abortable) => Promise<readonly Pick<PublicEntry, 'record'>[]>;
   readonly trustsPeer: (peer: string) => boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -162,13 +159,6 @@ export function createImageNames(deps: {
     );
   };
 
-  /** Labels can be old, and include hidden images. They decide only if the public list has no single answer. */
-  const findByUrl = async (text: string, signal = new AbortController().signal): Promise<string | undefined> => {
-    const found = await deps.findPublic(text, { signal }).catch(() => []); // no seeder answers
-    signal.throwIfAborted();
-    return found.length === 1 ? found[0]?.record.ref : undefined;
-  };
-
   return {
     learn,
     async find(text, { signal, isLocal = false }) {
@@ -180,8 +170,6 @@ export function createImageNames(deps: {
         if (ref && (await swarm.findRecords(ref, { signal })).length > 0) return text;
         await learn({ signal });
         records.push(...(await swarm.listRecords({ signal })));
-        const byUrl = records.some((record) => isGlanceId(record.ref)) && (await findByUrl(text, signal));
-        if (byUrl) return byUrl;
       }
       const sizes = new Map(records.map(({ ref: image, imageBytes }) => [image, imageBytes]));
       const images = [...sizes].map(([image, imageBytes]) => ({ image, name: labels.of(image).name, imageBytes }));

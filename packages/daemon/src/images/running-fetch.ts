@@ -22,16 +22,14 @@ export interface FetchResult {
 
 export class RunningFetch {
   readonly #deps: OpenFetchDeps;
-  readonly #id: string;
   readonly #finished = Promise.withResolvers<void>();
   readonly #stop = new AbortController();
   readonly #requests = createSemaphore(1);
   #file: RangeFile | undefined;
   #waitedMs = 0;
 
-  constructor(deps: OpenFetchDeps, id: string) {
+  constructor(deps: OpenFetchDeps) {
     this.#deps = deps;
-    this.#id = id;
   }
 
   /**
@@ -76,7 +74,7 @@ export class RunningFetch {
       return { bytes: this.#watch(bytes, onSent), recycle };
     };
     try {
-      this.#file = { sizeBytes: imageBytes, version: this.#id, open };
+      this.#file = { sizeBytes: imageBytes, open };
       const readyMs = clock.now();
       const hash = manifest?.hash ?? image.hash;
       const dataRanges = ranges.filter(({ length }) => length > 0);

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import type { ImageFileDeps } from '@quarry/download';
 import { openLazyFiles } from '@quarry/files';
 import type { LazyFilesHost, LazyImages, LazyObserver, OpenLazyFiles } from '@quarry/files';
-import { lazySocketPath, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { lazySocketPath, novaLazyDirectory } from '@quarry/files/protocol';
 import { exists, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
@@ -37,16 +37,14 @@ async function findDirectories({ config, logger }: Parts): Promise<string[]> {
   const mark = join(dataDirectory, 'writes-base-files');
   if (writesNovaFiles(nova))
     await writeFile(mark, '').catch((error: unknown) => logger.debug('cannot mark the data directory', { error }));
-  else if (!(await exists(mark))) return [mountsDirectory(dataDirectory)];
-  return [mountsDirectory(dataDirectory), novaLazyDirectory(resolve(nova.instancesPath))];
+  else if (!(await exists(mark))) return [];
+  return [novaLazyDirectory(resolve(nova.instancesPath))];
 }
 
 async function hostOf(parts: Parts): Promise<LazyFilesHost> {
   const { config, operator } = parts;
-  const directories = await findDirectories(parts);
   return {
-    directories,
-    hasBaseFiles: directories.some((directory) => directory !== mountsDirectory(config.node.dataDirectory)),
+    directories: await findDirectories(parts),
     async listen(answer, { maxConnections }) {
       const path = lazySocketPath(config.control.socket);
       const server = http.createServer({ keepAliveTimeout: 0 }, answer);

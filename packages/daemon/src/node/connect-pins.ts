@@ -62,7 +62,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
     pins,
     requestPins,
     pinLimits,
-    /** A seeder that mounts an image asks itself, too. */
+    /** A seeder on a compute host asks itself, too. */
     pinLazyView: createLazyPins(
       {
         ...requesting,

@@ -51,7 +51,6 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
     routeOf(api.showStatus, async ({ signal }): Promise<DaemonStatus> => {
       const lazyFiles = await deps.lazyFiles.list({ signal });
       const lazyReaders = await deps.lazyFiles.findReaders();
-      const mounts = await deps.lazyFiles.listMounts();
       const lazyPins = deps.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
       const readiness = await deps.shelved.readiness();
       const figures = swarm.figures();
@@ -82,7 +81,6 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         activity: activitySummary(deps),
         lazyFiles,
         lazyReaders,
-        mounts,
         lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
         readiness,
         today: deps.dailyTotals.today(),

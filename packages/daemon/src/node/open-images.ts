@@ -4,7 +4,6 @@
  *   fetch-routes      the daemon's side of `quarry fetch`
  *   image-lifecycle   finds and deletes images
  *   offers            offers the images that this node has cut to the seeders
- *   public-list       the images that clients without a token may read, with `content-versions` and `version-dates`
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
@@ -17,12 +16,10 @@ import { shareBlocks } from '@quarry/runtime/linux';
 import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createTokenCheck } from '../images/check-tokens.ts';
-import { createContentVersions } from '../images/content-versions.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
-import { createPublicList } from '../images/public-list.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
@@ -63,8 +60,8 @@ export async function openImages(
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
   const pinning = await connectPins({ ...deps, freeBytes, restored }, lifecycle);
   const { pins } = pinning;
-  const seededImages: SeededImages = { references: new Set(), isComplete: false };
-  const isSeeded = (image: ImageRef): boolean => seededImages.references.values().some(({ ref }) => ref === image);
+  const seededImages: SeededImages = new Set();
+  const isSeeded = (image: ImageRef): boolean => seededImages.values().some(({ ref }) => ref === image);
   const isSeeder = self.role === 'seeder';
   const images = createImageLifecycle({ ...deps, pins, isSeeded, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
@@ -75,7 +72,6 @@ export async function openImages(
   const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
-  const findPublic = createPublicList({ ...deps, glance, seededImages, versionOf: createContentVersions(deps) });
 
   swarm.handle({
     ...(isSeeder && glance && { mayDownload: createTokenCheck(deps, lifecycle) }),
@@ -98,7 +94,6 @@ export async function openImages(
     origin,
     originReads,
     seededImages,
-    findPublic,
     glance,
     skipped,
     ...reading,
@@ -112,7 +107,7 @@ export async function openImages(
     seeding: seeder?.seeding,
     viewMaker: seeder?.viewMaker,
     demand,
-    names: createImageNames({ ...deps, labels, findPublic }),
+    names: createImageNames({ ...deps, labels }),
     /** Called when an image is requested on this host. */
     noteRequested: (ref: ImageRef): void => {
       images.noteRequested(ref);

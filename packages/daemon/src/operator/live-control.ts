@@ -38,7 +38,7 @@ export function openLiveControl(deps: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
   readonly labels: ImageLabels;
-  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders' | 'listMounts'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }): readonly ControlRoute[] {
@@ -69,13 +69,11 @@ export function openLiveControl(deps: {
       const progress = await deps.evacuation.round(options);
       const lazyFiles = await deps.lazyFiles.list(options);
       const lazyReaders = await deps.lazyFiles.findReaders();
-      const mounts = await deps.lazyFiles.listMounts();
       return {
         isSafe: progress.solePacks === 0 && lazyFiles.length === 0,
         ...progress,
         lazyFiles,
         lazyReaders,
-        mounts,
       };
     },
     findPeer,

@@ -16,7 +16,6 @@ const otherId = `12D3KooW${'b'.repeat(44)}`;
 const newNode: DaemonStatus = {
   versions: [],
   lazyFiles: [],
-  mounts: [],
   lazyReaders: { open: [], unserved: [], failed: [] },
   lazyHosts: [],
   version: '0.1.0',

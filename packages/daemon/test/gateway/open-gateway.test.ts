@@ -74,10 +74,7 @@ test('a gateway answers before its node is up, and serves the downloads that hav
   };
   const lifecycle = createLifecycle();
   const downloads = createDownloadTable({ clock: systemClock });
-  gateway.begin(
-    { images: images as ImageService, publicImages: { find: async () => [] }, metrics: createMetrics(), downloads },
-    lifecycle,
-  );
+  gateway.begin({ images: images as ImageService, metrics: createMetrics(), downloads }, lifecycle);
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
   await gateway.giveUp(); // has no effect any more
   expect((await fetch(url)).status).toBe(200);

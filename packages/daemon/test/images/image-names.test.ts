@@ -34,11 +34,7 @@ interface Host {
 }
 
 /** A host with these images, by id. It asks `seeder` for what it does not know. */
-async function host(
-  images: Readonly<Record<string, string>>,
-  seeder?: Host,
-  urls: Readonly<Record<string, string>> = {},
-): Promise<Host> {
+async function host(images: Readonly<Record<string, string>>, seeder?: Host): Promise<Host> {
   const clock = createVirtualClock();
   const catalog = createMemoryImageCatalog();
   const labels = createImageLabels();
@@ -55,7 +51,6 @@ async function host(
     memberReports,
     clock,
     logger: silentLogger,
-    findPublic: async (name) => (urls[name] ? [{ record: sampleRecord({ ref: urls[name] }) }] : []),
     trustsPeer: (peer) => peer === SEEDER,
     swarm: {
       members: () => (seeder ? [memberOf(SEEDER, '', 'seeder')] : []),
@@ -135,12 +130,6 @@ test('a node learns all names, also if they need several answers', async () => {
   const node = await host({}, await host(Object.fromEntries(images)));
   await node.names.learn({});
   expect(node.labels.all()).toHaveLength(images.length);
-});
-
-test('a name means the image of its URL, also after another image was hidden or renamed', async () => {
-  const seeder = await host({ [DEBIAN]: 'debian', [OTHER_DEBIAN]: 'debian', [UBUNTU]: 'latest' });
-  const { names } = await host({}, seeder, { debian: OTHER_DEBIAN, latest: DEBIAN });
-  expect([await names.find('debian', {}), await names.find('latest', {})]).toEqual([OTHER_DEBIAN, DEBIAN]);
 });
 
 test('a file of a directory is found by its name in either Unicode form', async () => {

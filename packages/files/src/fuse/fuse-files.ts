@@ -1,5 +1,5 @@
 import type { Abortable } from '@quarry/runtime';
-import type { FuseAttributes, Permissions } from './fuse-format.ts';
+import type { FuseAttributes } from './fuse-format.ts';
 
 /** The files of a mount. A node is a number below 2 ** 53. It must mean the same file in a later process. */
 export interface FuseFiles {
@@ -8,7 +8,6 @@ export interface FuseFiles {
   attributes(node: number): FuseAttributes | undefined;
   /** Sets the time of the last change to now. */
   touch(node: number): void;
-  changePermissions(change: Partial<Permissions>): void;
   /** The first offset from `offset` on that has data, or is in a hole, as in lseek(2). Undefined if there is none. */
   seek(node: number, offset: number, wanted: 'data' | 'hole'): number | undefined;
   /** Returns a promise if the sender must wait before it gets the file. After an error the sender gets EIO. */

@@ -26,13 +26,10 @@ export const THREAD_AT = 32;
 /** Where the arguments of a request begin. */
 export const BODY_AT = 40;
 
-export interface Permissions {
+export interface FuseAttributes {
   readonly uid: number;
   readonly gid: number;
   readonly mode: number;
-}
-
-export interface FuseAttributes extends Permissions {
   /** Undefined for a directory. */
   readonly bytes: number | undefined;
   /** Without the holes. */
@@ -51,20 +48,6 @@ function encode(bytes: number, long: Record<number, number>, short: Record<numbe
   for (const [at, value] of Object.entries(long)) message.writeBigUInt64LE(BigInt(Math.floor(value)), Number(at));
   for (const [at, value] of Object.entries(short)) message.writeUInt32LE(value, Number(at));
   return message;
-}
-
-/** The permissions that a request `setattr` changes. Undefined if it changes none. */
-export function decodePermissions(request: Buffer): Partial<Permissions> | undefined {
-  const SETS_MODE = 1;
-  const SETS_UID = 2;
-  const SETS_GID = 4;
-  const flags = request.readUInt32LE(BODY_AT);
-  if ((flags & (SETS_MODE | SETS_UID | SETS_GID)) === 0) return undefined;
-  return {
-    ...(flags & SETS_MODE ? { mode: request.readUInt32LE(BODY_AT + 68) & 0o777 } : {}),
-    ...(flags & SETS_UID ? { uid: request.readUInt32LE(BODY_AT + 76) } : {}),
-    ...(flags & SETS_GID ? { gid: request.readUInt32LE(BODY_AT + 80) } : {}),
-  };
 }
 
 function encodeAttributes(node: number, { bytes, dataBytes, modifiedMs, uid, gid, mode }: FuseAttributes): Buffer {

@@ -1,5 +1,5 @@
 /** Mounts and unmounts FUSE file systems. All of this needs root. */
-import { closeSync, constants, fstatSync, openSync, statfsSync } from 'node:fs';
+import { closeSync, constants, openSync, statfsSync } from 'node:fs';
 import { errorCode } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
 
@@ -10,24 +10,21 @@ const UMOUNT_NOFOLLOW = 8;
 const FUSE_SUPER_MAGIC = 0x65735546;
 
 /**
- * Mounts a file system of the type `fuse.SUBTYPE`, and returns its descriptor of /dev/fuse. If `path` is a directory, all
- * users can read the files in it. Otherwise the root is a regular file, whose permissions the kernel enforces. A
- * symbolic link at `path` is not followed. No read is larger than 1 MiB.
+ * Mounts a file system of the type `fuse.SUBTYPE`, and returns its descriptor of /dev/fuse. All users can read the
+ * files in it. A symbolic link at `path` is not followed. No read is larger than 1 MiB.
  */
 export function mountFuse(path: string, subtype: string): number {
   const target = openSync(path, O_PATH | constants.O_NOFOLLOW);
   let device: number | undefined;
   try {
     device = openSync('/dev/fuse', constants.O_RDWR);
-    const mode = fstatSync(target).isDirectory() ? constants.S_IFDIR : constants.S_IFREG;
-    const access = mode === constants.S_IFDIR ? 'allow_other' : 'allow_other,default_permissions';
     callLibc(
       'int mount(str, str, str, unsigned long, str)',
       subtype,
       `/proc/self/fd/${target}`,
       `fuse.${subtype}`,
       MS_NOSUID_NODEV_NOEXEC,
-      `fd=${device},rootmode=${mode.toString(8)},user_id=0,group_id=0,${access},max_read=${2 ** 20}`,
+      `fd=${device},rootmode=${constants.S_IFDIR.toString(8)},user_id=0,group_id=0,allow_other,max_read=${2 ** 20}`,
     );
     return device;
   } catch (error) {
@@ -38,11 +35,6 @@ export function mountFuse(path: string, subtype: string): number {
   }
 }
 
-/** Without `evenIfBusy`, throws EBUSY if a file is open. */
-export function unmount(path: string, { evenIfBusy }: { readonly evenIfBusy: boolean }): void {
-  callLibc('int umount2(str, int)', path, UMOUNT_NOFOLLOW | (evenIfBusy ? MNT_DETACH : 0));
-}
-
 /** Removes the mounts at `path` whose servers have ended. Returns whether `path` is in a live FUSE file system. */
 export function removeDeadMounts(path: string): boolean {
   for (;;) {
@@ -51,7 +43,7 @@ export function removeDeadMounts(path: string): boolean {
       return statfsSync(path).type === FUSE_SUPER_MAGIC;
     } catch (error) {
       if (errorCode(error) !== 'ENOTCONN') return false;
-      unmount(path, { evenIfBusy: true });
+      callLibc('int umount2(str, int)', path, UMOUNT_NOFOLLOW | MNT_DETACH);
     }
   }
 }

@@ -10,7 +10,6 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { native } from '@quarry/runtime/linux';
 import {
   BODY_AT,
-  decodePermissions,
   encodeAttributesAnswer,
   encodeEntry,
   encodeInit,
@@ -180,13 +179,11 @@ function answerAtOnce({ journal, files }: FuseServerDeps, opcode: number, unique
       return describe(files.lookup(inbox.toString('utf8', BODY_AT, inbox.indexOf(0, BODY_AT))), encodeEntry);
     case opcodes.getattr:
       return describe(node, encodeAttributesAnswer);
-    case opcodes.setattr: {
+    // libvirt changes the owner and the mode. That has no effect, so no guest can lock out the others.
+    case opcodes.setattr:
       if (flags & SETS_SIZE) return EROFS;
       if (flags & SETS_MTIME) files.touch(node);
-      const change = decodePermissions(inbox);
-      if (change) files.changePermissions(change);
       return describe(node, encodeAttributesAnswer);
-    }
     case opcodes.lseek: {
       const wanted = inbox.readUInt32LE(BODY_AT + 16) === SEEK_DATA ? 'data' : 'hole';
       const offset = files.seek(node, readNumber(inbox, BODY_AT + 8), wanted);

@@ -15,10 +15,8 @@ export interface LazyFilesDeps extends ImageFileDeps {
 }
 
 export interface LazyFilesHost {
-  /** The directories in which an earlier run may have left lazy files. They need not exist. */
+  /** The directories in which an earlier run may have left lazy files. Their disk may be mounted later. */
   readonly directories: readonly string[];
-  /** Whether one of the directories is Nova's. Its disk can be mounted later, so reads may come without an `open`. */
-  readonly hasBaseFiles: boolean;
   /** Serves the socket of `lazy-protocol.ts` for the user of the daemon only. Resolves to a function that closes it. */
   listen(answer: RequestListener, limits: { readonly maxConnections: number }): Promise<() => Promise<void>>;
   /** Resolves to the number of bytes that Quarry may still write on the file system of a directory. */

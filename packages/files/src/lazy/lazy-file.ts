@@ -181,8 +181,7 @@ export class LazyFile {
     await fileNames.remove(lazyInfoPath(directory, this.#name));
     await fileNames.remove(lazyHeadPath(directory, this.#name));
     await fileNames.remove(lazyPacksPath(directory, this.#name));
-    // In the directory of a link service, `quarry files` removes it after its last reader.
-    if (!this.#deps.linkServiceOf(directory)) await fileNames.remove(lazyRawPath(directory, this.#name));
+    // `quarry files` removes the complete file after its last reader.
     await this.#deps.states.remove(this.state);
   }
 

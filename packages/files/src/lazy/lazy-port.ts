@@ -1,9 +1,8 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
-import type { MountSummary } from '../protocol/mount-notes.ts';
 import type { LazyReaders } from '../protocol/reader-report.ts';
 
-/** A guest view that a seeder has signed. For `quarry mount` it can also be a raw image itself. */
+/** A guest view that a seeder has signed. */
 export interface GuestView {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
@@ -21,8 +20,6 @@ interface OpenOptions extends LazyOwner, AbortOptions {
   readonly timeoutMs: number;
   /** Number of bytes at the start of the file, at most 1 MiB, whose reads never wait for the daemon. Default: 0. */
   readonly headBytes?: number;
-  /** Called instead of a refusal if no seeder keeps the chunks. A deletion of the image can then take them away. */
-  readonly onUnkept?: () => void;
   /** No guest is expected to read the file. So it is not filled unless `LinkService.checkLink` finds a use. */
   readonly idle?: IdleOptions | undefined;
 }
@@ -101,7 +98,7 @@ export interface LinkService {
  * - A read of an incomplete file returns verified bytes of the view, or nothing.
  * - A file becomes complete by itself, also after a restart and after its image was deleted. If all its owners
  *   are idle, it only stays able to do that.
- * - A file remains while it has an owner. An owner ends with `release`, or when its link was replaced or removed.
+ * - A file remains while it has an owner. An owner ends when its link was replaced or removed.
  */
 export interface LazyFiles {
   /**
@@ -109,14 +106,9 @@ export interface LazyFiles {
    * @throws LazyError; the errors of `ImageFile.describe`
    */
   open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
-  /** The owners in a directory, also those of complete files. */
-  ownersIn(directory: string): readonly { readonly label: string; readonly view: GuestView }[];
-  /** Registers the link service of a directory. Without one, an owner remains until `release`. */
+  /** Registers the link service of a directory. */
   onComplete(directory: string, linkService: LinkService): void;
-  release(name: string, owner: LazyOwner): Promise<void>;
   /** The files that are being filled, or have not replaced their links yet. */
   list(abortOptions?: AbortOptions): Promise<readonly LazyFileSummary[]>;
   findReaders(): Promise<LazyReaders>;
-  /** The paths of `quarry mount` that keep a disk. */
-  listMounts(): Promise<readonly MountSummary[]>;
 }

@@ -30,7 +30,7 @@ export function serveLazyReads(
     const left = new AbortController();
     response.once('close', () => left.abort(LEFT));
     const open: RangeFile['open'] = (range, options) => openRange(source, range, options);
-    const file = { sizeBytes: source.sizeBytes, version: name, open };
+    const file = { sizeBytes: source.sizeBytes, open };
     serveRanges({ request, response, signal: left.signal }, file).catch((error: unknown) =>
       response.headersSent ? response.destroy() : answerError(response, 503, messageOf(error)),
     );

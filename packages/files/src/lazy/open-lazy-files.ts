@@ -1,6 +1,6 @@
 /**
  * Opens the parts in `lazy/`.
- *   lazy-socket      receives the reads of `quarry files` and `quarry mount`
+ *   lazy-socket      receives the reads of `quarry files`
  *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
  *   lazy-state       is what survives a restart
  */
@@ -8,7 +8,6 @@ import { imageOfGuestView } from '@quarry/content';
 import { createKeyedSemaphore, createSemaphore, exists, formatBytes, messageOf } from '@quarry/runtime';
 import { unlessAborted, within, type Abortable, type AbortOptions, type Lifecycle } from '@quarry/runtime';
 import { lazyRawPath } from '../protocol/lazy-protocol.ts';
-import { listMounts } from '../protocol/mount-notes.ts';
 import { findLazyReaders } from '../protocol/reader-report.ts';
 import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
 import { LazyError } from './lazy-error.ts';
@@ -69,7 +68,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       else await file.remove().catch(warn);
     }
     if (files.size > 0) await listen();
-    else if (host.hasBaseFiles) await listen().catch(() => {}); // `open` tries again, and reports the error
+    else if (host.directories.length > 0) await listen().catch(() => {}); // `open` tries again, and reports the error
   } catch (error) {
     warn(error);
   }
@@ -87,14 +86,14 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       removeStalePins().catch((error: unknown) => logger.debug('cannot check the pins of lazy files', { error }));
     },
     countIncomplete: () => incomplete().length,
-    async open(view, { directory, label, timeoutMs, headBytes, signal, onUnkept, idle }) {
+    async open(view, { directory, label, timeoutMs, headBytes, signal, idle }) {
       const name = view.manifest.id;
       const id = lazyId(name, directory);
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
       const add = async (): Promise<void> => {
         const known = files.get(id);
         if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, view);
-        if (!known && linkServices.has(directory)) await checkNoEarlierFile(directory, name);
+        if (!known) await checkNoEarlierFile(directory, name);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
         const file =
@@ -104,8 +103,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           if (file.isIdle && !idle) await checkRoom(deps, directory, [...incomplete(), file]);
           await listen();
           const isKept = await file.add({ label, timeoutMs, idle }, options);
-          if (!isKept && onUnkept) onUnkept();
-          else if (!isKept && !known) checkIsHere(deps, view);
+          if (!isKept && !known) checkIsHere(deps, view);
           if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
@@ -117,21 +115,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       await exclusively(id, add, options);
       return { name };
     },
-    ownersIn: (directory) =>
-      [...files.values()]
-        .filter(({ state }) => state.directory === directory)
-        .flatMap(({ state: { owners, view } }) => Array.from(owners.keys(), (label) => ({ label, view }))),
     onComplete: (directory, linkService) => void linkServices.set(directory, linkService),
-    release: (name, { directory, label }) =>
-      exclusively(lazyId(name, directory), async () => {
-        const file = files.get(lazyId(name, directory));
-        if (file) await drop(file, label);
-      }),
-    async listMounts() {
-      // `status` must also answer while a disk fails.
-      const lists = host.directories.map((directory) => listMounts(directory).catch(() => []));
-      return (await Promise.all(lists)).flat();
-    },
     findReaders: () => findLazyReaders(host.directories),
     list: (options = {}) =>
       Promise.all(
@@ -180,7 +164,7 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
   if (host.isDraining())
     throw new LazyError('LAZY_DRAINING', 'this host takes no new images. To change that, run "quarry undrain"');
   if (fileCount <= MAX_FILES && ownerCount < MAX_OWNERS) return;
-  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Share or free mounts ("quarry free-mount"), or try again later`;
+  const message = `a host can have ${MAX_FILES} lazy files, with ${MAX_OWNERS} owners each. Try again later`;
   throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
 }
 

@@ -10,13 +10,10 @@ import { CodedError, messageOf, parseListenFds } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { Permissions } from '../fuse/fuse-format.ts';
 import { createFuseJournal, openFuseJournal } from '../fuse/fuse-journal.ts';
 import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { mountFuse } from '../fuse/fuse-mount.ts';
 import { serveFuse } from '../fuse/serve-fuse.ts';
-import { mountFilePath } from '../protocol/lazy-protocol.ts';
-import { permissionsOfDirectory, permissionsSchema, savedPermissions } from './file-permissions.ts';
 import { openLazyDirectory } from './lazy-directory.ts';
 import { notifySystemd } from './notify-systemd.ts';
 import { createRangeClient } from './range-client.ts';
@@ -27,7 +24,7 @@ const SWEEP_EVERY_MS = 2000;
 type MountErrorCode =
   /** Mounting needs Linux, root and /dev/fuse. */
   | 'MOUNT_UNUSABLE'
-  /** The path has data, or another process serves it. */
+  /** Another process serves the lazy files already. */
   | 'MOUNT_EXISTS';
 
 export class MountError extends CodedError<MountErrorCode> {}
@@ -38,10 +35,6 @@ export interface MountSource {
   readonly directory: string;
   /** The daemon's socket for ranges. */
   readonly socket: string;
-  /** The one file that is mounted. Undefined: all files. */
-  readonly name?: string;
-  /** The permissions of that file until the operator changes them. */
-  readonly permissions?: Permissions;
   /** The user of the daemon. The server reads files with its rights. */
   readonly user: { readonly uid: number; readonly gid: number };
 }
@@ -49,8 +42,6 @@ export interface MountSource {
 const sourceSchema = v.looseObject({
   directory: v.string(),
   socket: v.string(),
-  name: v.exactOptional(v.string()),
-  permissions: v.exactOptional(permissionsSchema),
   user: v.object({ uid: v.number(), gid: v.number() }),
 });
 
@@ -86,7 +77,7 @@ export function inheritMount(): KeptMount | undefined {
   return undefined;
 }
 
-export function forgetMount(): void {
+function forgetMount(): void {
   for (const name of ['fuse', 'journal']) notify(`FDSTOREREMOVE=1\nFDNAME=${name}`);
 }
 
@@ -119,18 +110,7 @@ export async function serveMount(
     readers.noteFailure(node, thread);
     saveReaders();
   };
-  const permissions = source.permissions
-    ? savedPermissions(mountFilePath(directory, path, 'permissions'), source.permissions)
-    : permissionsOfDirectory(directory);
-  const files = openLazyDirectory({
-    clock,
-    logger,
-    daemon,
-    directory,
-    permissions,
-    salt: journal.salt,
-    only: source.name,
-  });
+  const files = openLazyDirectory({ clock, logger, daemon, directory, salt: journal.salt });
   const sweep = (): void => {
     cancelSweep = clock.after(SWEEP_EVERY_MS, sweep);
     saveReaders();

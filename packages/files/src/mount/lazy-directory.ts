@@ -12,7 +12,6 @@ import type { FuseFiles, FuseRead, FuseRequest } from '../fuse/fuse-files.ts';
 import { isLazyName, lazyHeadPath, lazyInfoPath, lazyRawPath, maxLazyRangeBytes } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import { asOwnerOf } from './as-owner.ts';
-import type { FilePermissions } from './file-permissions.ts';
 import { isMissing, openIfThere } from './open-if-there.ts';
 import type { RangeClient } from './range-client.ts';
 import { seek } from './seek.ts';
@@ -31,11 +30,8 @@ interface LazyDirectoryDeps {
   readonly logger: Logger;
   readonly daemon: RangeClient;
   readonly directory: string;
-  readonly permissions: FilePermissions;
   /** A node is a hash of this and of the name. So it needs no table, and a user cannot make two images share one. */
   readonly salt: Uint8Array;
-  /** The root of the mount is this file, and no directory. */
-  readonly only?: string | undefined;
 }
 
 export interface LazyDirectory extends FuseFiles {
@@ -55,17 +51,17 @@ interface LazyFile extends LazyFileInfo {
 }
 
 export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
-  const { clock, logger, directory, salt, only } = deps;
+  const { clock, logger, directory, salt } = deps;
   const files = new Map<number, LazyFile>();
   const scratch = Buffer.allocUnsafe(maxLazyRangeBytes);
   let unused = new Set<string>();
   const nodeOf = (name: string): number =>
-    name === only ? ROOT_NODE : createHash('sha256').update(salt).update(name).digest().readUIntLE(0, 6) * 32 + 2;
+    createHash('sha256').update(salt).update(name).digest().readUIntLE(0, 6) * 32 + 2;
   const listNames = (): readonly string[] =>
     [...new Set(fs.readdirSync(directory).map((file) => file.replace(/[.](json|raw)$/, '')))].filter(isLazyName);
   const find = (node: number): LazyFile | undefined => {
     if (files.has(node)) return files.get(node);
-    const name = only ?? listNames().find((other) => nodeOf(other) === node);
+    const name = listNames().find((other) => nodeOf(other) === node);
     const info = name === undefined ? undefined : readInfo(directory, name);
     if (name !== undefined && info) files.set(node, { ...info, name });
     return files.get(node);
@@ -96,15 +92,13 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
   return {
     lookup: (name) => (isLazyName(name) && statOf(name) ? nodeOf(name) : undefined),
     attributes(node) {
-      const permissions = deps.permissions.current();
-      if (node === ROOT_NODE && only === undefined)
-        return { ...permissions, mode: 0o711, bytes: undefined, dataBytes: 0, modifiedMs: 0 };
+      const { uid, gid } = fs.statSync(directory);
+      if (node === ROOT_NODE) return { uid, gid, mode: 0o711, bytes: undefined, dataBytes: 0, modifiedMs: 0 };
       const file = find(node);
       if (!file) return undefined;
       const dataBytes = file.holes.reduce((left, [from, to]) => left - (to - from), file.bytes);
-      return { ...permissions, bytes: file.bytes, dataBytes, modifiedMs: statOf(file.name)?.mtimeMs ?? 0 };
+      return { uid, gid, mode: 0o644, bytes: file.bytes, dataBytes, modifiedMs: statOf(file.name)?.mtimeMs ?? 0 };
     },
-    changePermissions: (change) => deps.permissions.change(change),
     seek: (node, offset, wanted) => seek(findOpen(node), offset, wanted),
     touch(node) {
       // Nova removes a base file that it has not touched for a day.
@@ -115,12 +109,12 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
     },
     open(node, request) {
       const file = find(node);
-      if (!file || only !== undefined || !COPIERS.has(describeTask(request.thread)?.program ?? '')) return undefined;
+      if (!file || !COPIERS.has(describeTask(request.thread)?.program ?? '')) return undefined;
       return awaitComplete(deps, file, request);
     },
     read(node, request) {
       const bytes = read(findOpen(node), request);
-      if (request.offset > 0 || only !== undefined) return bytes;
+      if (request.offset > 0) return bytes;
       return bytes instanceof Promise ? bytes.then(refuseHeader) : refuseHeader(bytes);
     },
     sweep(openNodes) {
@@ -135,7 +129,6 @@ export function openLazyDirectory(deps: LazyDirectoryDeps): LazyDirectory {
         deps.daemon.forget(file.name);
         if (file.raw !== undefined) fs.closeSync(file.raw);
       }
-      if (only !== undefined) return;
       const released = listNames().filter((name) => !fs.existsSync(lazyInfoPath(directory, name)));
       const previous = unused;
       unused = new Set(released.filter((name) => !openNodes.has(nodeOf(name))));

@@ -5,7 +5,7 @@ import process from 'node:process';
 import type { Clock } from '@quarry/runtime';
 import type { FuseJournal } from '../fuse/fuse-journal.ts';
 import { describeTask, processOf } from '../fuse/processes.ts';
-import { mountFilePath } from '../protocol/lazy-protocol.ts';
+import { readerReportPath } from '../protocol/lazy-protocol.ts';
 import { readBootId, readReaderReport } from '../protocol/reader-report.ts';
 import type { Reader, ReaderReport } from '../protocol/reader-report.ts';
 import { asOwnerOf } from './as-owner.ts';
@@ -26,7 +26,7 @@ export async function openReaderTable(
   { clock, journal }: { readonly clock: Clock; readonly journal: FuseJournal },
   { directory, path }: { readonly directory: string; readonly path: string },
 ): Promise<ReaderTable> {
-  const reportPath = mountFilePath(directory, path, 'readers');
+  const reportPath = readerReportPath(directory, path);
   const mountId = createHash('sha256').update(journal.salt).digest('hex');
   const earlier = await readReaderReport(reportPath);
   const failed = new Map(earlier?.failed.map((reader) => [reader.pid, reader]));
@@ -53,7 +53,7 @@ export async function openReaderTable(
     const server = { bootId: readBootId(), mountId, path, serverPid: process.pid };
     const text = JSON.stringify({ ...server, readers, failed: [...failed.values()] } satisfies ReaderReport);
     // A report is void after a reboot, so it needs no sync.
-    if (text !== saved) asOwnerOf(directory, () => replaceFileNow(reportPath, text, { mode: 0o640, flush: false }));
+    if (text !== saved) asOwnerOf(directory, () => replaceFileNow(reportPath, text, 0o640));
     saved = text;
   };
   return {

@@ -1,9 +1,9 @@
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 
-/** Like `replaceFile`, for callers that cannot wait for a promise. It follows no link that the daemon has planted. */
-export function replaceFileNow(path: string, text: string, options: { mode: number; flush: boolean }): void {
+/** Like `replaceFile`, but without a promise and without a sync. It follows no link that the daemon has planted. */
+export function replaceFileNow(path: string, text: string, mode: number): void {
   const beside = `${path}.new`;
   rmSync(beside, { force: true });
-  writeFileSync(beside, text, { ...options, flag: 'wx' });
+  writeFileSync(beside, text, { mode, flag: 'wx' });
   renameSync(beside, path);
 }

@@ -1,16 +1,14 @@
 /**
- * What the daemon and the servers of lazy files (`quarry files`, `quarry mount`) agree on. These files are in the
- * directory of lazy files:
+ * What the daemon and the server `quarry files` agree on. These files are in the directory of lazy files:
  *
  * - `NAME.json` is a `LazyFileInfo`. The daemon writes it atomically. The lazy file exists as long as this file does.
  * - `NAME.raw` is a hard link to the complete file. A server reads it without the daemon.
  * - `NAME.head` has the first bytes of the file, if its owner wants that. A server reads it without the daemon, too.
  * - `NAME.state` and `NAME.packs` are all that the daemon needs to fill the file, so it outlasts the data directory.
  * - `ID.readers` is the `ReaderReport` of one mount. Its server writes it.
- * - `ID.mount` is the `MountNote` of a path of `quarry mount`, and `ID.permissions` has its owner and mode.
  *
- * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in a directory of `quarry files`, because
- * a running QEMU keeps its handle. That service removes `NAME.raw` after the last handle is closed. Every user must be
+ * The daemon releases a file by removing `NAME.json`. It must leave `NAME.raw` in the directory, because
+ * a running QEMU keeps its handle. The server removes `NAME.raw` after the last handle is closed. Every user must be
  * able to pass through the directory (mode 0771), because QEMU opens files in the mount below it.
  *
  * For an incomplete file, a server sends `GET /NAME` with a `Range` header to the daemon's socket. The range is inside
@@ -31,21 +29,6 @@ export interface LazyFileInfo {
 /** A range that has only zeros. `to` is the first byte after it. */
 export type Hole = readonly [from: number, to: number];
 
-/** A lazy file that the daemon keeps for `quarry mount`. */
-export interface MountedFile {
-  readonly image: string;
-  readonly name: string;
-  readonly directory: string;
-  readonly socket: string;
-  readonly bytes: number;
-  /** Whether the file can become complete even if its image is deleted. */
-  readonly isKept: boolean;
-  /** Whether the daemon had lost its files about this path, which include the permissions. */
-  readonly isRestored: boolean;
-  /** The disk that was kept for the path until now. */
-  readonly earlier: 'none' | 'same' | 'other';
-}
-
 export interface LazyRange {
   readonly name: string;
   readonly offset: number;
@@ -64,14 +47,8 @@ export const lazyRawPath = (directory: string, name: string): string => join(dir
 export const lazyHeadPath = (directory: string, name: string): string => join(directory, `${name}.head`);
 export const lazyPacksPath = (directory: string, name: string): string => join(directory, `${name}.packs`);
 export const lazyStatePath = (directory: string, name: string): string => join(directory, `${name}.state`);
-/** The directory of lazy files for `quarry mount`. */
-export const mountsDirectory = (dataDirectory: string): string => join(dataDirectory, 'mounts');
-/** A file in `directory` that belongs to the mount at `mountPath`. */
-export const mountFilePath = (
-  directory: string,
-  mountPath: string,
-  kind: 'lock' | 'mount' | 'permissions' | 'readers',
-): string => join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.${kind}`);
+export const readerReportPath = (directory: string, mountPath: string): string =>
+  join(directory, `${createHash('sha256').update(mountPath).digest('hex').slice(0, 16)}.readers`);
 /** Where `quarry files` mounts its file system. Each lazy file appears there under its name. */
 export const lazyMountPath = (directory: string): string => join(directory, 'lazy');
 export const lazySocketPath = (controlSocket: string): string => join(dirname(controlSocket), 'lazy.sock');

@@ -202,11 +202,12 @@ test.for(['missing', 'short', 'damaged'])(
 
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
-  const name = await open(host, view);
+  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: false } };
+  const { name } = await host.daemon.files.open(view, owner);
   host.world.isSeederAway = true;
   const refused = expect(host.read(name, 0, 1)).rejects.toThrow('503');
   await until(async () => expect(host.world.reported.size).toBe(1));
-  await host.daemon.files.release(name, { directory: host.directory, label: 'base' });
+  host.world.isDraining = true; // removes the unused link
   await refused;
 });
 
@@ -284,17 +285,6 @@ test('a file is read and filled if its disk is mounted after the start of the da
   host.world.mayFill = true;
   await untilGone(host);
   expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
-  await expectNothingKept(host);
-});
-
-test('a file remains until its last owner releases it', async () => {
-  await using host = await createLazyHost(seeder);
-  const { directory, daemon } = host;
-  const [name] = await Promise.all([open(host, view, 'one'), open(host, view, 'two')]);
-  await daemon.files.release(name, { directory, label: 'one' });
-  expect(await host.read(name, 0, 9)).toEqual(view.bytes.subarray(0, 9));
-  await daemon.files.release(name, { directory, label: 'two' });
-  await expect(host.read(name, 0, 9)).rejects.toThrow('404');
   await expectNothingKept(host);
 });
 

@@ -108,7 +108,6 @@ export async function createLazyHost(seeder: TestNode) {
         fileNames,
         host: {
           directories: [directory],
-          hasBaseFiles: true,
           listen: listenAt(join(root, 'lazy.sock')),
           findFreeBytes: async () => world.freeBytes,
           isDraining: () => world.isDraining,

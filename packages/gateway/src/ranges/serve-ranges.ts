@@ -1,9 +1,8 @@
-import type { IncomingMessage, OutgoingHttpHeaders } from 'node:http';
+import type { IncomingMessage } from 'node:http';
 import type { ByteRange } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
-import { decideAnswer, entityTag, type FileVersion, type RangeAnswer } from './decide-answer.ts';
-import { contentRange } from './parse-ranges.ts';
-import { answerError, writeBody, type BodyListener, type Reply } from './write-body.ts';
+import { contentRange, parseRange } from './parse-range.ts';
+import { answerError, writeBody, type Reply } from './write-body.ts';
 
 /**
  * A file whose bytes may still have to arrive. Laws:
@@ -11,7 +10,8 @@ import { answerError, writeBody, type BodyListener, type Reply } from './write-b
  *   client gets an earlier failure as a status.
  * - The signal aborts when the answer has ended, for any reason.
  */
-export interface RangeFile extends FileVersion {
+export interface RangeFile {
+  readonly sizeBytes: number;
   open(range: ByteRange, options: Abortable): Promise<RangeBody>;
 }
 
@@ -22,55 +22,30 @@ export interface RangeBody {
   readonly recycle?: ((bytes: Uint8Array) => void) | undefined;
 }
 
-/** A GET or HEAD, and its response. */
+/** A GET, and its response. */
 export interface RangeExchange extends Reply {
   readonly request: IncomingMessage;
 }
 
-const REFUSALS = {
-  412: 'the image has changed. Delete the part that you have, and download it from the start',
-  416: 'the range is not inside the image',
-} as const;
-
 /**
- * Answers a request for a file: see `decide-answer.ts`. If it rejects, the caller sends an error, or aborts the
- * connection if the headers were sent.
+ * Answers a request for one range of a file with 206, and all others with 416. If it rejects, the caller sends an
+ * error, or aborts the connection if the headers were sent.
  * @throws GatewayError GATEWAY_CLIENT_GONE; the errors of the file; the signal's reason
  */
-export function serveRanges(exchange: RangeExchange, file: RangeFile): Promise<void> {
-  return sendAnswer(exchange, file, decideAnswer(exchange.request.headers, file));
-}
-
-/** The second half of `serveRanges`, for a caller that checks the answer first. */
-export async function sendAnswer(
-  exchange: RangeExchange,
-  file: RangeFile,
-  { status, range }: RangeAnswer,
-  listener: Omit<BodyListener, 'onDone'> = {},
-): Promise<void> {
+export async function serveRanges(exchange: RangeExchange, file: RangeFile): Promise<void> {
   const { request, response, signal } = exchange;
-  if (status === 304) return void response.writeHead(status, validatorsOf(file)).end();
-  if (status === 416) response.setHeader('Content-Range', `bytes */${file.sizeBytes}`);
-  if (!range) return answerError(response, status, REFUSALS[status]);
-  const headers = {
-    ...validatorsOf(file),
-    'Accept-Ranges': 'bytes',
-    'Content-Type': 'application/octet-stream',
-    'Content-Length': range.length,
-    ...(status === 206 && { 'Content-Range': contentRange(range, file.sizeBytes) }),
-  };
-  if (request.method === 'HEAD' || range.length === 0) return void response.writeHead(status, headers).end();
+  const range = parseRange(request.headers.range ?? '', file.sizeBytes);
+  if (!range) return answerError(response, 416, 'the request needs one range inside the image');
   const ended = new AbortController();
   try {
     const body = await file.open(range, { signal: AbortSignal.any([signal, ended.signal]) });
-    response.writeHead(status, headers);
-    await writeBody(exchange, body.bytes, { ...listener, onDone: body.recycle });
+    response.writeHead(206, {
+      'Content-Type': 'application/octet-stream',
+      'Content-Length': range.length,
+      'Content-Range': contentRange(range, file.sizeBytes),
+    });
+    await writeBody(exchange, body.bytes, { onDone: body.recycle });
   } finally {
     ended.abort(null);
   }
-}
-
-function validatorsOf(file: FileVersion): OutgoingHttpHeaders {
-  if (file.modifiedAtMs === undefined) return { ETag: entityTag(file) };
-  return { ETag: entityTag(file), 'Last-Modified': new Date(file.modifiedAtMs).toUTCString() };
 }

@@ -2,7 +2,7 @@ import type { ByteRange } from '@quarry/content';
 import { boundImage, isAllowedBy, type GlanceMetadata, type ImageDetails } from '../glance/image-metadata.ts';
 import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage } from '../ports.ts';
-import { contentRange, parseRanges, resolveRange } from '../ranges/parse-ranges.ts';
+import { contentRange, parseRange } from '../ranges/parse-range.ts';
 
 /** The parts of a download request that decide how it is answered. */
 export interface ReadRequest {
@@ -74,17 +74,14 @@ export function decideByProbe(
   return { kind: 'pass', reason: 'unclear-probe' };
 }
 
-const PLAIN_RANGE = /^bytes=\d{0,15}-\d{0,15}$/;
-
 /**
  * The bytes that a `Range` header requests. Undefined if Glance has to validate it: several ranges, an impossible one,
  * or another spelling.
  */
 export function findRange(header: string | undefined, imageBytes: number): RequestedRange | undefined {
   if (header === undefined) return { offset: 0, length: imageBytes, isWhole: true };
-  const [spec] = (PLAIN_RANGE.test(header) && parseRanges(header)) || [];
-  const range = spec && resolveRange(spec, imageBytes);
-  return range && range.length > 0 ? { ...range, isWhole: false } : undefined;
+  const range = parseRange(header, imageBytes);
+  return range && { ...range, isWhole: false };
 }
 
 /** Status and headers as Glance 25.1 sends them, in its order and case. */

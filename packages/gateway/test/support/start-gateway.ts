@@ -9,7 +9,6 @@ import {
   type GatewayObserver,
   type GatewayOptions,
   type PreparedDisks,
-  type PublicImages,
 } from '../../src/index.ts';
 import { createMemoryImages, type MemoryImages } from './memory-images.ts';
 
@@ -31,14 +30,12 @@ export async function startGateway(
   {
     clock = systemClock,
     preparedDisks,
-    publicImages,
     download,
     ...options
   }: {
     readonly download?: Parameters<typeof createMemoryImages>[1];
     readonly clock?: Clock;
     readonly preparedDisks?: PreparedDisks;
-    readonly publicImages?: PublicImages;
   } & Partial<GatewayOptions> = {},
 ): Promise<TestGateway> {
   const images = createMemoryImages(clock, download);
@@ -58,7 +55,6 @@ export async function startGateway(
     logger: recordingLogger(log),
     observer,
     preparedDisks,
-    publicImages,
   };
   const gateway = createGateway(deps, { minImageBytes: 1, ...options, glance: { url: glanceUrl, ...options.glance } });
   const { port } = await gateway.listen({ host: '127.0.0.1', port: 0 });

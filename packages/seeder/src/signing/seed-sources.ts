@@ -36,10 +36,7 @@ interface SeedProgress {
 }
 
 interface SeedDeps
-  extends Pick<
-    SigningDeps,
-    'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'seededImages' | 'isInPlace' | 'viewMaker'
-  > {
+  extends Pick<SigningDeps, 'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'isInPlace' | 'viewMaker'> {
   readonly signing: Signing;
   readonly labels: { note(ref: ImageRef, image: OriginImage & { readonly tags: readonly string[] }): void };
 }
@@ -71,7 +68,7 @@ interface Seeded {
  * purged is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
  */
 export function createSeeding(deps: SeedDeps): Seeding {
-  const { store, catalog, metrics, logger, clock, seededImages, signing } = deps;
+  const { store, catalog, metrics, logger, clock, signing } = deps;
   const seeded = new Map<string, Seeded>();
   catalog.onChange((ref, records) => {
     const image = seeded.get(ref);
@@ -174,7 +171,6 @@ export function createSeeding(deps: SeedDeps): Seeding {
           });
         }
       }
-      seededImages.isComplete = true;
       return { images, failures };
     },
   };

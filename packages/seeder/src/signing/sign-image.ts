@@ -54,10 +54,10 @@ export function createSigning(deps: SigningDeps): Signing {
     retain(ref, manifest, image) {
       const references = [store.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
       const entry = { ref };
-      seededImages.references.add(entry);
+      seededImages.add(entry);
       return {
         release() {
-          seededImages.references.delete(entry);
+          seededImages.delete(entry);
           for (const reference of references.splice(0)) reference?.release();
         },
       };

@@ -61,13 +61,11 @@ export interface SignedImage {
 /** The images that are being read from the origin, for `quarry status`. */
 export type RunningOriginReads = Set<{ readonly image: string; doneBytes: number; readonly totalBytes: number }>;
 
-/** What this process seeds. The catalog also has records of files that an earlier process has seeded. */
-export interface SeededImages {
-  /** One entry for each result of `Signing.retain` until its release. */
-  readonly references: Set<{ readonly ref: ImageRef }>;
-  /** False until the seeder has read or checked the images with which it starts. */
-  isComplete: boolean;
-}
+/**
+ * What this process seeds: one entry for each result of `Signing.retain` until its release. The catalog also has records
+ * of files that an earlier process has seeded.
+ */
+export type SeededImages = Set<{ readonly ref: ImageRef }>;
 
 /** The parts with which a seeder takes over a manifest from another host. */
 export interface AdoptDeps extends IngestDeps {

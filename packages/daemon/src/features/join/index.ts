@@ -79,9 +79,7 @@ async function open(node: Node): Promise<void> {
 export function joinAdvice({ token, expiresMs, role }: JoinTokenSummary): string {
   const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
   const command =
-    role === 'seeder'
-      ? 'On the new seeder, run "quarry join"'
-      : 'On each compute host, run "quarry join --glance URL" (without OpenStack: "quarry join --public-images")';
+    role === 'seeder' ? 'On the new seeder, run "quarry join"' : 'On each compute host, run "quarry join --glance URL"';
   return `${command} and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
 }
 
@@ -154,7 +152,6 @@ So paste it, or use --token-file or the environment variable QUARRY_JOIN_TOKEN.`
         'network.listen',
         'gateway.glance',
         'gateway.listen',
-        'gateway.publicImages',
         novaKeyOf('url'),
         novaKeyOf('baseFiles'),
       ],

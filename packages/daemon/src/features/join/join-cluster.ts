@@ -128,7 +128,7 @@ function refuseOldNova({ gateway, nova }: Settings, chosen: GivenSettings): void
 
 /** The settings from the command line. Paths become absolute, because the daemon has another working directory. */
 function chosenSettings(flags: GivenSettings, { node, control, gateway }: Config): GivenSettings {
-  const hasGateway = 'gateway.glance' in flags || ('gateway.publicImages' in flags && gateway.publicImages);
+  const hasGateway = 'gateway.glance' in flags;
   return {
     ...flags,
     ...('node.dataDirectory' in flags && { 'node.dataDirectory': node.dataDirectory }),

@@ -1,7 +1,7 @@
 import { readdir, rm, stat } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import process from 'node:process';
-import { findLazyReaders, lazyMountPath, listMounts, mountsDirectory, novaLazyDirectory } from '@quarry/files/protocol';
+import { findLazyReaders, novaLazyDirectory } from '@quarry/files/protocol';
 import { findLazyInstances, removeOwnFiles } from '@quarry/nova';
 import { pinOfReason } from '@quarry/pins';
 import { errorCode, exists, within } from '@quarry/runtime';
@@ -9,7 +9,6 @@ import { readMounts } from '@quarry/runtime/linux';
 import { CliError } from '../../cli/cli-error.ts';
 import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
-import { mountLines } from '../../common/mount-lines.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { removeStateOfStore } from '../../node/data-version.ts';
@@ -17,10 +16,10 @@ import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
 
 const STATUS_MS = 20_000;
 
-/** Reads Nova's files and the notes of mounts, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
+/** Reads Nova's files, so it also works while the daemon is down. @throws CliError CLI_IN_USE */
 export async function refuseDependents(session: Session, { isOnlyFiles }: { readonly isOnlyFiles: boolean }) {
   // `quarry files` keeps its mount when the operator changes `nova.instancesPath`.
-  const served = (await listMountPoints()).filter(isOfFiles).flatMap((path) => instancesPathOf(dirname(path)));
+  const served = (await listMountPoints()).flatMap((path) => instancesPathOf(dirname(path)));
   const instancesPaths = [...new Set([resolve(novaSectionOf(session.config()).instancesPath), ...served])];
   const lines = [
     ...[...new Set((await Promise.all(instancesPaths.map(findLazyInstances))).flat())].map(
@@ -31,12 +30,6 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
     ),
   ];
   if (!isOnlyFiles) {
-    const mounts = await listMounts(mountsDirectory(session.config().node.dataDirectory));
-    lines.push(...mountLines(mounts));
-    // A mount has no note here if it belongs to another daemon, or if the data directory was lost.
-    for (const path of await listMountPoints())
-      if (!isOfFiles(path) && !mounts.some((mount) => mount.path === path))
-        lines.push(`mount ${path}: end its "quarry mount"`);
     const status = await findStatus(session);
     for (const host of status?.lazyHosts ?? [])
       lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);
@@ -65,7 +58,6 @@ export async function removeImages(session: Session): Promise<void> {
   if (await exists(join(store, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
       await removeStateOfStore(dataDirectory);
-      await rm(mountsDirectory(dataDirectory), { recursive: true, force: true });
       // The store may be a disk of its own. FORMAT stays, so that this can be repeated after a crash.
       const names = (await readdir(store)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
       for (const name of names) await rm(join(store, name), { recursive: true, force: true });
@@ -115,8 +107,6 @@ function instancesPathOf(directory: string): string[] {
   const path = resolve(directory, '../..');
   return novaLazyDirectory(path) === directory ? [path] : [];
 }
-
-const isOfFiles = (path: string): boolean => path.endsWith(lazyMountPath('/quarry'));
 
 async function listMountPoints(): Promise<string[]> {
   return (await readMounts()).filter(({ type }) => type === 'fuse.quarry').map(({ path }) => path);

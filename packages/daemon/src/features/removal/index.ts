@@ -2,8 +2,7 @@
 import { examples } from '../../cli/command-help.ts';
 import type { Feature } from '../../node/node.ts';
 
-const NO_DEPENDENTS =
-  'No instance, mount or other host needs Quarry here. Nova needs it while nova.conf names the gateway.';
+const NO_DEPENDENTS = 'No instance or other host needs Quarry here. Nova needs it while nova.conf names the gateway.';
 
 export const removal: Feature = {
   name: 'removal',

@@ -59,7 +59,6 @@ export const watch: Feature<{}, typeof metrics> = {
       let isClosing = false;
       const onChecked = (): void => {
         if (!isListing || isClosing) return; // `quarry seed` is still reading its images
-        node.seededImages.isComplete = true;
         node.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));

@@ -49,9 +49,7 @@ async function identityFindings(dataDirectory: string): Promise<readonly Finding
 export async function checkExposure({ config }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning } = findingsOf('exposure');
   const findings: Finding[] = [];
-  if (config.gateway.publicImages)
-    findings.push(ok(`every client that reaches ${config.gateway.listen} can read the public images`));
-  if (config.gateway.listen !== '' && config.gateway.glance !== '' && !isLoopback(config.gateway.listen))
+  if (config.gateway.listen !== '' && !isLoopback(config.gateway.listen))
     findings.push(
       warning(
         `the gateway listens on ${config.gateway.listen} without encryption`,

@@ -1,0 +1,24 @@
+/** Connects `quarry files` to the settings and the log. */
+import { statSync } from 'node:fs';
+import { runFiles } from '@quarry/files/run-files';
+import type { FilesSettings } from '@quarry/files/run-files';
+import type { Session } from '../../cli/feature-cli.ts';
+import { createLog } from '../../cli/log.ts';
+import { findUser } from '../../common/find-user.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+
+const LOG = { level: 'info', format: 'auto' } as const;
+
+export async function serveFiles({ clock, signal, config }: Session, user: string | undefined): Promise<void> {
+  const readSettings = (): FilesSettings => {
+    const all = config();
+    const { node, control } = all;
+    const { uid, gid } = user === undefined ? statSync(node.dataDirectory) : findUser(user);
+    return {
+      instancesPath: novaSectionOf(all).instancesPath,
+      controlSocket: control.socket,
+      user: { uid, gid },
+    };
+  };
+  await runFiles({ clock, logger: createLog(LOG), readSettings }, { signal });
+}

@@ -1,0 +1,82 @@
+// What a node needs for lazy base files: a placer and `quarry files`. This process sends the requests of Nova.
+import { randomUUID } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { lazySocketPath } from '@quarry/files/protocol';
+import { systemClock } from '@quarry/runtime';
+import { acquireLock, basePathOf, openLikeNova } from '../../../packages/storm/src/nova-compute.ts';
+import type { Cluster } from './cluster.ts';
+import { createFuseHost, quarry } from './fuse-host.ts';
+import type { GatewayNode } from './gateway-node.ts';
+import { imageOfBytes, type GlanceImage } from './small-glance.ts';
+import { until } from './until.ts';
+
+export interface LazyHost extends AsyncDisposable {
+  /** For the node of this host. */
+  readonly flags: readonly string[];
+  /** Fetches an image into `_base` as Nova does. Rejects if the node writes no lazy file. */
+  open(node: GatewayNode, image: string): Promise<LazyBase>;
+}
+
+export interface LazyBase {
+  /** The daemon's socket for ranges, and the name of the file there. */
+  readonly socket: string;
+  readonly name: string;
+  /** The base file, as this process can open it through the mount. */
+  readonly path: string;
+  /** Resolves to the bytes of the complete file, when that has replaced the link. */
+  readComplete(): Promise<Buffer>;
+}
+
+/** Has one partition. Nova refuses a disk with an odd table, so the seeder would make no guest view of it. */
+export const BOOT_SECTOR: Buffer = Buffer.alloc(512);
+BOOT_SECTOR.write('8020210083feffff0008000000080000', 446, 'hex');
+BOOT_SECTOR.writeUInt16BE(0x55aa, 510);
+
+/** Writes a boot sector into `bytes`, so that the image and its guest view have the same chunks. */
+export function rawImageOf(bytes: Buffer): GlanceImage {
+  bytes.set(BOOT_SECTOR);
+  return { ...imageOfBytes(bytes, 'public'), fields: { name: 'disk', disk_format: 'raw' } };
+}
+
+/** `name` is that of the node, which starts afterwards. Needs what `missingForFuse` names. */
+export async function startLazyHost({ root }: Pick<Cluster, 'root'>, name: string): Promise<LazyHost> {
+  const data = join(root, name);
+  const instances = `${data}-instances`;
+  const placer = `${data}-placer.sock`;
+  await mkdir(data, { recursive: true, mode: 0o700 });
+  await mkdir(join(instances, '_base'), { recursive: true });
+  const fuse = await createFuseHost();
+  fuse.spawn(...quarry, 'placer', '--listen', placer, '--nova-set', `instances_path=${instances}`).stderr?.resume();
+  await fuse.startService('files', '--data', data, '--unshelve-instances', instances);
+  await until(() => existsSync(placer));
+  return {
+    flags: ['--unshelve-base-files', 'lazy', '--unshelve-instances', instances, '--unshelve-placer', placer],
+    async open(node, image) {
+      const base = basePathOf(instances, image);
+      const lazyName = await fetchLink(`${node.url}/v2/images/${image}`, base);
+      const readComplete = async (): Promise<Buffer> => {
+        await until(async () => (await lstat(base)).isFile());
+        return await readFile(base);
+      };
+      return { socket: lazySocketPath(node.process.socket), name: lazyName, path: fuse.path(base), readComplete };
+    },
+    [Symbol.asyncDispose]: () => fuse.close(),
+  };
+}
+
+/** Resolves to the name of the lazy file to which `base` then links. */
+async function fetchLink(url: string, base: string): Promise<string> {
+  const headers = { 'x-auth-token': 'any', 'x-openstack-request-id': `req-${randomUUID()}` };
+  const get = async (path: string): Promise<string> => (await fetch(url + path, { headers })).text();
+  const part = `${base}.part`;
+  await using _lock = await acquireLock(base, { clock: systemClock, signal: new AbortController().signal });
+  // The gateway hides the hash as soon as the node has found the guest view.
+  await until(async () => !(await get('')).includes('os_hash_value'));
+  using _opening = openLikeNova(part);
+  await get('/file');
+  const target = await readlink(part);
+  await rename(part, base);
+  return basename(target);
+}
