@@ -1,5 +1,6 @@
 // What operators read. Most other tests call the commands with --json.
 import { execFile, spawn, spawnSync } from 'node:child_process';
+import { hash } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -108,27 +109,23 @@ test('fetch fails and says why if its reader leaves', async () => {
   expect(stderr).toMatch(/^quarry: standard output cannot be written: .*EPIPE.*\nexit code 7\n$/);
 });
 
-/** Fetches two.raw in a new directory. It has a `file` with the text "old", and links. */
+/** Fetches two.raw in a new directory. It has a `file` with the text "old", and a link. */
 async function fetchRedirected(rest: string): Promise<{ code: string; file: Buffer }> {
   const cwd = await mkdtemp(at('redirected-'));
   const command = nodeCommand(daemonScript, 'fetch', '--data', node.directory, 'two.raw');
   const script = `
     printf old > file
     mkdir one two
-    ln -s file link
-    ln -s /dev/stdout output
     ln -s ../two one/link
     fetch() { "$@"; echo $? > code; }
-    fetch "$@" ${rest}
-    wait $! || true`;
+    fetch "$@" ${rest}`;
   await run('bash', ['-c', script, 'bash', ...command], { cwd });
   return { code: await readFile(join(cwd, 'code'), 'utf8'), file: await readFile(join(cwd, 'file')) };
 }
 
 test.each([
-  'output > file',
-  '/dev/fd/3 3>&1 | cat > file',
-  '>(cat > file)',
+  '- | dd of=file bs=4M conv=fsync',
+  'file --overwrite >> file',
   'one/link/../file --overwrite > /dev/null 2>&1',
 ])('fetch to %s writes only the image', async (rest) => {
   const { code, file } = await fetchRedirected(rest);
@@ -136,19 +133,20 @@ test.each([
   expect(file.equals(await readFile(at('images', 'two.raw')))).toBe(true);
 });
 
-test.each([
-  'file --overwrite >> file',
-  'link --overwrite 2>> file',
-  '- >> file 2>&1',
-  '/dev/stdout 2>&1 | cat >> file',
-  '/dev/fd/3 --overwrite 3>> file',
-  '/dev/stdin < <(true)',
-  "''",
-  "$'caf\\351'",
-])('fetch to %s is refused, and writes nothing of the image', async (rest) => {
-  const { code, file } = await fetchRedirected(rest);
-  expect(code).toBe('2\n');
-  expect(file.toString()).toMatch(/^old(quarry: .* would get both the image and messages: .*\n)?$/);
+test.each(['- >> file 2>&1', "''", "$'caf\\351'"])(
+  'fetch to %s is refused, and writes nothing of the image',
+  async (rest) => {
+    const { code, file } = await fetchRedirected(rest);
+    expect(code).toBe('2\n');
+    expect(file.toString()).toMatch(/^old(quarry: .* would get both the image and messages: .*\n)?$/);
+  },
+);
+
+test('standard output gets the image only after its hash was checked', async () => {
+  const image = await readFile(at('images', 'two.raw'));
+  const fetchExpecting = (bytes: Buffer) => fetchRedirected(`- --expect-hash sha512:${hash('sha512', bytes)} > file`);
+  expect(await fetchExpecting(Buffer.alloc(1))).toEqual({ code: '5\n', file: Buffer.alloc(0) });
+  expect((await fetchExpecting(image)).file.equals(image)).toBe(true);
 });
 
 test('fetch sends both the image and its messages to /dev/null', async () => {

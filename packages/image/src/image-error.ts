@@ -31,7 +31,7 @@ export type ImageErrorCode =
   | 'IMAGE_ORIGIN_DIFFERS'
   /** The destination exists and may not be overwritten. */
   | 'IMAGE_DESTINATION_EXISTS'
-  /** The destination cannot be written. `details.systemCode` has the reason. */
+  /** The destination is no regular file, or cannot be written. */
   | 'IMAGE_DESTINATION_UNUSABLE'
   /** No host and no origin sent the next bytes in time. */
   | 'IMAGE_STALLED'

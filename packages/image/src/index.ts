@@ -6,8 +6,7 @@
  * - threads/ hashes and writes on other threads.
  */
 export { findBadChunks, openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
-export { checkRoom, findDestination, followDestination, statDestination } from './file/destination.ts';
-export { followLinks } from './file/follow-links.ts';
+export { checkDestination, checkRoom } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';

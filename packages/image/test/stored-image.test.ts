@@ -2,7 +2,6 @@ import { createHash } from 'node:crypto';
 import {
   chmod,
   link,
-  lstat,
   mkdir,
   mkdtemp,
   open,
@@ -10,7 +9,6 @@ import {
   readFile,
   rm,
   stat,
-  symlink,
   writeFile,
   type FileHandle,
 } from 'node:fs/promises';
@@ -127,62 +125,15 @@ describe('a destination', () => {
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
-  test('whose owner no new file can get is overwritten in place, and keeps nothing of its old content', async () => {
-    const destination = join(directory, 'image');
-    await writeFile(destination, noise(image.length + CHUNK, 3));
-    const { ino } = await stat(destination);
-    await using anyFile = await open(destination);
-    // Only root could create the file of another user.
-    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
-    await overwrite(destination);
-    expect((await readFile(destination)).equals(image)).toBe(true);
-    const after = await stat(destination);
-    expect(after.ino).toBe(ino);
-    expect(after.blocks * 512).toBeLessThan(12 * CHUNK);
-    expect(await readdir(directory)).toEqual(['image']);
-  });
-
-  test.each([
-    ['before', 'old'],
-    ['during', ''],
-  ])('is never a part of the image after an abort %s the copy over it', async (when, left) => {
+  test('whose owner no new file can get is refused', async () => {
     const destination = join(directory, 'image');
     await writeFile(destination, 'old');
     await using anyFile = await open(destination);
+    // Only root could create the file of another user.
     using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
-    const size = { fileBytes: image.length, dataBytes: image.length };
-    const file = await createPartFile(createTestNode(), destination, { ...size, mayOverwrite: true });
-    await file.write(image, 0);
-    const stop = new AbortController();
-    const reason = new Error('stopped');
-    if (when === 'before') stop.abort(reason);
-    // The abort arrives while the first bytes are copied.
-    using _read = vi.spyOn(Object.getPrototypeOf(anyFile) as FileHandle, 'read').mockImplementationOnce(async () => {
-      stop.abort(reason);
-      return { bytesRead: CHUNK, buffer: image };
-    });
-    await expect(file.publish({ signal: stop.signal })).rejects.toBe(reason);
-    await file.discard();
-    expect(await readFile(destination, 'utf8')).toBe(left);
+    await expect(overwrite(destination)).rejects.toThrow('keeping its owner and mode');
+    expect(await readFile(destination, 'utf8')).toBe('old');
     expect(await readdir(directory)).toEqual(['image']);
-  });
-
-  test('is not copied over another file that has taken its place', async () => {
-    const destination = join(directory, 'image');
-    const other = join(directory, 'other');
-    for (const path of [destination, other]) await writeFile(path, 'old');
-    await using anyFile = await open(destination);
-    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
-    const file = await createPartFile(createTestNode(), destination, {
-      fileBytes: 1,
-      dataBytes: 1,
-      mayOverwrite: true,
-    });
-    await rm(destination);
-    await symlink(other, destination);
-    await expect(file.publish()).rejects.toThrow('another file has taken its place');
-    await file.discard();
-    expect(await readFile(other, 'utf8')).toBe('old');
   });
 
   test('stays as it was after an abort during the last sync', async () => {
@@ -220,7 +171,6 @@ describe('a destination', () => {
   });
 
   test.for([
-    ['a directory', 'EISDIR', 'Name a file', async (at: string) => mkdir(at)],
     ['in no directory', 'ENOENT', 'does not exist', async (at: string) => rm(join(at, '..'), { recursive: true })],
     [
       'under a file',
@@ -287,19 +237,17 @@ describe('a destination', () => {
     expect((await readdir(directory)).toSorted()).toEqual([...others, 'image']);
   });
 
-  test('that is replaced keeps its mode and the link that leads to it, and leaves its other names alone', async () => {
+  test('that is replaced keeps its mode, and leaves its other names alone', async () => {
     const at = (name: string): string => join(directory, name);
-    for (const name of ['moded', 'linked', 'target']) await writeFile(at(name), 'old');
+    for (const name of ['moded', 'linked']) await writeFile(at(name), 'old');
     await chmod(at('moded'), 0o640);
     await link(at('linked'), at('other name'));
-    await symlink('target', at('symbolic'));
-    for (const name of ['moded', 'linked', 'symbolic']) await overwrite(at(name));
+    for (const name of ['moded', 'linked']) await overwrite(at(name));
     expect((await stat(at('moded'))).mode & 0o7777).toBe(0o640);
-    expect((await lstat(at('symbolic'))).isSymbolicLink()).toBe(true);
-    for (const name of ['moded', 'linked', 'target']) expect((await readFile(at(name))).equals(image)).toBe(true);
+    for (const name of ['moded', 'linked']) expect((await readFile(at(name))).equals(image)).toBe(true);
     expect(await readFile(at('other name'), 'utf8')).toBe('old');
     expect((await stat(at('linked'))).blocks * 512).toBeLessThan(12 * CHUNK);
-    expect(await readdir(directory)).toHaveLength(5);
+    expect(await readdir(directory)).toHaveLength(3);
   });
 
   test('with too little room is refused before anything is written', async () => {

@@ -15,7 +15,7 @@ import { readData, type FetchAddress } from './read-data.ts';
 export interface FetchRequest {
   /** Name, id or the first characters of the id. */
   readonly image: string;
-  /** Path of a file or a device, or `-` for standard output. */
+  /** Path of a regular file, or `-` for standard output. */
   readonly destination: string;
   readonly overwrite?: boolean | undefined;
   /** Also hash the complete image, even if a seeder has signed it. */
@@ -103,7 +103,7 @@ async function copyImage(
   { wanted, signal }: Abortable & { readonly wanted: ImageHash | undefined },
 ): Promise<boolean> {
   const hash = wanted ?? (ready.isSigned ? undefined : ready.hash);
-  // A disk or a pipe cannot take back what it has received, so the image is read twice for them.
+  // Standard output cannot take back what it has received, so the image is read twice for it.
   const isCheckedFirst = wanted !== undefined && !target.isTemporary;
   if (isCheckedFirst) await readChecked(address, ready, { hash, signal, onData: async () => {} });
   const isVerified = isCheckedFirst && ready.isSigned;

@@ -1,4 +1,6 @@
+import { fstatSync } from 'node:fs';
 import { formatBytes, formatDuration, printableData } from '@quarry/runtime';
+import { CliError } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import { skipOutputCheck } from '../cli/standard-streams.ts';
@@ -10,13 +12,16 @@ export function addFetch({ program }: Cli, context: CliContext): void {
   const command = program
     .command('fetch')
     .argument('<image>', 'Name, id or first characters of the id')
-    .argument('<dest>', 'File, directory or disk to write; - for standard output')
-    .description('Download an image to a file or a disk')
+    .argument('<dest>', 'Regular file to write, or - for standard output')
+    .description('Download an image to a file or to standard output')
     .option('--overwrite', 'Replace the destination if it exists')
     .option('--check-hash', 'Also hash the complete image. Each part is always checked')
     .option('--expect-hash <algorithm:hex>', 'Fail unless the image has this hash, such as sha512:…')
-    .addHelpText('after', examples('quarry fetch debian-12 disk.img', 'quarry fetch 6f1c2a4e /dev/vdb --overwrite'));
-  addConfigFlags(command, clientKeys).action(async (image: string, dest: string) => {
+    .addHelpText(
+      'after',
+      examples('quarry fetch debian-12 disk.img', 'quarry fetch 6f1c2a4e - | dd of=/dev/vdb bs=4M conv=fsync'),
+    );
+  addConfigFlags(command, clientKeys).action(async (image: string, destination: string) => {
     const terminal = context.terminal();
     const config = configOf(command);
     const { overwrite, checkHash, expectHash } = command.opts<{
@@ -24,9 +29,8 @@ export function addFetch({ program }: Cli, context: CliContext): void {
       checkHash?: boolean;
       expectHash?: string;
     }>();
-    const { resolveDestination } = await import('./fetch-destination.ts');
+    refuseBadDestination(destination);
     const { fetchImage } = await import('./fetch-image.ts');
-    const destination = await resolveDestination(dest, image);
     const isStandardOutput = destination === '-';
     if (isStandardOutput) skipOutputCheck();
     const report = await fetchImage(
@@ -41,6 +45,24 @@ export function addFetch({ program }: Cli, context: CliContext): void {
     if (!isStandardOutput) return terminal.result(report, fetchSummary);
     terminal.note(...fetchSummary(printableData(report)).split('\n'));
   });
+}
+
+/** Node.js puts this character into an argument in the place of bytes that are not UTF-8. */
+const REPLACEMENT_CHARACTER = '\uFFFD';
+
+/** @throws CliError CLI_BAD_ARGUMENT */
+function refuseBadDestination(destination: string): void {
+  if (destination === '' || destination.includes(REPLACEMENT_CHARACTER))
+    throw new CliError('CLI_BAD_ARGUMENT', 'the destination is empty, or not valid UTF-8: name a file, or use -');
+  if (destination !== '-') return;
+  if (process.stdout.isTTY)
+    throw new CliError('CLI_BAD_ARGUMENT', 'standard output is a terminal: redirect it to a file or a pipe');
+  const image = fstatSync(process.stdout.fd, { bigint: true });
+  const messages = fstatSync(process.stderr.fd, { bigint: true });
+  // A device such as /dev/null keeps nothing that a message could damage.
+  if (image.dev !== messages.dev || image.ino !== messages.ino || image.isCharacterDevice()) return;
+  const message = 'standard output would get both the image and messages: redirect standard error elsewhere';
+  throw new CliError('CLI_BAD_ARGUMENT', message);
 }
 
 function fetchSummary(report: FetchToFileReport): string {

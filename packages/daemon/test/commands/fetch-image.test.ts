@@ -1,5 +1,4 @@
 // The client of `quarry fetch` and the daemon's routes, over a real socket.
-import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -106,16 +105,6 @@ test('the command reports the error of a download that fails after its first byt
   expect(error).toMatchObject({ details: { codes: ['IMAGE_ORIGIN_DIFFERS'] } });
   expect(exitCodeFor(error)).toBe(exitCodes.integrity.code);
   expect(await readdir(host.directory)).toEqual(['socket']);
-});
-
-test('a pipe gets the image only after its hash was checked', async () => {
-  const host = await startHost([await seederOf(sparse)]);
-  execFileSync('mkfifo', [host.destination]);
-  const nothing = readFile(host.destination);
-  await expect(host.fetch({ expectedHash: hashOf(Buffer.alloc(1)) })).rejects.toThrow('instead of');
-  expect(await nothing).toHaveLength(0);
-  const [piped] = await Promise.all([readFile(host.destination), host.fetch({ expectedHash: hashOf(sparse) })]);
-  expect(sparse.equals(piped)).toBe(true);
 });
 
 test('--check-hash needs a hash', async () => {

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { lstat, mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -57,35 +57,14 @@ test('a missing directory is named before anything is downloaded', async () => {
   expect(exitCodeFor(error)).toBe(exitCodes.disk.code);
 });
 
-test('/dev/null takes everything and stays what it is', async () => {
-  await put('/dev/null');
-  expect((await stat('/dev/null')).isCharacterDevice()).toBe(true);
-});
-
-const loop = (backing: string): string | undefined => {
-  try {
-    return execFileSync('losetup', ['-f', '--show', backing], { stdio: ['ignore', 'pipe', 'ignore'] })
-      .toString()
-      .trim();
-  } catch {
-    return undefined; // needs root and a loop device
-  }
-};
-
-test('a disk is written over with permission only, zeros too, and not if it is too small', async ({ skip }) => {
-  const [large, small] = [join(directory, 'large'), join(directory, 'small')];
-  await writeFile(large, Buffer.alloc(4 * 2 ** 20, 7));
-  await writeFile(small, Buffer.alloc(2 ** 20, 7));
-  const [disk, tooSmall] = [loop(large), loop(small)];
-  try {
-    if (disk === undefined || tooSmall === undefined) return skip('no loop devices here');
-    await expect(put(disk)).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_EXISTS' });
-    await put(disk, true);
-    expect((await stat(disk)).isBlockDevice()).toBe(true);
-    expect((await readFile(large)).subarray(0, image.length).equals(image)).toBe(true);
-    await expect(put(tooSmall, true)).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
-    expect((await readFile(small)).every((byte) => byte === 7)).toBe(true);
-  } finally {
-    for (const device of [disk, tooSmall]) if (device !== undefined) execFileSync('losetup', ['-d', device]);
-  }
-});
+test.for(['mkdir it', 'mkfifo it', 'touch file && ln -s file it', 'ln -s nothing it', 'ln -s /dev/null it'])(
+  'the result of "%s" is refused, and stays as it is',
+  async (command) => {
+    execFileSync('sh', ['-c', command], { cwd: directory });
+    const destination = join(directory, 'it');
+    const before = [await lstat(destination), await readdir(directory)];
+    for (const mayOverwrite of [false, true])
+      await expect(put(destination, mayOverwrite)).rejects.toThrow('"quarry fetch IMAGE - | dd ');
+    expect([await lstat(destination), await readdir(directory)]).toEqual(before);
+  },
+);

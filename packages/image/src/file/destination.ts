@@ -1,63 +1,26 @@
-import type { BigIntStats, Stats } from 'node:fs';
+import type { Stats } from 'node:fs';
 import { lstat, stat, statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { errorCode, formatBytes, messageOf } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
-import { followLinks, type FollowedPath } from './follow-links.ts';
 
 /**
- * Resolves to the status of the destination, or to undefined if it does not exist yet. Follows symbolic links.
- * @throws ImageError IMAGE_DESTINATION_UNUSABLE
- */
-export async function statDestination(destination: string): Promise<BigIntStats | undefined> {
-  try {
-    return await stat(destination, { bigint: true });
-  } catch (cause) {
-    if (errorCode(cause) === 'ENOENT') return undefined;
-    throw destinationFailure(destination, 'checking it', cause);
-  }
-}
-
-/**
- * Follows the links in the path of a destination that exists, if only as a link.
- * @throws ImageError IMAGE_DESTINATION_UNUSABLE
- */
-export async function followDestination(destination: string): Promise<FollowedPath> {
-  try {
-    return await followLinks(destination);
-  } catch (cause) {
-    // The name exists, so ENOENT means a link without a target. It gets the same advice as a loop of links.
-    throw destinationFailure(destination, 'checking it', errorCode(cause) === 'ENOENT' ? systemError('ELOOP') : cause);
-  }
-}
-
-/**
- * Resolves the destination, and returns the status of an existing file. Follows symbolic links, like `cp`.
+ * Resolves to the status of the file that the destination replaces, or to undefined if its name is free. A symbolic
+ * link is refused, because a rename would replace the link and not its target.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE
  */
-export async function findDestination(
-  destination: string,
-  mayOverwrite: boolean,
-): Promise<{ readonly path: string; readonly replaced: Stats | undefined }> {
+export async function checkDestination(destination: string, mayOverwrite: boolean): Promise<Stats | undefined> {
   const fail = (cause: unknown): never => {
     throw destinationFailure(destination, 'checking it', cause);
   };
-  const named = await lstat(destination).catch((cause: unknown) => {
-    return errorCode(cause) === 'ENOENT' ? undefined : fail(cause);
-  });
-  if (!named) {
-    await followLinks(dirname(destination)).catch(fail);
-    return { path: destination, replaced: undefined };
+  await stat(dirname(destination)).catch(fail);
+  const found = await lstat(destination).catch((cause) => (errorCode(cause) === 'ENOENT' ? undefined : fail(cause)));
+  if (found?.isFile() === false || destination.endsWith('/')) {
+    const message = `${destination} is not a regular file. Name a file, or write to a disk with "quarry fetch IMAGE - | dd of=DISK bs=4M conv=fsync"`;
+    throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { details: { destination } });
   }
-  const { path, stats } = await followDestination(destination);
-  if (stats.isDirectory()) fail(systemError('EISDIR'));
-  if (!stats.isFile()) fail(systemError('EINVAL'));
-  if (!mayOverwrite) throw destinationExists(destination);
-  return { path, replaced: stats };
-}
-
-function systemError(code: string): Error {
-  return Object.assign(new Error(code), { code });
+  if (found && !mayOverwrite) throw destinationExists(destination);
+  return found;
 }
 
 /** Refuses before anything is written: a full disk also stops the guests and programs that write there. */
@@ -77,14 +40,11 @@ export function destinationExists(destination: string): ImageError {
 }
 
 const ADVICE: Readonly<Record<string, string>> = {
-  EISDIR: 'it is a directory. Name a file in it',
   ENOTDIR: 'a part of the path is not a directory',
-  ELOOP: 'it is a link that leads to no file. Remove the link, or name the file',
   EACCES: 'this user may not write there',
   EPERM: 'this user may not write there',
   EROFS: 'the file system is read-only',
   EFBIG: 'the file is too large for this file system',
-  EINVAL: 'it is not a regular file',
 };
 
 /** Turns an error of the file system into an ImageError with advice. An ImageError stays as it is. */

@@ -1,20 +1,16 @@
 import type { Stats } from 'node:fs';
 import { link, open, readdir, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
-import { digestHex, isZero } from '@quarry/content';
+import { digestHex } from '@quarry/content';
 import { createWriteBehind, errorCode, syncDirectory, type AbortOptions, type Random } from '@quarry/runtime';
 import type { ImageError } from '../image-error.ts';
-import { checkRoom, destinationExists, destinationFailure, findDestination } from './destination.ts';
-import { pathIn } from './follow-links.ts';
+import { checkDestination, checkRoom, destinationExists, destinationFailure } from './destination.ts';
 
 /** A file that takes its name only when it is whole. */
 export interface PartFile {
   /** Positional; calls may overlap. */
   write(bytes: Uint8Array, offset: number): Promise<void>;
-  /**
-   * Syncs the file and gives it its name. If it cannot get the owner of an old file, it is copied over that file. A
-   * failure or an abort during this copy leaves the old file empty.
-   */
+  /** Syncs the file and gives it its name. */
   publish(options?: AbortOptions): Promise<void>;
   /** Removes the file; idempotent, does nothing after `publish`, never rejects. */
   discard(): Promise<void>;
@@ -31,24 +27,20 @@ export interface PartFileOptions {
 const MAX_NAME_BYTES = 255;
 const RANDOM_BYTES = 6;
 const MAX_PID_DIGITS = 7;
-const COPY_BYTES = 64 * 1024;
-/** Unit of `Stats.blocks`. */
-const STAT_BLOCK_BYTES = 512;
 /** Names of the files that this process is writing. */
 const active = new Set<string>();
 
 /**
  * Creates `.<name>.quarry-<pid>-<random>.part` beside the destination, a hole of the full size. Removes the files that
- * killed runs left there for the same destination. A file that is replaced keeps its owner and mode, and a symbolic
- * link is followed.
+ * killed runs left there for the same destination. A file that is replaced keeps its owner and mode.
  * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
  */
 export async function createPartFile(
   deps: { readonly random: Random },
-  named: string,
+  destination: string,
   options: PartFileOptions,
 ): Promise<PartFile> {
-  const { path: destination, replaced } = await findDestination(named, options.mayOverwrite);
+  const replaced = await checkDestination(destination, options.mayOverwrite);
   const directory = dirname(destination);
   const prefix = partPrefix(basename(destination));
   const failed = (doing: string, cause: unknown): ImageError => destinationFailure(destination, doing, cause);
@@ -58,7 +50,8 @@ export async function createPartFile(
   await checkRoom(destination, options.dataBytes);
   const random = Buffer.from(deps.random.bytes(RANDOM_BYTES)).toString('hex');
   const name = `${prefix}${process.pid}-${random}.part`;
-  const path = pathIn(directory, name);
+  // `join` would take `link/..` for another directory than the kernel does.
+  const path = `${directory}/${name}`;
   active.add(name);
   let file: FileHandle | undefined;
   const discard = async (): Promise<void> => {
@@ -68,7 +61,7 @@ export async function createPartFile(
     await unlink(path).catch(() => {}); // a later download deletes the leftover
   };
   try {
-    file = await open(path, 'wx+');
+    file = await open(path, 'wx', replaced ? 0o600 : 0o666);
     await file.truncate(options.fileBytes);
   } catch (cause) {
     await discard();
@@ -76,14 +69,11 @@ export async function createPartFile(
   }
   const opened = file;
   const behind = createWriteBehind(file);
-  const mustKeepFile = replaced !== undefined && !(await takeOwner(opened, replaced));
-  if (mustKeepFile) {
-    // The image is copied over the old file at the end, so both need room.
-    await checkRoom(destination, 2 * options.dataBytes - replaced.blocks * STAT_BLOCK_BYTES).catch(async (error) => {
+  if (replaced)
+    await takeOwner(opened, replaced).catch(async (cause: unknown) => {
       await discard();
-      throw error;
+      throw failed('keeping its owner and mode', cause);
     });
-  }
   return {
     async write(bytes, offset) {
       try {
@@ -99,14 +89,6 @@ export async function createPartFile(
     async publish({ signal } = {}) {
       try {
         await behind.settle();
-        signal?.throwIfAborted();
-        if (mustKeepFile) {
-          await unlink(path); // a process that is killed during the copy then leaves no second file
-          active.delete(name);
-          await using old = await openSameFile(destination, replaced);
-          await copyInto(opened, old, options.fileBytes, { signal });
-          return await discard();
-        }
         await opened.sync();
         await opened.close();
         file = undefined;
@@ -131,51 +113,10 @@ function partPrefix(name: string): string {
   return `.${digestHex(Buffer.from(name)).slice(0, 32)}.quarry-`;
 }
 
-/** False: the owner of the old file cannot be given to another file, so the old one has to be written itself. */
-async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<boolean> {
-  try {
-    const own = await file.stat();
-    if (own.uid !== uid || own.gid !== gid) await file.chown(uid, gid);
-    await file.chmod(mode & 0o7777);
-    return true;
-  } catch {
-    return false; // the caller then writes into the old file
-  }
-}
-
-/** Another user may have put a link into the path during the download. */
-async function openSameFile(path: string, expected: Stats): Promise<FileHandle> {
-  const file = await open(path, 'r+');
-  const { dev, ino } = await file.stat();
-  if (dev === expected.dev && ino === expected.ino) return file;
-  await file.close();
-  throw new Error('another file has taken its place');
-}
-
-/**
- * Writes the whole image over the old file, which keeps its inode. Zeros become holes. The file has its full size only
- * at the end, and none if the copy fails, so that a part never looks like the whole image.
- */
-async function copyInto(from: FileHandle, to: FileHandle, fileBytes: number, { signal }: AbortOptions): Promise<void> {
-  try {
-    await to.truncate(0);
-    const buffer = Buffer.alloc(COPY_BYTES);
-    for (let at = 0; at < fileBytes; ) {
-      signal?.throwIfAborted();
-      const { bytesRead } = await from.read(buffer, 0, COPY_BYTES, at);
-      if (bytesRead === 0) throw new Error(`the new file has only ${at} of ${fileBytes} bytes`);
-      const bytes = buffer.subarray(0, bytesRead);
-      if (!isZero(bytes))
-        for (let done = 0; done < bytesRead; )
-          done += (await to.write(bytes, done, bytesRead - done, at + done)).bytesWritten;
-      at += bytesRead;
-    }
-    await to.truncate(fileBytes);
-    await to.sync();
-  } catch (error) {
-    await to.truncate(0).catch(() => {}); // the first error is more important
-    throw error;
-  }
+async function takeOwner(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
+  const own = await file.stat();
+  if (own.uid !== uid || own.gid !== gid) await file.chown(uid, gid);
+  await file.chmod(mode & 0o777);
 }
 
 async function removeLeftovers(directory: string, prefix: string): Promise<void> {
@@ -183,7 +124,7 @@ async function removeLeftovers(directory: string, prefix: string): Promise<void>
     if (!name.startsWith(prefix) || !name.endsWith('.part') || active.has(name)) continue;
     const pid = Number(/^(\d+)-/.exec(name.slice(prefix.length))?.[1] ?? 0);
     if (pid !== process.pid && isRunning(pid)) continue;
-    await unlink(pathIn(directory, name)).catch((cause: unknown) => {
+    await unlink(`${directory}/${name}`).catch((cause: unknown) => {
       if (errorCode(cause) !== 'ENOENT') throw cause;
     });
   }
