@@ -42,7 +42,7 @@ const slow = [
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
   'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',
-  'packages/origin/test/{glance-list,http-like-curl,origin-laws}.test.ts',
+  'packages/origin/test/{glance-list,origin-laws}.test.ts',
   'packages/image/test/{image-hasher,sparse-source}.test.ts',
   'packages/content/test/manifest-builder.test.ts',
   'packages/download/test/images/storms.test.ts',

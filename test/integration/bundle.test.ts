@@ -4,11 +4,10 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
 import { daemonFlags, memoryOf } from '@quarry/storm';
-import { serveBytes } from '../../packages/origin/test/support/serve-bytes.ts';
-import { startHttpServer } from '../../packages/origin/test/support/http-server.ts';
 import { version } from '../../packages/daemon/src/version.ts';
 import { createCluster, daemonScript as script, mainScript, runQuarry } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
+import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
@@ -44,17 +43,18 @@ test('a node from the bundle gets an image from a seeder from the bundle, hashed
   expect(await node.client.call(showMetrics)).toContain('quarry_fetches_total{via="file",result="ok"} 1');
 });
 
-test('a node from the bundle reads an image from an HTTP server', async () => {
+test('a node from the bundle reads an image from Glance', async () => {
   const content = randomBytes(MIB + 1);
-  const server = await startHttpServer((request, response) => serveBytes(request, response, content));
+  const image = imageOfBytes(content, 'public');
+  const glance = await startSmallGlance([image]);
   try {
     cluster = await createCluster({ command: [script] });
-    const node = await cluster.startNode('node', ['--origin', 'http', '--origin-url', server.url]);
+    const node = await cluster.startNode('node', ['--origin', 'glance', '--origin-url', glance.url]);
     const destination = join(cluster.root, 'fetched.raw');
-    await fetchImage(node.client, { image: 'disk.raw', destination });
+    await fetchImage(node.client, { image: image.id, destination });
     expect(content.equals(await readFile(destination))).toBe(true);
   } finally {
-    await server.close();
+    glance.stop();
   }
 });
 

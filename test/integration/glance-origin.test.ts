@@ -58,13 +58,13 @@ describeWithGlance('Glance as an origin', () => {
   });
 
   originSuite('Glance over HTTP', {
-    capabilities: { canList: true, hasRanges: true, hasHashes: true, isReplaceable: false },
+    capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
     rangeRuns: 10,
     create: async () => subjectOf(createGlanceOrigin({ clock: systemClock }, { url: glance.url })),
   });
 
   originSuite('the file store of Glance, with its records', {
-    capabilities: { canList: true, hasRanges: true, hasHashes: true, isReplaceable: false },
+    capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
     rangeRuns: 10,
     async create() {
       const records = createGlanceOrigin({ clock: systemClock }, { url: glance.url });

@@ -13,7 +13,7 @@ import { createGlanceClient } from '../glance/glance-client.ts';
 const token = 'secret';
 
 originSuite('the embedded Glance over HTTP', {
-  capabilities: { canList: true, hasRanges: true, hasHashes: true, isReplaceable: false },
+  capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
   async create() {
     const storeDirectory = await mkdtemp(join(tmpdir(), 'quarry-embedded-'));
     const options = { token, storeDirectory, readDelayMs: 0, images: [] };

@@ -92,10 +92,10 @@ function finish(config: Config): Config {
   if (Buffer.byteLength(config.node.zone) > MAX_ZONE_BYTES || /\p{Cc}/u.test(config.node.zone))
     throw badValue('node.zone', `node.zone must be one line of at most ${MAX_ZONE_BYTES} bytes`);
   const { kind, path } = config.origin;
-  const url = kind === 'http' ? config.origin.url : withoutVersion(config.origin.url);
+  const url = withoutVersion(config.origin.url);
   if ((kind === 'directory' || kind === 'glance-store') && path === '')
     throw incomplete('origin.path', `the origin is "${kind}"`);
-  if (kind === 'glance' || kind === 'http') checkUrl('origin.url', url, `the origin is "${kind}"`);
+  if (kind === 'glance') checkUrl('origin.url', url, `the origin is "${kind}"`);
   if (kind === 'none' && (path !== '' || url !== ''))
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');

@@ -144,7 +144,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
             canRange: canRange(image),
             maxDiscardBytes,
             onSkip,
-            refusesRangeBy: [httpStatus.badRequest],
             request: (headers, dataBytes) =>
               get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),
             check: (response) => check(image, response, call),

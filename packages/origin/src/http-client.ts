@@ -1,20 +1,14 @@
 import { isIP } from 'node:net';
-import { unescape as unescapeQuery } from 'node:querystring';
 import type { Readable } from 'node:stream';
 import { errorCode, loadUndici, readOverHttp, trustHostAuthorities } from '@quarry/runtime';
 import type { Agent, Dispatcher } from 'undici';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
-import { proxyFor, type Environment } from './proxy-for.ts';
 
 export interface HttpRequest {
-  readonly method: 'GET' | 'HEAD' | 'POST';
+  readonly method: 'GET' | 'POST';
   /** Path after the base URL, with its leading slash. */
   readonly path: string;
-  /** Where an earlier request for this path was redirected to. It is requested instead. */
-  readonly movedTo?: URL | undefined;
-  /** Ends the connection afterwards, so that a load balancer chooses a server again. */
-  readonly isLast?: boolean;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string;
   /** The requested object, for messages. */
@@ -25,8 +19,6 @@ export interface HttpRequest {
 
 export interface HttpResponse {
   readonly status: number;
-  /** The target of the last redirect. It may contain a signature, so it belongs in no message. */
-  readonly movedTo?: URL | undefined;
   /** `name` in lower case. Undefined if the header is missing or repeated. */
   header(name: string): string | undefined;
   /** Reads the body once. Rejects with ORIGIN_TRUNCATED or ORIGIN_STALLED. */
@@ -49,22 +41,16 @@ const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
-const REDIRECTS = [301, 302, 303, 307, 308];
-/** As in curl. */
-const MAX_REDIRECTS = 50;
-
 interface HttpClientOptions {
   /** Certificate authorities (PEM) instead of those of the system. */
   readonly ca?: string | undefined;
-  /** Follows redirects, and uses the proxies of this environment. Never for requests that carry a token. */
-  readonly likeCurlIn?: Environment;
 }
 
 /**
- * HTTP/1.1 client for one origin, without retries. The number of connections is not limited: a request that waits for a
- * connection would look like a silent origin.
+ * HTTP/1.1 client for one origin, without retries. It follows no redirects, because requests carry tokens.
+ * The number of connections is not limited: a request that waits for a connection would look like a silent origin.
  */
-export function createHttpClient(baseUrl: string, { ca, likeCurlIn }: HttpClientOptions = {}): HttpClient {
+export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
   // The call measures idle times with its own clock.
@@ -76,49 +62,42 @@ export function createHttpClient(baseUrl: string, { ca, likeCurlIn }: HttpClient
     ...(ca !== undefined && { connect: { ca } }),
   };
   const closing = new AbortController();
-  /** By proxy. */
-  const agents = new Map<string | undefined, Dispatcher>();
+  let agent: Agent | undefined;
 
   const send = async (request: HttpRequest, call: Call): Promise<HttpResponse> => {
-    const { method, movedTo, isLast = false, body: sentBody, what, dataBytes = 0 } = request;
+    const { method, body: sentBody, what, dataBytes = 0 } = request;
     const undici = await loadUndici();
-    const server = movedTo ?? base;
-    const path = movedTo ? movedTo.pathname + movedTo.search : prefix + request.path;
-    const proxy = likeCurlIn && proxyFor(server, likeCurlIn);
-    const isTls = server.protocol === 'https:';
-    if ((isTls || proxy !== undefined) && ca === undefined) trustHostAuthorities();
+    const path = prefix + request.path;
+    const isTls = base.protocol === 'https:';
+    if (isTls && ca === undefined) trustHostAuthorities();
     const isNotHttp = (cause: unknown): boolean =>
       cause instanceof undici.errors.HTTPParserError || cause instanceof undici.errors.HeadersOverflowError;
     const ending = new AbortController();
-    const headers = { 'accept-encoding': 'identity', 'user-agent': 'quarry', ...loginOf(server), ...request.headers };
+    const headers = { 'accept-encoding': 'identity', 'user-agent': 'quarry', ...request.headers };
     const exchange = { what, call, isNotHttp };
     try {
       closing.signal.throwIfAborted();
-      if (dataBytes >= MIN_OWN_CONNECTION_BYTES && proxy === undefined) {
-        const host = server.hostname.replace(/^\[|\]$/g, '');
+      if (dataBytes >= MIN_OWN_CONNECTION_BYTES) {
+        const host = base.hostname.replace(/^\[|\]$/g, '');
         const requested = readOverHttp({
           host,
-          port: Number(server.port) || (isTls ? 443 : 80),
+          port: Number(base.port) || (isTls ? 443 : 80),
           tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
           path,
-          headers: Object.entries({ host: server.host, ...headers }).flat(),
+          headers: Object.entries({ host: base.host, ...headers }).flat(),
           signal: AbortSignal.any([ending.signal, closing.signal]),
         });
         const answer = await call.wait(requested, what);
         if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
       }
-      const agent =
-        agents.get(proxy) ??
-        (proxy === undefined ? new undici.Agent(options) : new undici.ProxyAgent({ ...options, uri: proxy }));
-      agents.set(proxy, agent);
+      agent ??= new undici.Agent(options);
       const sent = agent.request({
-        origin: server.origin,
+        origin: base.origin,
         method,
         path,
         headers,
         signal: ending.signal,
         ...(sentBody !== undefined && { body: sentBody }),
-        reset: isLast, // by default undici closes the connection after each HEAD request
         highWaterMark: originDefaults.bodyBufferBytes,
       });
       const { statusCode, headers: answered, body } = await call.wait(sent, what);
@@ -126,40 +105,18 @@ export function createHttpClient(baseUrl: string, { ca, likeCurlIn }: HttpClient
       return responseOf(statusCode, answered, body, exchange);
     } catch (cause) {
       ending.abort();
-      const through = proxy === undefined ? '' : ` through the proxy ${URL.parse(proxy)?.host ?? 'of the environment'}`;
-      throw requestError(cause, server.origin + through, exchange);
+      throw requestError(cause, base.origin, exchange);
     }
   };
 
   return {
     url: base.origin + prefix,
-    async request(request, call) {
-      let { movedTo } = request;
-      for (let redirects = 0; ; redirects += 1) {
-        const response = await send({ ...request, movedTo }, call);
-        const location = likeCurlIn && REDIRECTS.includes(response.status) ? response.header('location') : undefined;
-        if (location === undefined) return { ...response, movedTo };
-        await response.discard();
-        // Headers arrive as Latin-1, but servers write names in UTF-8.
-        const escaped = location.replace(/[\x80-\xff]/g, (byte) => `%${byte.charCodeAt(0).toString(16)}`);
-        movedTo = URL.parse(escaped, movedTo?.href ?? base.origin + prefix + request.path) ?? undefined;
-        const bad = (how: string) =>
-          new OriginError('ORIGIN_BAD_ANSWER', `${request.what}: the server redirects ${how}`);
-        if (!movedTo || !/^https?:$/.test(movedTo.protocol)) throw bad('to something that is no HTTP URL');
-        if (redirects === MAX_REDIRECTS) throw bad(`more than ${MAX_REDIRECTS} times, probably in a loop`);
-      }
-    },
+    request: send,
     async close() {
       closing.abort(new Error('the client is closed'));
-      await Promise.all([...agents.values()].map((agent) => agent.destroy()));
+      await agent?.destroy();
     },
   };
-}
-
-/** A redirect may name a user and a password. They go only to the server of that URL. */
-function loginOf({ username, password }: URL): { readonly authorization?: string } {
-  if (username === '') return {};
-  return { authorization: `Basic ${Buffer.from(unescapeQuery(`${username}:${password}`)).toString('base64')}` };
 }
 
 type Body = Readable & Partial<Pick<Dispatcher.ResponseData['body'], 'dump'>>;
@@ -230,8 +187,7 @@ function requestError(cause: unknown, origin: string, { what, call, isNotHttp }:
     return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause });
   }
   const answerText = cause instanceof Error ? cause.message : String(cause);
-  // undici has only general codes for the refusal of a proxy.
-  const message = `${what}: cannot reach ${origin} (${answerText.startsWith('Proxy ') ? answerText : code || answerText}). Check that it runs and that the URL is correct`;
+  const message = `${what}: cannot reach ${origin} (${code || answerText}). Check that it runs and that the URL is correct`;
   return new OriginError('ORIGIN_UNAVAILABLE', message, { details, cause, canRetry: true });
 }
 

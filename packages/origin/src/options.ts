@@ -44,11 +44,9 @@ export type OriginErrorCode =
   | 'ORIGIN_STALLED'
   /** The origin cannot send a part from the middle of the image. */
   | 'ORIGIN_NO_RANGE'
-  /** The origin cannot list its images. */
-  | 'ORIGIN_NO_LISTING'
   /** The origin cannot be reached, is overloaded or failed (5xx, 429). Try again later. */
   | 'ORIGIN_UNAVAILABLE'
-  /** The answer does not follow the protocol, or is a redirect that Quarry cannot follow. */
+  /** The answer does not follow the protocol, or is a redirect. Quarry follows no redirects. */
   | 'ORIGIN_BAD_ANSWER'
   /** The URL of the origin cannot be used. */
   | 'ORIGIN_BAD_URL'

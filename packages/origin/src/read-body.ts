@@ -20,8 +20,6 @@ export interface BodySource {
   readonly maxDiscardBytes: number;
   /** See `Origin.open`. */
   readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
-  /** Status codes with which this origin rejects a range, although it can send the whole image. */
-  readonly refusesRangeBy: readonly number[];
   /** `dataBytes`: expected size of the answer. */
   request(headers: Readonly<Record<string, string>>, dataBytes: number): Promise<HttpResponse>;
   /** Rejects with ORIGIN_CHANGED if the headers belong to another version of the image. */
@@ -47,7 +45,8 @@ export async function* readBody(
       return yield* exactly(response, what, { offset: 0, length, imageBytes: length });
     }
     if (response.status === httpStatus.ok) ranges.learn(image.ref, false);
-    else if (source.refusesRangeBy.includes(response.status)) {
+    else if (response.status === httpStatus.badRequest) {
+      // Glance rejects a range in this way if its store has no ranges.
       ranges.learn(image.ref, false);
       await response.discard();
       response = undefined;

@@ -109,6 +109,25 @@ describe('a connection to Glance', () => {
     expect(received).toBeLessThanOrEqual(70_000);
   });
 
+  test('that ends in the middle of a part truncates it', async () => {
+    const { origin, image } = await withData((_, response) => {
+      response.writeHead(206, { 'content-length': 500, 'content-range': `bytes 500-999/${BYTES.length}` });
+      response.write('few', () => response.socket?.end());
+    });
+    const reading = readAll(origin.open(image, { offset: 500, length: 500 }));
+    expect(await failureOf(reading)).toMatchObject({ code: 'ORIGIN_TRUNCATED' });
+  });
+
+  // The client may open a second connection while the first one still delivers its last answer.
+  test('is used again for the next requests', async () => {
+    const glance = createGlanceLike();
+    glance.images.set(ID, BYTES);
+    const { origin, server } = originAt(await startHttpServer(glance.answer));
+    const image = await origin.describe(REF);
+    for (let i = 0; i < 5; i += 1) await readAll(origin.open(image, { offset: i, length: 1000 }));
+    expect(new Set(server.requests.map(({ socket }) => socket)).size).toBeLessThanOrEqual(2);
+  });
+
   test('that is silent before the headers stalls after the idle timeout, not before', async () => {
     const { origin, server, clock } = originAt(await startHttpServer(() => {}));
     const describing = failureOf(origin.describe(REF));

@@ -1,15 +1,14 @@
-// Runs the laws of the port on all four origins. test/integration/glance-origin.test.ts uses a real Glance.
+// Runs the laws of the port on all origins. test/integration/glance-origin.test.ts uses a real Glance.
 import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { originSuite, type OriginSubject } from '@quarry/content/conformance';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { systemClock } from '@quarry/runtime';
-import { createDirectoryOrigin, createGlanceOrigin, createGlanceStoreOrigin, createHttpOrigin } from '../src/index.ts';
+import { createDirectoryOrigin, createGlanceOrigin, createGlanceStoreOrigin } from '../src/index.ts';
 import { createGlanceLike, glanceId } from './support/glance-like.ts';
 import { startHttpServer } from './support/http-server.ts';
 import { makeScratchDirectory } from './support/scratch.ts';
-import { digestOf, serveBytes } from './support/serve-bytes.ts';
 
 const deps = { clock: systemClock };
 
@@ -20,7 +19,7 @@ async function place(directory: string, name: string, bytes: Uint8Array): Promis
 }
 
 originSuite('a directory', {
-  capabilities: { canList: true, hasRanges: true, hasHashes: false, isReplaceable: true },
+  capabilities: { hasRanges: true, hasHashes: false, isReplaceable: true },
   async create(): Promise<OriginSubject> {
     const scratch = await makeScratchDirectory();
     const origin = createDirectoryOrigin(deps, { directory: scratch.path });
@@ -44,7 +43,7 @@ originSuite('a directory', {
 
 for (const hasRecords of [false, true]) {
   originSuite(`Glance's file store ${hasRecords ? 'with' : 'without'} Glance's records`, {
-    capabilities: { canList: true, hasRanges: true, hasHashes: hasRecords, isReplaceable: true },
+    capabilities: { hasRanges: true, hasHashes: hasRecords, isReplaceable: true },
     async create(): Promise<OriginSubject> {
       const scratch = await makeScratchDirectory();
       const records = createMemoryOrigin();
@@ -75,12 +74,16 @@ for (const hasRecords of [false, true]) {
   });
 }
 
-for (const hasRanges of [true, false]) {
-  originSuite(`Glance over HTTP before a store ${hasRanges ? 'with' : 'without'} ranges`, {
-    capabilities: { canList: true, hasRanges, hasHashes: true, isReplaceable: true },
+for (const ranges of ['supports', 'rejects', 'ignores'] as const) {
+  const hasRanges = ranges === 'supports';
+  originSuite(`a Glance that ${ranges} ranges`, {
+    capabilities: { hasRanges, hasHashes: true, isReplaceable: true },
     async create(): Promise<OriginSubject> {
       const glance = createGlanceLike({ hasRanges });
-      const server = await startHttpServer(glance.answer);
+      const server = await startHttpServer((request, response) => {
+        if (ranges === 'ignores') delete request.headers.range;
+        glance.answer(request, response);
+      });
       const origin = createGlanceOrigin(deps, { url: server.url });
       return {
         origin,
@@ -91,63 +94,6 @@ for (const hasRanges of [true, false]) {
         },
         remove: async (ref) => void glance.images.delete(ref),
         replace: async (ref, bytes) => void glance.images.set(ref, bytes),
-        async dispose() {
-          await origin.close();
-          await server.close();
-        },
-      };
-    },
-  });
-}
-
-const digest = (bytes: Uint8Array): string => digestOf('sha1', bytes);
-
-for (const [what, hasRanges, headersOf] of [
-  ['with ETag and ranges', true, (bytes) => ({ etag: `"${digest(bytes)}"`, 'accept-ranges': 'bytes' })],
-  // A second is the finest that Last-Modified knows: here each content has its own.
-  [
-    'with Last-Modified and ranges',
-    true,
-    (bytes) => ({ 'last-modified': new Date(parseInt(digest(bytes).slice(0, 8), 16) * 1000).toUTCString() }),
-  ],
-  [
-    'with ETag, saying that it has no ranges',
-    false,
-    (bytes) => ({ etag: `"${digest(bytes)}"`, 'accept-ranges': 'none' }),
-  ],
-] as const satisfies readonly [string, boolean, (bytes: Uint8Array) => Record<string, string>][]) {
-  httpSuite(what, { hasRanges, servesRanges: true, headersOf });
-}
-httpSuite('with ETag, ignoring ranges without a word', {
-  hasRanges: false,
-  servesRanges: false,
-  headersOf: (bytes) => ({ etag: `"${digest(bytes)}"` }),
-});
-
-function httpSuite(
-  what: string,
-  options: { hasRanges: boolean; servesRanges: boolean; headersOf: (bytes: Uint8Array) => Record<string, string> },
-): void {
-  const { hasRanges, servesRanges, headersOf } = options;
-  originSuite(`an HTTP server ${what}`, {
-    capabilities: { canList: false, hasRanges, hasHashes: false, isReplaceable: true },
-    async create(): Promise<OriginSubject> {
-      const images = new Map<string, Uint8Array>();
-      const server = await startHttpServer((request, response) => {
-        const bytes = images.get(decodeURIComponent(request.url?.slice('/pub/'.length) ?? ''));
-        if (!bytes) return void response.writeHead(404).end('<html>no</html>');
-        serveBytes(request, response, bytes, { headers: headersOf(bytes), hasRanges: servesRanges });
-      });
-      const origin = createHttpOrigin(deps, { url: `${server.url}/pub/` });
-      return {
-        origin,
-        async put(bytes) {
-          const name = `debian/12 ü ${images.size}?.qcow2`;
-          images.set(name, bytes);
-          return imageRef(name);
-        },
-        remove: async (ref) => void images.delete(ref),
-        replace: async (ref, bytes) => void images.set(ref, bytes),
         async dispose() {
           await origin.close();
           await server.close();

@@ -28,7 +28,7 @@ export interface OriginImage {
    */
   readonly writtenAtMs?: number | undefined;
   /**
-   * Changes whenever the content may have changed (from the hash, the ETag, or the modification time and size). Reads
+   * Changes whenever the content may have changed (from the hash, or the modification time and size). Reads
    * are valid for one version.
    */
   readonly version: string;
@@ -48,11 +48,6 @@ export interface SkippedItem {
   readonly name: string;
   /** For operators: what is wrong, and what to do. */
   readonly reason: string;
-}
-
-export interface DescribeOptions extends AbortOptions {
-  /** If the origin must read the image to describe it, it reads through this. `read` sends the request. */
-  readonly limit?: ((read: () => AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>) | undefined;
 }
 
 export interface ListOptions extends AbortOptions {
@@ -75,10 +70,9 @@ export interface ListOptions extends AbortOptions {
  * - An origin does not retry. Retries and the budget are wrappers.
  */
 export interface Origin {
-  /** For messages, logs and reports: `directory`, `glance`, `glance-store` or `http`. */
+  /** For messages, logs and reports: `directory`, `glance` or `glance-store`. */
   readonly kind: string;
-  describe(ref: ImageRef, options?: DescribeOptions): Promise<OriginImage>;
-  /** Rejects with ORIGIN_NO_LISTING if the origin cannot list images. */
+  describe(ref: ImageRef, abortOptions?: AbortOptions): Promise<OriginImage>;
   list(options?: ListOptions): AsyncIterable<OriginImage>;
   open(
     image: OriginImage,

@@ -21,7 +21,6 @@ export interface OriginSubject {
 export interface OriginHarness {
   readonly create: () => Promise<OriginSubject>;
   readonly capabilities: {
-    readonly canList: boolean;
     readonly hasRanges: boolean;
     readonly hasHashes: boolean;
     /** Whether `replace` works for the images of this origin. */
@@ -57,7 +56,7 @@ export function originSuite(name: string, harness: OriginHarness): void {
 
     readingLaws(subject, withImage, harness, harness.capabilities);
     changingLaws(subject, withImage, harness.capabilities);
-    endingLaws(withImage, harness.capabilities);
+    endingLaws(withImage);
   });
 }
 
@@ -171,7 +170,7 @@ function readingLaws(
 function changingLaws(
   subject: () => Promise<OriginSubject>,
   withImage: WithImage,
-  { canList, isReplaceable }: OriginHarness['capabilities'],
+  { isReplaceable }: OriginHarness['capabilities'],
 ): void {
   test('a removed image is not found, neither by its name nor by what it was described as', async () => {
     const { origin, image, remove } = await withImage(1000);
@@ -210,9 +209,8 @@ function changingLaws(
     });
   }
 
-  test(canList ? 'lists what it has, as it describes it' : 'says that it cannot list', async () => {
+  test('lists what it has, as it describes it', async () => {
     const { origin, put } = await subject();
-    if (!canList) return await expectCode(listed(origin), 'ORIGIN_NO_LISTING');
     expect(await listed(origin)).toEqual([]);
     const refs = [await put(sampleBytes(10)), await put(sampleBytes(20)), await put(sampleBytes(30))];
     const images = await listed(origin);
@@ -222,14 +220,14 @@ function changingLaws(
 }
 
 /** Calls that are cancelled or end with the origin. */
-function endingLaws(withImage: WithImage, { canList }: OriginHarness['capabilities']): void {
+function endingLaws(withImage: WithImage): void {
   test('rejects with the reason of a signal that has aborted', async () => {
     const { origin, image } = await withImage(1000);
     const reason = new Error('not wanted any more');
     const signal = AbortSignal.abort(reason);
     await expect(origin.describe(image.ref, { signal })).rejects.toBe(reason);
     await expect(buffersOf(origin.open(image, { signal }))).rejects.toBe(reason);
-    if (canList) await expect(listed(origin, signal)).rejects.toBe(reason);
+    await expect(listed(origin, signal)).rejects.toBe(reason);
   });
 
   test('a read that is aborted in the middle rejects with the reason, and others go on', async () => {
@@ -255,7 +253,7 @@ function endingLaws(withImage: WithImage, { canList }: OriginHarness['capabiliti
     await origin.close();
     await expectCode(origin.describe(image.ref), 'ORIGIN_CLOSED');
     await expectCode(buffersOf(origin.open(image)), 'ORIGIN_CLOSED');
-    if (canList) await expectCode(listed(origin), 'ORIGIN_CLOSED');
+    await expectCode(listed(origin), 'ORIGIN_CLOSED');
   });
 
   test('closing ends a read that is going on', async () => {

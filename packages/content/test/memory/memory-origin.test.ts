@@ -5,7 +5,7 @@ import { createMemoryOrigin, type MemoryOriginOptions } from '@quarry/content/me
 for (const options of [{}, { hasRanges: false, hasHashes: false }] satisfies MemoryOriginOptions[]) {
   const { hasRanges = true, hasHashes = true }: MemoryOriginOptions = options;
   originSuite(`an origin in memory ${JSON.stringify(options)}`, {
-    capabilities: { canList: true, hasRanges, hasHashes, isReplaceable: true },
+    capabilities: { hasRanges, hasHashes, isReplaceable: true },
     async create() {
       const origin = createMemoryOrigin(options);
       let count = 0;

@@ -217,8 +217,7 @@ function savedLines({ today, ...status }: DaemonStatus): string[] {
 
 /** `kind` is the setting `origin.kind`. A node without an origin reads from Glance through its gateway. */
 function originName(kind: string): string {
-  if (kind === 'directory') return 'the image directory';
-  return kind === 'http' ? 'the origin server' : 'Glance';
+  return kind === 'directory' ? 'the image directory' : 'Glance';
 }
 
 function problemsOf({ status, health }: StatusReport): Problem[] {

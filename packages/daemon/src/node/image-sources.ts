@@ -12,7 +12,6 @@ import {
   createDirectoryOrigin,
   createGlanceOrigin,
   createGlanceStoreOrigin,
-  createHttpOrigin,
   createKeystoneTokens,
   readCredentials,
 } from '@quarry/origin';
@@ -92,8 +91,6 @@ export function openOrigin(
       const { glance, token } = openGlance();
       return { origin: glance, glance, token };
     }
-    case 'http':
-      return { origin: closed(createHttpOrigin(deps, { url, idleTimeoutMs, env: process.env })), glance: undefined };
   }
 }
 

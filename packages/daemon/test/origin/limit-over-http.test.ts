@@ -1,44 +1,30 @@
-// The limit on an origin whose server does not tell versions apart, so that more is read than the caller gets.
-import { once } from 'node:events';
-import { createServer } from 'node:http';
-import type { AddressInfo } from 'node:net';
-import { imageRef } from '@quarry/content';
+// The limit on a Glance whose store has no ranges, so that more is read than the caller gets.
 import type { ImageReads } from '@quarry/content';
 import { limitedOrigin } from '@quarry/download';
-import { createHttpOrigin } from '@quarry/origin';
-import { createVirtualClock } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
+import { createGlanceLike } from '../../../origin/test/support/glance-like.ts';
+import { BYTES, ID, originAt, REF } from '../../../origin/test/support/glance-subject.ts';
+import { startHttpServer } from '../../../origin/test/support/http-server.ts';
 
-const ref = imageRef('noble.img');
-const bytes = Buffer.alloc(300_000, 7);
-
-async function originWith(headers: Record<string, string>, openOriginRead: ImageReads['openOriginRead']) {
-  const server = createServer((_, response) => {
-    response.writeHead(200, { ...headers, 'content-length': bytes.length }).end(bytes);
-  }).listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const origin = createHttpOrigin({ clock: createVirtualClock() }, { url });
-  onTestFinished(async () => {
-    await origin.close();
-    server.close();
-  });
+async function originWith(openOriginRead: ImageReads['openOriginRead']) {
+  const glance = createGlanceLike({ hasRanges: false });
+  glance.images.set(ID, BYTES);
+  const { origin } = originAt(await startHttpServer(glance.answer));
   return limitedOrigin(origin, { openOriginRead });
 }
 
-test('the limit counts a file that is read for its description, and all of a block that is checked', async () => {
+test('the limit counts the bytes that are discarded before a range', async () => {
   const counted = { bytes: 0, openReads: 0 };
-  const origin = await originWith({}, async () => {
+  const origin = await originWith(async () => {
     counted.openReads += 1;
     return { take: async (taken) => void (counted.bytes += taken), release: () => void (counted.openReads -= 1) };
   });
-  const image = await origin.describe(ref);
-  expect(counted).toEqual({ bytes: bytes.length, openReads: 0 });
-  await Array.fromAsync(origin.open(image, { offset: 9, length: 1 }));
-  expect(counted).toEqual({ bytes: 2 * bytes.length, openReads: 0 });
+  const image = await origin.describe(REF);
+  await Array.fromAsync(origin.open(image, { offset: BYTES.length - 1, length: 1 }));
+  expect(counted).toEqual({ bytes: BYTES.length, openReads: 0 });
 });
 
-test('a description that comes from headers does not wait for the limit', async () => {
-  const origin = await originWith({ etag: '"a"' }, () => Promise.reject(new Error('paused')));
-  expect(await origin.describe(ref)).toMatchObject({ imageBytes: bytes.length });
+test('a description does not wait for the limit', async () => {
+  const origin = await originWith(() => Promise.reject(new Error('paused')));
+  expect(await origin.describe(REF)).toMatchObject({ imageBytes: BYTES.length });
 });

@@ -1,4 +1,4 @@
-// The piece source with a real HTTP server: the number of requests per run, and interrupted responses.
+// The piece source with Glance over HTTP: the number of requests per run, and interrupted responses.
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -10,15 +10,16 @@ import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content
 import { limitedOrigin } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { originPieceSource } from '../../../download/src/file/origin-piece-source.ts';
-import { createHttpOrigin } from '@quarry/origin';
+import { createGlanceOrigin } from '@quarry/origin';
 import { createSeededRandom, createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, expect, test } from 'vitest';
+import { glanceId, glanceRecord } from '../../../origin/test/support/glance-like.ts';
 
 const IMAGE_BYTES = 8 * 1024 * 1024;
 const RUN_PIECES = 16;
 const IDLE_MS = 200;
-const ref = imageRef('noble.img');
+const ref = imageRef(glanceId(1));
 
 const closers: (() => Promise<unknown>)[] = [];
 afterEach(async () => {
@@ -34,16 +35,15 @@ interface Served {
   readonly ranges: readonly string[];
 }
 
-/** An image behind a server of static files; `send` writes the body of a range. */
+/** An image in a Glance; `send` writes the body of a range. */
 async function serve(send: (response: ServerResponse, body: Uint8Array) => void): Promise<Served> {
   const bytes = createSeededRandom(1).bytes(IMAGE_BYTES);
+  const record = glanceRecord(ref, bytes);
   const ranges: string[] = [];
   const server: Server = createServer((request, response) => {
-    const headers = { etag: '"one"', 'accept-ranges': 'bytes' };
+    if (!request.url?.endsWith('/file')) return void response.end(JSON.stringify(record));
+    const headers = { 'content-md5': String(record.checksum) };
     const [, first, last] = /^bytes=(\d+)-(\d+)$/.exec(request.headers.range ?? '') ?? [];
-    if (request.method === 'HEAD' || first === undefined) {
-      return void response.writeHead(200, { ...headers, 'content-length': bytes.length }).end();
-    }
     const [start, end] = [Number(first), Number(last) + 1];
     ranges.push(`${start}-${end}`);
     const range = `bytes ${start}-${end - 1}/${bytes.length}`;
@@ -54,7 +54,7 @@ async function serve(send: (response: ServerResponse, body: Uint8Array) => void)
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
   const clock = createVirtualClock();
-  const origin = createHttpOrigin({ clock }, { url: `http://127.0.0.1:${port}`, idleTimeoutMs: IDLE_MS });
+  const origin = createGlanceOrigin({ clock }, { url: `http://127.0.0.1:${port}`, idleTimeoutMs: IDLE_MS });
   closers.push(
     () => origin.close(),
     async () => {

@@ -18,9 +18,9 @@ export interface LimitedOrigin extends OriginReader {
 
 /**
  * Applies the cluster's limit and the operator's pause to every byte of an origin, including bytes that the origin
- * skips to reach an offset or reads for a description. An origin that is limited already is returned as it is.
+ * skips to reach an offset. An origin that is limited already is returned as it is.
  */
-export function limitedOrigin<Opened extends OriginReader & Partial<Pick<Origin, 'describe'>>>(
+export function limitedOrigin<Opened extends OriginReader>(
   origin: Opened,
   reads: Pick<ImageReads, 'openOriginRead'>,
 ): LimitedOrigin & Opened {
@@ -30,11 +30,7 @@ export function limitedOrigin<Opened extends OriginReader & Partial<Pick<Origin,
       const onSkip = (bytes: number): Promise<void> => take(bytes).then(() => options.onSkip?.(bytes));
       return origin.open(image, { ...options, onSkip });
     });
-  const describe: Origin['describe'] | undefined =
-    origin.describe &&
-    ((ref, options = {}) =>
-      (origin as Opened & Origin).describe(ref, { ...options, limit: (read) => limitedBytes(reads, options, read) }));
-  return { ...origin, isLimited: true, open, ...(describe && { describe }) };
+  return { ...origin, isLimited: true, open };
 }
 
 /** Opens a stream from an origin when the limit allows one more read, and passes it on as fast as the limit allows. */

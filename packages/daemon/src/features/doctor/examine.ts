@@ -71,7 +71,7 @@ export async function examine(
       run('clock', async () => checkClock(host, await glance)),
       ...Object.entries(all).map(([name, check]) => run(name, () => check(host, { signal: ending }))),
       ...[...(host.daemon?.checks ?? [])].map(([name, check]) => run(name, () => check({ signal: ending }))),
-      run('glance', async () => checkGlance(host, await glance)),
+      run('glance', async () => checkGlance(await glance)),
     ]);
     return healthOf(found.flat());
   } finally {

@@ -36,7 +36,7 @@ export type GlanceProbe =
       readonly seesOthers?: boolean | undefined;
     };
 
-/** Requests the front page of Glance or of the web server, and lists one image if there is a token. */
+/** Requests the front page of Glance, and lists one image if there is a token. */
 export async function describeGlance(host: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
   const { config, clock } = host;
   const url = config.gateway.glance || config.origin.url;
@@ -57,21 +57,20 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
   }
 }
 
-export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readonly Finding[] {
+export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('glance');
   if (seen.kind === 'none') return [];
-  const what = config.origin.kind === 'http' ? 'the origin' : 'Glance';
   if (seen.kind === 'silent')
     return [
       error(
-        `${what} at ${seen.url} does not answer: ${seen.why}`,
+        `Glance at ${seen.url} does not answer: ${seen.why}`,
         'Check the URL (origin.url, gateway.glance), that the service runs and that its port is open. With https, also check its certificate (origin.caFile).',
       ),
     ];
   const findings: Finding[] = [];
   const { status, tookMs, listStatus, tokenTrouble } = seen;
-  if (status >= 500) findings.push(error(`${what} at ${seen.url} fails with HTTP ${status}`, 'Look at its log.'));
-  else if (status === 404 && what === 'Glance')
+  if (status >= 500) findings.push(error(`Glance at ${seen.url} fails with HTTP ${status}`, 'Look at its log.'));
+  else if (status === 404)
     findings.push(
       warning(
         `there is no Glance at ${seen.url} (HTTP 404)`,
@@ -81,11 +80,11 @@ export function checkGlance({ config }: ExaminedHost, seen: GlanceProbe): readon
   else if (tookMs > 2000)
     findings.push(
       warning(
-        `${what} needs ${(tookMs / 1000).toFixed(1)} s to answer`,
+        `Glance needs ${(tookMs / 1000).toFixed(1)} s to answer`,
         'Each download waits for three answers. Check the load of the service, and DNS.',
       ),
     );
-  else findings.push(ok(`${what} at ${seen.url} answers in ${Math.max(1, Math.round(tookMs))} ms`));
+  else findings.push(ok(`Glance at ${seen.url} answers in ${Math.max(1, Math.round(tookMs))} ms`));
   const token = findingsOf('glance-token');
   if (tokenTrouble !== undefined)
     findings.push(
@@ -152,7 +151,7 @@ async function query(
 /** Shorter than the time for which `quarry status` waits for all checks. */
 const DIRECTORY_TIMEOUT_MS = 2000;
 
-/** Checks origins that are directories. The check `glance` covers Glance and web servers. */
+/** Checks origins that are directories. The check `glance` covers Glance. */
 export async function checkOrigin({ config, clock }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('origin');
   const { kind, path } = config.origin;
