@@ -305,6 +305,8 @@ export interface Savings {
   readonly sentBytes: number;
   /** The same before compression. Default: `seeder` plus `origin`. */
   readonly plainSentBytes?: number;
+  /** Bytes that left the store without Quarry, if a storm has measured them. Default: the bytes of all downloads. */
+  readonly baselineBytes?: number;
 }
 
 /** All downloads of one host in a storm. */

@@ -64,14 +64,15 @@ export function causeText({ cause }: HostProgress): string {
   return cause === '' ? 'not known' : withShortPeers(cause);
 }
 
-export function deliveredBytes({ bytesBySource, runningBytes = 0 }: Savings): number {
-  return sumOf(bytesBySource) + runningBytes;
+/** Bytes that the store would send without Quarry. */
+export function baselineOf({ bytesBySource, runningBytes = 0, baselineBytes }: Savings): number {
+  return baselineBytes ?? sumOf(bytesBySource) + runningBytes;
 }
 
 /** Bytes that did not leave the store. Overhead reduces the part of compression first. No part is negative. */
 export function savedBytes(savings: Savings): { sharing: number; compression: number } {
   const { bytesBySource, sentBytes, plainSentBytes = bytesBySource.seeder + bytesBySource.origin } = savings;
-  const saved = Math.max(0, deliveredBytes(savings) - sentBytes);
-  const sharing = Math.min(saved, Math.max(0, deliveredBytes(savings) - plainSentBytes));
+  const saved = Math.max(0, baselineOf(savings) - sentBytes);
+  const sharing = Math.min(saved, Math.max(0, baselineOf(savings) - plainSentBytes));
   return { sharing, compression: saved - sharing };
 }

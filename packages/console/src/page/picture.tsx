@@ -3,7 +3,7 @@ import type { ComponentChildren, VNode } from 'preact';
 import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
 import { formatBytes, formatPercent } from './format.ts';
-import { causeText, deliveredBytes, isRunning, savedBytes, stateText } from './host-progress.ts';
+import { baselineOf, causeText, isRunning, savedBytes, stateText } from './host-progress.ts';
 import type { Verdict } from './verdict.ts';
 
 export function VerdictCard(props: {
@@ -44,12 +44,12 @@ export function Tile({ title, value, notes }: { title: string; value: string; no
 
 export function SavedTile({ title, savings }: { title: string; savings: Savings | null | undefined }): VNode {
   if (!savings) return <Tile title={title} value="–" notes={['not counted']} />;
-  const delivered = deliveredBytes(savings);
-  if (delivered === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
+  const baseline = baselineOf(savings);
+  if (baseline === 0) return <Tile title={title} value="–" notes={['no downloads yet']} />;
   const { sharing, compression } = savedBytes(savings);
   return (
     <Tile
-      title={`${title}: ${formatPercent((sharing + compression) / delivered)}`}
+      title={`${title}: ${formatPercent((sharing + compression) / baseline)}`}
       value={formatBytes(sharing + compression)}
       notes={[`${formatBytes(sharing)} by sharing`, `${formatBytes(compression)} by compression`]}
     />

@@ -1,5 +1,5 @@
 /** Makes the data of `--report` from the result of a storm and its recordings. */
-import type { HostProgress } from '@quarry/summaries';
+import type { HostProgress, Savings } from '@quarry/summaries';
 import type { Problem, StormOutcome, StormReport } from '@quarry/console/build-page';
 import { counted, moveToFront } from '@quarry/runtime';
 import { IDLE_LIMIT_PERCENT, textReport } from '../run/reports.ts';
@@ -41,7 +41,7 @@ export function stormReport(
       limitBytesPerSecond: finite(budgetBytesPerSecond),
       linkBytesPerSecond: finite(result.originBytesPerSecond),
     },
-    saved: quarry?.sources ? { bytesBySource: quarry.sources, sentBytes: quarry.originBytes } : null,
+    saved: savingsOf(quarry, alone),
     frames: [...frames, { atMs: durationOf(quarry), hosts: hostsAtEnd(quarry, recording, durationOf(quarry)) }],
     problems: result.contestants.flatMap((each): readonly Problem[] =>
       'whyNot' in each ? [{ level: 'warning', text: `${each.name} did not run: ${each.whyNot}.` }] : problemsOf(each),
@@ -65,6 +65,15 @@ function resample(points: Course['points'], everyMs: number): readonly number[] 
   return Array.from({ length: Math.floor((points.at(-1)?.atMs ?? 0) / everyMs) }, (_, index) =>
     Math.max(0, Math.round(countAt((index + 1) * everyMs) - countAt(index * everyMs))),
   );
+}
+
+/**
+ * Compares with the measured traffic of Glance alone, if both did the same work. The bytes that hosts report would
+ * overstate it: they count the raw form of an image that Glance stores compressed.
+ */
+function savingsOf(quarry: ContestantResult | undefined, alone: ContestantResult | undefined): Savings | null {
+  if (!quarry?.sources || alone?.finished !== quarry.finished) return null;
+  return { bytesBySource: quarry.sources, sentBytes: quarry.originBytes, baselineBytes: alone.originBytes };
 }
 
 function outcomeOf(result: ContestantResult | undefined): StormOutcome {

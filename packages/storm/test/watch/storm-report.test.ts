@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { savedBytes } from '../../../console/src/page/host-progress.ts';
 import { stormReport } from '../../src/watch/storm-report.ts';
 import { recorded, unshelved } from '../support/recordings.ts';
 import { made, resultOf } from '../support/storm-results.ts';
@@ -29,6 +30,19 @@ test('has the end of the storm without any sample of a seeder, and names what fa
     { level: 'error', text: expect.stringContaining('its host died') },
     { level: 'warning', text: 'aria2 did not run: it is missing.' },
   ]);
+});
+
+const sources = { local: 2500, peer: 700, seeder: 100, origin: 0 };
+
+test.for([1000, 3300, 5000])('counts the savings from the %i bytes that Glance alone sent', (originBytes) => {
+  const result = resultOf(made({ sources, originBytes: 60 }), made({ name: 'direct', originBytes }));
+  const { saved } = stormReport(result, Infinity, new Map());
+  expect(saved && savedBytes(saved)).toEqual({ sharing: originBytes - 100, compression: 40 });
+});
+
+test('states no savings unless Glance alone did the same work', () => {
+  for (const others of [[], [made({ name: 'direct', finished: 1 })]])
+    expect(stormReport(resultOf(made({ sources }), ...others), Infinity, new Map()).saved).toBeNull();
 });
 
 test('has only real numbers if nothing was played', () => {
