@@ -2,8 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { commandOf, partNames } from '../benchmarks/figures/parts.ts';
-import { findOutdated, valuesOf } from '../benchmarks/figures/results.ts';
+import { valuesOf } from '../benchmarks/figures/results.ts';
 import type { Results } from '../benchmarks/figures/results.ts';
 import { fillTables, pages, TABLE_PATTERN } from '../benchmarks/figures/tables.ts';
 
@@ -24,11 +23,17 @@ describe.for(pages)('%s', (page) => {
   });
 });
 
-test('a run skips only the parts that the same commit has measured in the same way on the same machine', () => {
-  const joins = { ...setup, command: commandOf('joins'), values: {} };
-  expect(findOutdated({ joins }, setup)).toEqual(partNames.filter((name) => name !== 'joins'));
-  for (const field of ['commit', 'machine', 'command'])
-    expect(findOutdated({ joins: { ...joins, [field]: 'other' } }, setup)).toEqual(partNames);
+test.for([
+  [setup, ['Measured with commit abc on two cores.']],
+  [{ ...setup, commit: 'def' }, ['Measured with commit abc and commit def on two cores.']],
+  [{ commit: 'def', machine: 'a Pi' }, ['Measured with commit abc on two cores.', 'Measured with commit def on a Pi.']],
+] as const)('a table names the commits and machines of its own parts (%#)', ([other, lines]) => {
+  const table = fillTables('<!-- figures: memory -->\n<!-- end -->', {
+    'idle-host': { ...setup, command: '', values: { pssMiB: 1 } },
+    'busy-host': { ...other, command: '', values: { 'quarry.peakRssMiB': 2 } },
+    joins: { commit: 'unrelated', machine: 'unrelated', command: '', values: {} },
+  });
+  expect(table.match(/^Measured .*/gm)).toEqual(lines);
 });
 
 describe('a storm', () => {

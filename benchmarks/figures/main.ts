@@ -8,7 +8,7 @@ import { parseArgs } from 'node:util';
 import { messageOf } from '@quarry/runtime';
 import { commandOf, partNames, parts } from './parts.ts';
 import type { PartName } from './parts.ts';
-import { findOutdated, valuesOf } from './results.ts';
+import { valuesOf } from './results.ts';
 import type { PartResult, Results, Setup } from './results.ts';
 import { fillTables, pages } from './tables.ts';
 
@@ -20,7 +20,7 @@ const EXIT = { ok: 0, failed: 1, usage: 2, interrupted: 130 };
 const usage = `Usage: npm run figures -- [PART…] [--list] [--tables]
 
 Measures the figures of ${pages.join(' and ')}, and writes their tables and pictures.
-Without a PART, it measures all that this commit lacks on this machine. So it goes on after an interruption.
+Without a PART, it measures all parts. It saves each result at once, so after an interruption name only the rest.
 All parts together need root, deploy/install-test-packages.sh, 60 GiB of disk space, and two quiet hours.
 
   --list     list the parts with their commands
@@ -100,7 +100,7 @@ async function main(): Promise<number> {
   if (values.help) console.log(usage);
   else if (values.list) console.log(partNames.map((name) => `${name.padEnd(22)}${commandOf(name)}`).join('\n'));
   else if (values.tables) await save(await load());
-  else return await measureAll(named.length > 0 ? named : findOutdated(await load(), readSetup()));
+  else return await measureAll(named.length > 0 ? named : partNames);
   return EXIT.ok;
 }
 

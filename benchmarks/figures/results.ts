@@ -1,5 +1,4 @@
 // The content of results.json. Pure.
-import { commandOf, partNames } from './parts.ts';
 import type { PartName } from './parts.ts';
 
 /** What a figure depends on, besides its command. */
@@ -17,14 +16,6 @@ export interface PartResult extends Setup {
 export type Results = Readonly<Partial<Record<PartName, PartResult>>>;
 
 const SIGNIFICANT_DIGITS = 5;
-
-/** The parts that have no result for this setup and their present command. */
-export function findOutdated(results: Results, { commit, machine }: Setup): readonly PartName[] {
-  return partNames.filter((name) => {
-    const result = results[name];
-    return result?.commit !== commit || result.machine !== machine || result.command !== commandOf(name);
-  });
-}
 
 /** The numbers in the JSON of a command. Those of a storm's contestants get names such as `aria2.originBytes`. */
 export function valuesOf(json: object): PartResult['values'] {

@@ -132,12 +132,6 @@ const memory = tableOf(
   ['node and placer, 20 prepared disks at once', 'busy-host', (value) => [mebibytes(value('quarry.peakRssMiB'))]],
 );
 
-/** One line for each commit and machine. After a complete run, there is only one. */
-const setups: Table = (results) => {
-  const lines = Object.values(results).map(({ commit, machine }) => `Measured with commit ${commit} on ${machine}.`);
-  return [...new Set(lines)].join('\n');
-};
-
 const commands: Table = (results) => {
   const rows = partNames.flatMap((name) => {
     const result = results[name];
@@ -146,9 +140,7 @@ const commands: Table = (results) => {
   return markdownOf(['part', 'command', 'commit'], rows);
 };
 
-const tables = new Map(
-  Object.entries({ gains, losses, unshelves, storms, simulations, tracker, memory, setups, commands }),
-);
+const tables = new Map(Object.entries({ gains, losses, unshelves, storms, simulations, tracker, memory, commands }));
 
 /**
  * Returns the page with new tables.
@@ -174,8 +166,17 @@ function tableOf(headings: Cells, ...rows: readonly Row[]): Table {
   };
   return (results) => {
     const filled = rows.map((row) => fillRow(row, results));
-    return markdownOf(headings, filled);
+    return [markdownOf(headings, filled), '', ...setupsOf(rows, results)].join('\n');
   };
+}
+
+/** One line for each machine that has measured some of the rows, with its commits. */
+function setupsOf(rows: readonly Row[], results: Results): readonly string[] {
+  const measured = rows.flatMap(([, part]) => results[part] ?? []);
+  return [...Map.groupBy(measured, ({ machine }) => machine)].map(([machine, ofMachine]) => {
+    const commits = new Set(ofMachine.map(({ commit }) => `commit ${commit}`));
+    return `Measured with ${[...commits].join(' and ')} on ${machine}.`;
+  });
 }
 
 function markdownOf(headings: Cells, rows: readonly Cells[]): string {
