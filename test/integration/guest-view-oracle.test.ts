@@ -266,7 +266,10 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
       ['content is vmdk', 'raw', Buffer.from(descriptor.padEnd(1024))],
       ['content is parallels', 'raw', await create('parallels')],
       ['format is qed', 'qed', await create('qed')],
-      ['parent file', 'vhd', patched(await create('vpc'), 63, '\x04')],
+      ['format is parallels', 'parallels', await create('parallels')],
+      ['format is vhd', 'vhd', await create('vpc')],
+      ['format is vhd', 'vhd', patched(await create('vpc'), 63, '\x04')], // has a parent file
+      ['content is raw', 'vhd', await create('vpc', '-o', 'subformat=fixed')],
       ['format is iso', 'iso', patched(disk, 32_769, 'CD001')],
       ['names other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
       ['names other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
@@ -281,36 +284,10 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
     expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
   });
 
-  test('a view that Nova never gets has the disk of each safe format, and no byte of another file', async () => {
-    const disk = patched(bytesOf('raw'), 446, '\x01'); // Nova refuses this partition table
-    const fixedVhd = await convert(disk, 'vpc', '-o', 'subformat=fixed,force_size=on');
-    const vmdk = await convert(disk, 'vmdk');
-    const files = [
-      patched(vmdk, vmdk.indexOf('"made"'), '"m\xc3\xa9e"'),
-      fixedVhd,
-      await convert(disk, 'vpc', '-o', 'force_size=on'),
-      await convert(disk, 'qcow2', '-o', 'extended_l2=on'),
-      await convert(disk, 'qed'),
-      await convert(disk, 'parallels'),
-    ];
-    const expectView = async (name: string, expected: Buffer): Promise<void> => {
-      expect(await seeder.outcome(name), name).toBe(PUBLISHED);
-      await writeStoredImage({ ...seeder, random }, (await seeder.viewOf(name)) as Manifest, join(root, name));
-      expect((await readFile(join(root, name))).equals(expected), name).toBe(true);
-    };
-    for (const [index, file] of files.entries()) {
-      await seeder.seed(`file-${index}`, file, { hasHash: false });
-      await expectView(`file-${index}`, disk);
-    }
-    await seeder.seed('vhd-in-glance', fixedVhd, { format: 'vhd' });
-    await expectView('vhd-in-glance', disk);
+  test('a VHD of fixed size that is declared as raw keeps its footer, as in Nova', async () => {
+    const fixedVhd = await convert(bytesOf('raw'), 'vpc', '-o', 'subformat=fixed,force_size=on');
+    expect(await compare([['vhd-as-raw', 'raw', fixedVhd]])).toEqual({ 'vhd-as-raw': PUBLISHED });
     expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe('its format is vhd');
-    await seeder.seed('vhd-as-raw', fixedVhd, { format: 'raw' });
-    await expectView('vhd-as-raw', fixedVhd);
-    for (const format of ['qcow2', 'qed']) {
-      await seeder.seed(`on-${format}`, await create(format, '-b', 'disk', '-F', 'raw'), { hasHash: false });
-      expect(await seeder.outcome(`on-${format}`)).toContain('backing file');
-    }
   });
 
   test('the holes of a VHDX disk do not count as data, but a block that it repeats does', async () => {

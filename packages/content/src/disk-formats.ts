@@ -31,10 +31,3 @@ export function findFormats(head: Buffer): readonly string[] {
   );
   return [...new Set(VMDK_DESCRIPTOR.test(text.slice(0, PROBED_BYTES)) ? [...formats, 'vmdk'] : formats)];
 }
-
-export const VHD_FOOTER_BYTES = 512;
-
-/** A VHD of fixed size is a raw disk and a footer. Neither Nova nor qemu-img looks for it. */
-export function isVhdFooter(tail: Buffer): boolean {
-  return tail.toString('latin1').startsWith('conectix');
-}

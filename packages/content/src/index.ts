@@ -49,7 +49,7 @@ export type * from './ports/transfer.ts';
 
 export type { AbortOptions } from '@quarry/runtime';
 export * from './guest-view.ts';
-export { findFormats, isVhdFooter, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from './disk-formats.ts';
+export { findFormats, SIGNATURE_BYTES } from './disk-formats.ts';
 export { isOfImage, isOwnRecord } from './image-record.ts';
 export { deriveImageSecret, isImageProof, makeImageProof } from './image-secret.ts';
 export { authorityOf } from './signature.ts';

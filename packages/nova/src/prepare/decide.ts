@@ -35,7 +35,7 @@ function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
   return hostId !== undefined && hostId !== createHash('sha224').update(`${project}${host}`).digest('hex');
 }
 
-/** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. The view of a VHD is only for mounts. */
+/** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. It refuses a VHD. */
 const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhdx'];
 
 /** Why Nova must read this image itself, as a clause. Undefined: its guest view can be its base file. */

@@ -80,7 +80,7 @@ export async function convertView(
       await using file = await open(rawPath);
       const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));
       if (bytesRead === 0) throw refusal('its disk is empty');
-      inspectConverted(buffer, source.rules);
+      inspectConverted(buffer);
     }
     return await ingestRaw(deps, source, directory, { signal });
   } finally {

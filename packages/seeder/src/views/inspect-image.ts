@@ -1,9 +1,9 @@
 /**
  * Decides from the first bytes of an image whether it may have a guest view. qemu-img must be able to read it without
- * another file. If Nova can get the view, the image must also pass the inspection of all its releases:
+ * another file. The image must also pass the inspection of all releases of Nova:
  * `nova/image/format_inspector.py` in Zed, and the one of oslo.utils later. All functions are pure.
  */
-import { findFormats, isVhdFooter } from '@quarry/content';
+import { findFormats } from '@quarry/content';
 import { SeederError } from '../seeder-error.ts';
 
 /** Number of bytes that the inspection needs. The metadata of a VHDX file begins at 2 or 3 MiB. */
@@ -13,59 +13,40 @@ const SECTOR_BYTES = 512;
 
 /** Returns what is wrong. */
 type Check = (head: Buffer) => string | undefined;
-const accept: Check = () => undefined;
 
-/** The formats that qemu-img reads safely. It refuses a VDI or a VHDX with a parent by itself. */
-const SAFETY_CHECKS: Readonly<Record<string, Check>> = {
-  raw: accept,
-  vdi: accept,
-  vhdx: accept,
-  parallels: accept,
-  qcow2: checkQcow2,
-  qed: checkQed,
-  vhd: checkVhd,
-  vmdk: checkVmdk,
+/**
+ * The formats that get a view. qemu-img refuses a VDI or a VHDX with a parent by itself.
+ * Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways.
+ */
+const CHECKS: Readonly<Record<string, readonly Check[]>> = {
+  raw: [],
+  vdi: [],
+  qcow2: [checkQcow2, checkQcow2Features],
+  vmdk: [checkVmdk, checkVmdkVariant],
+  vhdx: [checkVhdx],
 };
-
-/** Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways. */
-const NOVA_CHECKS: Readonly<Record<string, Check>> = {
-  raw: accept,
-  vdi: accept,
-  qcow2: checkQcow2Features,
-  vmdk: checkVmdkVariant,
-  vhdx: checkVhdx,
-};
-
-export interface InspectionRules {
-  /** The format that the origin states, if any. */
-  readonly declared: string | undefined;
-  /** False if only `quarry mount` can use the view. */
-  readonly isForNova: boolean;
-}
 
 export function refusal(reason: string): SeederError {
   return new SeederError('SEEDER_IMAGE_REFUSED', reason);
 }
 
 /**
- * Returns the format of an image that names no other file. `tail` has the last `VHD_FOOTER_BYTES` of the image.
- * The rules for Nova ignore `tail`.
+ * Returns the format of an image that names no other file. `declared` is the format that the origin states, if any.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
-export function inspectImage(head: Buffer, tail: Buffer, { declared, isForNova }: InspectionRules): string {
-  const isVhd = !isForNova && declared !== 'raw' && isVhdFooter(tail);
-  const [format = isVhd ? 'vhd' : 'raw', other] = findFormats(head);
+export function inspectImage(head: Buffer, declared: string | undefined): string {
+  const [format = 'raw', other] = findFormats(head);
   if (other) throw refusal(`it has the signatures of both ${format} and ${other}`);
   if (declared !== undefined && declared !== format)
     throw refusal(`its format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
-  const checkSafety = SAFETY_CHECKS[format];
-  const checkForNova = isForNova ? NOVA_CHECKS[format] : accept;
-  if (!checkSafety || !checkForNova) throw refusal(`its format is ${format}`);
-  if (isForNova && format !== 'raw' && hasBootSignature(head))
-    throw refusal(`it has a partition table in its header of ${format}`);
+  const checks = CHECKS[format];
+  if (!checks) throw refusal(`its format is ${format}`);
+  if (format !== 'raw' && hasBootSignature(head)) throw refusal(`it has a partition table in its header of ${format}`);
   if (head.length < SECTOR_BYTES) throw refusal('it is smaller than a sector');
-  const problem = checkSafety(head) ?? checkForNova(head);
-  if (problem !== undefined) throw refusal(problem);
+  for (const check of checks) {
+    const problem = check(head);
+    if (problem !== undefined) throw refusal(problem);
+  }
   return format;
 }
 
@@ -74,11 +55,10 @@ export function inspectImage(head: Buffer, tail: Buffer, { declared, isForNova }
  * table or at an ISO signature inside another format, and would start the instance.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */
-export function inspectConverted(head: Buffer, { isForNova }: InspectionRules): void {
-  const format = findFormats(head).find((found) => isForNova || (found !== 'iso' && found !== 'luks'));
+export function inspectConverted(head: Buffer): void {
+  const [format] = findFormats(head);
   if (format) throw refusal(`its disk looks like an image of the format ${format}`);
-  if (isForNova && hasOddPartitions(head))
-    throw refusal('newer releases of Nova refuse a raw image with its partition table');
+  if (hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
 }
 
 /** The incompatible features "dirty", "corrupt" and "compression type". */
@@ -97,18 +77,6 @@ function checkQcow2(head: Buffer): string | undefined {
 /** Zed reads the feature bits also in version 2, which has none. */
 function checkQcow2Features(head: Buffer): string | undefined {
   return head.readBigUInt64BE(72) & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
-}
-
-/** QEMU, docs/interop/qed_spec.rst. */
-function checkQed(head: Buffer): string | undefined {
-  const BACKING_FILE = 1;
-  return head.readUInt32LE(16) & BACKING_FILE ? 'it has a backing file' : undefined;
-}
-
-/** Only a VHD that grows begins with a copy of its footer. qemu-img would show zeros for the blocks of a parent. */
-function checkVhd(head: Buffer): string | undefined {
-  const DIFFERENCING = 4;
-  return isVhdFooter(head) && head.readUInt32BE(60) === DIFFERENCING ? 'it has a parent file' : undefined;
 }
 
 /** qemu-img searches this part of the file for a parent, whatever size the header states for the descriptor. */

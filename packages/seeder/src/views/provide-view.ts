@@ -7,7 +7,7 @@ import type { Abortable } from '@quarry/runtime';
 import { convertView } from './convert-view.ts';
 import type { ConvertViewDeps } from './convert-view.ts';
 import type { FairTurns } from './fair-turns.ts';
-import { refusal, type InspectionRules } from './inspect-image.ts';
+import { refusal } from './inspect-image.ts';
 import { findOwn, isViewOf } from './own-views.ts';
 import type { OwnViewsDeps } from './own-views.ts';
 import { shareChunks } from './share-chunks.ts';
@@ -34,7 +34,6 @@ export interface Attempt extends Reserver, Abortable {
 /** An image that has passed the inspection, and needs a conversion. */
 interface Inspected {
   readonly key: ImageKey;
-  readonly rules: InspectionRules;
   readonly format: string;
 }
 
@@ -64,7 +63,7 @@ export async function provideView(
     if (!manifest) return undefined;
     const view = await convertView(
       deps,
-      { key: found.key, manifest, rules: found.rules },
+      { key: found.key, manifest },
       {
         ...options,
         format: found.format,
@@ -95,10 +94,8 @@ async function findOrShare(
   const manifest = await catalog.findManifest(source, { signal });
   if (!manifest) return undefined;
   const key = viewedImageKey(record);
-  // A host finds a view for Nova by the hash that Glance states, and never asks for that of a VHD.
-  const rules = { declared: image.format, isForNova: record.hash !== undefined && image.format !== 'vhd' };
-  const shared = await shareChunks(deps, { key, manifest, rules }, { signal });
-  return shared.view ? logPublished(deps, ref, shared.view, begunMs) : { key, rules, format: shared.format };
+  const shared = await shareChunks(deps, { key, manifest, declared: image.format }, { signal });
+  return shared.view ? logPublished(deps, ref, shared.view, begunMs) : { key, format: shared.format };
 }
 
 function logPublished({ logger, clock }: ProvideViewDeps, image: ImageRef, view: Manifest, begunMs: number): Manifest {

@@ -29,8 +29,6 @@ const ALLOCATION_CHECK_MS = 250;
 /** The unit of `blocks` in stat(2). */
 const BLOCK_BYTES = 512;
 
-const driverOf = (format: string): string => (format === 'vhd' ? 'vpc' : format);
-
 /**
  * Sets or ends the warning that qemu-img does not work.
  * @throws SeederError SEEDER_NO_QEMU_IMG; the signal's reason
@@ -57,7 +55,7 @@ export async function measureImage(
   { path, format }: InspectedFile,
   { sourceBytes, ...options }: RunOptions & { readonly sourceBytes: number },
 ): Promise<number> {
-  const file = ['--output=json', '-f', driverOf(format), path];
+  const file = ['--output=json', '-f', format, path];
   const limits = { ...INFO_LIMITS, input: path };
   // This command does not open a backing file.
   const info = JSON.parse(await runQemuImg(['info', ...file], limits, options)) as {
@@ -92,7 +90,7 @@ export async function convertImage(
 ): Promise<void> {
   const cpuSeconds = INFO_LIMITS.cpuSeconds + Math.ceil(dataBytes / BYTES_PER_CPU_SECOND);
   const limits = { cpuSeconds, addressBytes: CONVERT_ADDRESS_BYTES, input: path, output: destination };
-  const words = ['convert', '-f', driverOf(format), '-O', 'raw', path, destination];
+  const words = ['convert', '-f', format, '-O', 'raw', path, destination];
   await using file = await open(destination, 'wx', 0o600);
   // The kernel can limit only the size of a sparse file, not the space that it takes.
   const checkAllocation = async (): Promise<void> => {

@@ -1,11 +1,11 @@
 /** Publishes the views that have the chunks of their image. They need no qemu-img and no room. */
-import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES, VHD_FOOTER_BYTES } from '@quarry/content';
+import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
 import { ImageError, isAllPresent, publishView } from '@quarry/image';
 import type { IngestDeps } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal, type InspectionRules } from './inspect-image.ts';
+import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
 import { createRangeReader } from './read-range.ts';
 import type { ReadRange } from './read-range.ts';
 import { reorderChunks } from './reorder-chunks.ts';
@@ -14,7 +14,6 @@ import { reorderChunks } from './reorder-chunks.ts';
 export interface ViewSource {
   readonly key: ImageKey;
   readonly manifest: Manifest;
-  readonly rules: InspectionRules;
 }
 
 /** The published view, or the format of an image that has passed the inspection and must be converted. */
@@ -22,18 +21,20 @@ export type Shared = { readonly view: Manifest } | { readonly view?: undefined; 
 
 /**
  * Inspects an image, and publishes its view if that can have the same chunks.
- * Reads only headers, tables, and the start and the end of the disk.
+ * Reads only headers, tables, and the start and the end of the disk. `declared` is the format that the origin states.
  * @throws SeederError SEEDER_IMAGE_REFUSED; ImageError; the signal's reason
  */
-export async function shareChunks(deps: IngestDeps, source: ViewSource, { signal }: Abortable): Promise<Shared> {
-  const { key, manifest, rules } = source;
+export async function shareChunks(
+  deps: IngestDeps,
+  source: ViewSource & { readonly declared: string | undefined },
+  { signal }: Abortable,
+): Promise<Shared> {
+  const { key, manifest, declared } = source;
   const read = createRangeReader(deps, manifest, { signal });
-  const tailAt = Math.max(0, manifest.imageBytes - VHD_FOOTER_BYTES);
-  const tail = rules.isForNova ? Buffer.alloc(0) : await read(tailAt, VHD_FOOTER_BYTES);
-  const format = inspectImage(await readHead(read, manifest.imageBytes), tail, rules);
+  const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
   if (manifest.cutter.name !== fixed64k.name) {
     // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.
-    if (format === 'raw' && rules.declared === undefined)
+    if (format === 'raw' && declared === undefined)
       throw refusal('it has no known partition table or file system. If it is a disk, end its name with ".raw"');
     return { format };
   }
@@ -58,13 +59,13 @@ async function readHead(read: ReadRange, imageBytes: number): Promise<Buffer> {
 
 async function publishReordered(
   deps: IngestDeps,
-  { key, manifest: file, rules }: ViewSource,
+  { key, manifest: file }: ViewSource,
   read: ReadRange,
   { signal }: Abortable,
 ): Promise<Manifest> {
   const { store } = deps;
   const { manifest, newPacks, head } = await reorderChunks(await deriveImageSecret(deps.signer, key), file, read);
-  inspectConverted(head, rules);
+  inspectConverted(head);
   const reference = store.reference(newPacks.map(({ descriptor }) => descriptor.id));
   try {
     for (const { descriptor, piece } of newPacks) {

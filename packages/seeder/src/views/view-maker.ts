@@ -32,8 +32,6 @@ export interface ViewMaker {
   awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
   /** Whether an attempt to make the view of this image is queued or runs. False while it waits for a retry. */
   isMaking(ref: ImageRef): boolean;
-  /** Why the last attempt has made no view. Null: it has not failed. Undefined: this manifest is not seeded here. */
-  obstacleOf(ref: ImageRef, manifestId: string): string | null | undefined;
   /**
    * Deletes views until an image of this size and owner fits into the store. They are made again when there is room. If
    * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.
@@ -63,7 +61,6 @@ interface Kept {
   viewReference?: PackReference | undefined;
   /** Number of failures and losses. */
   setbacks: number;
-  obstacle?: string | undefined;
   cancelRetry?: (() => void) | undefined;
   /** The attempt that is queued or runs. `ended` never rejects. */
   making?: { readonly attempt: Attempt; readonly stopping: AbortController; readonly ended: Promise<void> } | undefined;
@@ -103,7 +100,6 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
   const begin = (kept: Kept): void => {
     kept.cancelRetry?.();
     kept.cancelRetry = undefined;
-    kept.obstacle = undefined;
     const { ref, source, image, ending } = kept;
     const stopping = new AbortController();
     const signal = AbortSignal.any([ending.signal, stopping.signal]);
@@ -194,14 +190,9 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     },
     awaitOriginal: (image, options) => awaitOriginal(image.baseImage && all.get(image.baseImage), image, options),
     isMaking: (ref) => all.get(ref)?.making !== undefined,
-    obstacleOf: (ref, manifestId) => obstacleOf(all.get(ref), manifestId),
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
     onNoRoom: (displace) => void (displaceImages = displace),
   };
-}
-
-function obstacleOf(kept: Kept | undefined, manifestId: string): string | null | undefined {
-  return kept?.source.id === manifestId ? (kept.obstacle ?? null) : undefined;
 }
 
 function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {
@@ -222,13 +213,12 @@ function holdingOf({ store }: ViewMakerDeps, kept: Kept): Omit<Holder, 'giveWay'
   return { project: projectOfKept(kept), imageBytes: source.imageBytes, viewBytes };
 }
 
-/** Notes and logs why an image has no view. Returns whether a later attempt can succeed. */
-function report({ logger }: ViewMakerDeps, kept: Kept, error: unknown): boolean {
-  const { ref, setbacks } = kept;
-  kept.obstacle = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
+/** Logs why an image has no view. Returns whether a later attempt can succeed. */
+function report({ logger }: ViewMakerDeps, { ref, setbacks }: Kept, error: unknown): boolean {
   const code = errorCode(error);
   if (code === 'SEEDER_IMAGE_REFUSED' || isTimeout(error)) {
-    logger.info('an image gets no guest view, so hosts download it as usual', { image: ref, reason: kept.obstacle });
+    const reason = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
+    logger.info('an image gets no guest view, so hosts download it as usual', { image: ref, reason });
     return false;
   }
   if (setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')

@@ -22,7 +22,7 @@ test.for([
   ['only a second partition', [UNUSED, LINUX]],
   ['a GPT', [PROTECTIVE]],
 ] as const)('a disk with %s is accepted', ([, entries]) => {
-  expect(() => inspectConverted(diskWith(entries), { declared: 'qcow2', isForNova: true })).not.toThrow();
+  expect(() => inspectConverted(diskWith(entries))).not.toThrow();
 });
 
 test.for([
@@ -32,8 +32,7 @@ test.for([
   ['a GPT in the second entry', [UNUSED, PROTECTIVE]],
   ['a GPT with another first sector as CHS', [PROTECTIVE.replace('000200', '000100')]],
   ['a GPT with another first sector as LBA', [PROTECTIVE.replace('01000000', '02000000')]],
-] as const)('a disk with %s is refused for Nova only', ([, entries]) => {
+] as const)('a disk with %s is refused', ([, entries]) => {
   const head = diskWith(entries);
-  expect(() => inspectConverted(head, { declared: 'qcow2', isForNova: true })).toThrow('partition table');
-  expect(() => inspectConverted(head, { declared: 'qcow2', isForNova: false })).not.toThrow();
+  expect(() => inspectConverted(head)).toThrow('partition table');
 });
