@@ -3,7 +3,7 @@ import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { imageRef, publicDomain, viewedImageKey } from '@quarry/content';
+import { imageKeyOf, imageRef, publicDomain } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { findGuestView, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
@@ -117,7 +117,8 @@ test('a view that has the chunks of a file of the origin outlives that file, onc
   const { record, manifest } = await ingestImage(seeder, { ...image, bytes: streamOf(bytes), file, hash: 'sha512' });
   seeder.viewMaker?.keep(image.ref, manifest, { ...image, name: 'a', hash: record.hash, format: 'qcow2', version: '' });
   await until(async () => !seeder.viewMaker?.isMaking(image.ref));
-  const view = await findGuestView(host, { ...viewedImageKey(record), domain: publicDomain }, { searchMs: 60_000 });
+  const key = imageKeyOf(record);
+  const view = key && (await findGuestView(host, { ...key, domain: publicDomain }, { searchMs: 60_000 }));
   if (!view) throw new Error('the image has no view');
   expect(seeder.store.usage().storedBytes).toBe(0);
 

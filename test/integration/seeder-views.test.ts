@@ -1,6 +1,6 @@
 // A real seeder makes the guest views of the images that it has from before an upgrade.
 import { execFile } from 'node:child_process';
-import { mkdir, readdir, rm, utimes, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { createSeededRandom } from '@quarry/runtime';
@@ -10,14 +10,17 @@ import { confirmDeletions, showWatch } from '../../packages/daemon/src/features/
 import { describeWith } from '../setup/describe-with.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
+import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
 
 const DISK_BYTES = 2 ** 20;
 
 describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed image', () => {
   let cluster: Cluster;
+  let image: GlanceImage;
+  let glance: Awaited<ReturnType<typeof startSmallGlance>>;
   const at = (...names: string[]): string => join(cluster.root, ...names);
   const start = (...flags: string[]): Promise<Member> =>
-    cluster.startSeeder([], ['--origin', 'directory', '--origin-path', at('images'), '--watch', '1s', ...flags]);
+    cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', '1s', ...flags]);
   const presentBytes = async ({ client }: Member): Promise<number> =>
     (await client.call(showStatus)).store.presentBytes;
   const seeded = async ({ client }: Member): Promise<number> =>
@@ -25,21 +28,15 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed ima
 
   beforeAll(async () => {
     cluster = await createCluster();
-    await mkdir(at('images'));
     await writeFile(at('disk'), Buffer.from(createSeededRandom(1).bytes(DISK_BYTES / 2)).toString('hex'));
-    await promisify(execFile)('qemu-img', [
-      'convert',
-      '-c',
-      '-f',
-      'raw',
-      '-O',
-      'qcow2',
-      at('disk'),
-      at('images', 'a.img'),
-    ]);
-    await utimes(at('images', 'a.img'), 1e9, 1e9); // a new file could be incomplete
+    await promisify(execFile)('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', at('disk'), at('image')]);
+    image = imageOfBytes(await readFile(at('image')), 'public');
+    glance = await startSmallGlance([image]);
   });
-  afterAll(() => cluster.stop());
+  afterAll(async () => {
+    await cluster.stop();
+    glance.stop();
+  });
 
   test('makes its view from the store after a restart, and deletes it with the image', async () => {
     const earlier = await start('--guest-views', 'false');
@@ -54,7 +51,7 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed ima
     await expect.poll(() => readdir(join(seeder.directory, 'converting'))).toEqual([]);
     expect((await seeder.client.call(showWatch, { limit: 0 })).readBytes).toBe(0);
 
-    await rm(at('images', 'a.img'));
+    glance.delete(image);
     await seeder.client.call(confirmDeletions);
     await expect.poll(() => presentBytes(seeder)).toBe(0);
   });

@@ -3,9 +3,8 @@
  * has the size and the hash of the image in the origin, so that the key of an image gives the key of its view. The
  * manifest has the size of the raw form, and no hash. Only the signature of a seeder connects the two.
  */
-import { hash as hashOf } from 'node:crypto';
 import { imageRef, type ImageRef } from './ids.ts';
-import type { ImageHash, ImageKey } from './image-key.ts';
+import type { ImageKey } from './image-key.ts';
 import { ContentError } from './limits.ts';
 
 const PREFIX = 'guest-view:';
@@ -32,17 +31,6 @@ export function possibleViewRef(image: ImageRef): ImageRef | undefined {
 /** The key of the guest view, if the image can have one. */
 export function possibleViewKey(image: ImageKey): ImageKey | undefined {
   return possibleViewRef(image.ref) && guestViewKey(image);
-}
-
-/**
- * The key with which the guest view of a record's image is signed and found. A file in a directory has no hash. The id
- * of its manifest identifies the content as well, so the SHA-256 of that id replaces the hash.
- */
-export function viewedImageKey(
-  record: Omit<ImageKey, 'hash'> & { readonly hash: ImageHash | undefined; readonly manifest: string },
-): ImageKey {
-  const { ref, imageBytes, hash, manifest } = record;
-  return { ref, imageBytes, hash: hash ?? { algorithm: 'sha256', value: hashOf('sha256', manifest) } };
 }
 
 /** The image whose guest view has this reference. Undefined for any other reference. */

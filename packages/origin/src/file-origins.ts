@@ -1,6 +1,5 @@
 import type { Dirent } from 'node:fs';
 import { readdir } from 'node:fs/promises';
-import { extname } from 'node:path';
 import { imageRef, isGlanceId } from '@quarry/content';
 import type { ImageRef, ListOptions, Origin, OriginImage, SkippedItem } from '@quarry/content';
 import { errorCode, findHoles, isCodedError, type Clock } from '@quarry/runtime';
@@ -16,8 +15,6 @@ export interface DirectoryOriginOptions {
   readonly idleTimeoutMs?: number;
 }
 
-const FORMATS = new Set(['qcow2', 'raw', 'vmdk', 'vdi', 'vhd', 'vhdx', 'iso']);
-
 /**
  * Images in a directory, with their file names. Ignores names that begin with a dot, which are often unfinished
  * uploads. Users should move complete files there: reads of a file that changes end with ORIGIN_CHANGED.
@@ -28,10 +25,8 @@ export function createDirectoryOrigin({ clock }: { readonly clock: Clock }, opti
   const describe = async (ref: ImageRef, call: Call): Promise<OriginImage> => {
     const file = await openImageFile(directory, fileNameOf(ref, directory), call);
     await closeImageFile(file, call);
-    const extension = extname(ref).slice(1).toLowerCase();
-    const format = FORMATS.has(extension) ? extension : undefined;
     const { imageBytes, version, writtenAtMs } = file;
-    return { ref, name: ref, imageBytes, version, writtenAtMs, hash: undefined, format };
+    return { ref, name: ref, imageBytes, version, writtenAtMs, hash: undefined, format: undefined };
   };
 
   return createFileOrigin(clock, options, { kind: 'directory', fileNameOf, describe });

@@ -111,13 +111,6 @@ describe('a directory of images', () => {
     expect(skipped).toMatchObject([{ name: 'b', reason: expect.stringContaining('owner and mode') }]);
   });
 
-  test('takes the format from the name, where the name tells', async () => {
-    expect((await imageOf('a.qcow2', new Uint8Array(1))).format).toBe('qcow2');
-    expect((await imageOf('b.RAW', new Uint8Array(1))).format).toBe('raw');
-    expect((await imageOf('c.img', new Uint8Array(1))).format).toBeUndefined();
-    expect((await imageOf('qcow2', new Uint8Array(1))).format).toBeUndefined();
-  });
-
   test('passes over names that nobody could say', async () => {
     const unsayable = Buffer.concat([Buffer.from(directory), Buffer.from('/\xff\xfe', 'latin1')]);
     await writeFile(unsayable, 'x');

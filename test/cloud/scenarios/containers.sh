@@ -77,14 +77,16 @@ seeder_in_container() {
   host=$(kolla_host)
   settings=$CLOUD/$host/etc/quarry/seeder.d
   # shellcheck disable=SC2064 # the variables are local
-  trap "on $host systemctl stop quarry-seeder; rm -r $settings; : > $CLOUD/$host/etc/default/quarry" EXIT
-  on "$host" install -D -m 0644 /shared/tiny.qcow2 /srv/images/tiny.qcow2
-  echo 'OPTIONS="--volume /srv/images:/srv/images:ro"' > "$CLOUD/$host/etc/default/quarry"
+  trap "on $host systemctl stop quarry-seeder; rm -r $settings" EXIT
+  token | install -D -m 0644 /dev/stdin "$settings/token"
+  printf '[[rule]]\nname = "tiny"\nnames = ["tiny"]\n' | install -m 0644 /dev/stdin "$settings/policy"
   install -D -m 0644 /dev/stdin "$settings/scenario.toml" <<TOML
 node.dataDirectory = "/var/lib/quarry-seeder"
 network.listen = ["/ip4/127.0.0.1/tcp/4797"]
-origin.kind = "directory"
-origin.path = "/srv/images"
+origin.kind = "glance"
+origin.url = "$GLANCE"
+origin.tokenFile = "/etc/quarry/seeder.d/token"
+watch.policyFile = "/etc/quarry/seeder.d/policy"
 watch.everyMs = "1m"
 TOML
   on "$host" systemctl start quarry-seeder

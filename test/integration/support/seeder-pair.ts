@@ -1,6 +1,7 @@
 // Two seeders that know each other, and keep their identities and addresses when they start again.
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { isGlanceId } from '@quarry/content';
 import { loadIdentity } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import { listImages } from '../../../packages/daemon/src/control/control-api.ts';
@@ -9,7 +10,7 @@ import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
 export interface SeederPlace {
-  /** Resolves when the seeder has signed the images, and a guest view of each. */
+  /** Resolves when the seeder has signed the images, and a guest view of each image of Glance. */
   start(what: readonly string[]): Promise<Member>;
   /** Deletes all that the stopped seeder has stored, except its identity. */
   loseStore(): Promise<void>;
@@ -34,7 +35,8 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
       const seeder = await cluster.startNamedSeeder(name, what, [...network, '--drain', '0s', ...flags]);
       await until(async () => {
         const images = await seeder.client.call(listImages, {});
-        return images.filter(({ guestViewBytes = 0 }) => guestViewBytes > 0).length >= what.length;
+        const ready = images.filter(({ image, guestViewBytes = 0 }) => guestViewBytes > 0 || !isGlanceId(image));
+        return ready.length >= what.length;
       });
       return seeder;
     },

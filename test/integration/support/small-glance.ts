@@ -68,6 +68,7 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     readsOf: ({ id }: GlanceImage): number => entries.get(id)?.reads ?? 0,
     deactivate: ({ id }: GlanceImage): void =>
       void Object.assign(entries.get(id)?.record ?? {}, { status: 'deactivated' }),
+    delete: ({ id }: GlanceImage): void => void entries.delete(id),
     stop: (): void => server.close().closeAllConnections(),
   };
 }

@@ -1,13 +1,5 @@
 /** Finds images, and deletes them. */
-import {
-  isOfImage,
-  asImage,
-  imageKeyOf,
-  imageRef,
-  possibleViewRef,
-  publicDomain,
-  viewedImageKey,
-} from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
@@ -85,10 +77,7 @@ export function createImageLifecycle(
     const { ref: image } = asImage({ ref });
     const viewRef = possibleViewRef(image);
     const records = [...(await catalog.findRecords(image)), ...(viewRef ? await catalog.findRecords(viewRef) : [])];
-    // `which` may not select the view of an image without a hash, because the record of that view has one.
-    const keys = records.filter((record) => record.ref === ref && !record.hash && which(record)).map(viewedImageKey);
-    const goes = (record: ImageRecord): boolean =>
-      (ref === image || record.ref === ref) && (which(record) || keys.some((key) => isOfImage(key)(record)));
+    const goes = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
     const deleted = records.filter(goes);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
     const isWholeImage = deleted.length === records.length;

@@ -1,5 +1,5 @@
 /** Finds and deletes the records of views that this seeder has signed. */
-import { isOfImage, isOwnRecord, possibleViewRef, viewedImageKey } from '@quarry/content';
+import { isOfImage, isOwnRecord, possibleViewRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Signer } from '@quarry/content';
 
 export interface OwnViewsDeps {
@@ -19,7 +19,7 @@ export async function forgetStale(deps: OwnViewsDeps, ref: ImageRef): Promise<vo
 }
 
 export function isViewOf(image: ImageRecord, view: ImageRecord): boolean {
-  return isOfImage(viewedImageKey(image))(view) && view.domain === image.domain;
+  return isOfImage(image)(view) && view.domain === image.domain;
 }
 
 export async function findOwn(deps: OwnViewsDeps, ref: ImageRef): Promise<ImageRecord | undefined> {

@@ -1,5 +1,5 @@
 /** One attempt to find or make the guest view of an image. */
-import { isOfImage, possibleViewRef, viewedImageKey } from '@quarry/content';
+import { imageKeyOf, isOfImage, possibleViewRef } from '@quarry/content';
 import type { ImageKey, ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
 import { isAllPresent } from '@quarry/image';
 import { within } from '@quarry/runtime';
@@ -84,6 +84,8 @@ async function findOrShare(
   const begunMs = clock.now();
   const record = await findOwn(deps, ref);
   if (record?.manifest !== source) return undefined;
+  const key = imageKeyOf(record);
+  if (!key) throw refusal('it has no hash from Glance, by which hosts find a view');
   const viewRef = possibleViewRef(ref);
   if (!viewRef) throw refusal('its name is too long');
   const known = await findOwn(deps, viewRef);
@@ -93,7 +95,6 @@ async function findOrShare(
   if (!isOfImage(image)(record)) throw refusal('the origin has another image with this id now');
   const manifest = await catalog.findManifest(source, { signal });
   if (!manifest) return undefined;
-  const key = viewedImageKey(record);
   const shared = await shareChunks(deps, { key, manifest, declared: image.format }, { signal });
   return shared.view ? logPublished(deps, ref, shared.view, begunMs) : { key, format: shared.format };
 }

@@ -32,12 +32,7 @@ export async function shareChunks(
   const { key, manifest, declared } = source;
   const read = createRangeReader(deps, manifest, { signal });
   const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
-  if (manifest.cutter.name !== fixed64k.name) {
-    // An archive or a kernel in a directory would be stored twice, because its chunks have other boundaries.
-    if (format === 'raw' && declared === undefined)
-      throw refusal('it has no known partition table or file system. If it is a disk, end its name with ".raw"');
-    return { format };
-  }
+  if (manifest.cutter.name !== fixed64k.name) return { format };
   if (format === 'raw') return { view: await publishWhole(deps, key, manifest, { signal }) };
   if (format !== 'qcow2') return { format };
   try {

@@ -3,8 +3,8 @@ import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { addChunk, createChunkSet, domain, guestViewKey, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
-import { publicDomain, viewedImageKey } from '@quarry/content';
-import type { ImageRecord, Manifest, PackId } from '@quarry/content';
+import { publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, Manifest, PackId } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
@@ -57,17 +57,17 @@ test('the view of a private image has only private packs', async () => {
   expect([...secrets.keys()]).toEqual(packs);
 });
 
-test('a file without a hash that is replaced by one of the same size never keeps its old view', async () => {
+test('a replaced image never keeps its old view, and an image without a hash gets none', async () => {
   const keys = [];
   for (const seed of [1, 2]) {
-    await seeder.seed('a', disk(seed), { hasHash: false });
+    await seeder.seed('a', disk(seed));
     await expectView('a', disk(seed));
-    keys.push(guestViewKey(viewedImageKey(await recordOf('a'))));
+    keys.push(guestViewKey(imageKeyOf(await recordOf('a')) as ImageKey));
     expect(imageKeyOf(await recordOf(guestViewRef(imageRef('a'))))).toEqual(keys.at(-1));
   }
   expect(keys[0]).not.toEqual(keys[1]);
-  await seeder.seed('a', noise(3), { hasHash: false });
-  expect(await seeder.outcome('a')).toContain('no known partition table');
+  await seeder.seed('a', disk(3), { hasHash: false });
+  expect(await seeder.outcome('a')).toContain('no hash');
   await expect.poll(() => seeder.viewOf('a')).toBeUndefined();
 });
 
@@ -207,7 +207,7 @@ test('the view of another seeder replaces a conversion, but no view that needs n
   await adopting.seed('a', noise(1), { format: 'raw' });
   await adopting.seed('b', disk(1));
   expect([await adopting.outcome('a'), await adopting.outcome('b')]).toEqual([PUBLISHED, PUBLISHED]);
-  expect(asked).toEqual([{ ...guestViewKey(viewedImageKey(await recordOf('a'))), domain: publicDomain }]);
+  expect(asked).toEqual([{ ...guestViewKey(imageKeyOf(await recordOf('a')) as ImageKey), domain: publicDomain }]);
   expect(adopting.store.usage().storedBytes).toBe(2 * BYTES);
   await adopting.close();
 });

@@ -1,8 +1,9 @@
 // A seeder serves images from their files without a copy. Chunks of a deleted file are read again from another file.
+import { hash } from 'node:crypto';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
-import { domain, guestViewRef, imageRef, viewedImageKey } from '@quarry/content';
+import { domain, guestViewRef, imageRef } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -51,9 +52,13 @@ test('a guest view keeps its chunks when the file of its image is deleted', asyn
   const disk = Buffer.from(BASE).fill(Buffer.of(0x55, 0xaa), 510, 512); // a boot sector: it is cut as its view is
   await writeFile(at('disk.raw'), disk);
   await seed('disk.raw');
-  const [viewOf] = await deps.catalog.findRecords(imageRef('disk.raw'));
+  const viewOf = {
+    ref: imageRef('disk.raw'),
+    imageBytes: disk.length,
+    hash: { algorithm: 'sha256', value: hash('sha256', disk) },
+  } as const;
   const [ref, raw] = [guestViewRef(imageRef('disk.raw')), disk.subarray(0, MIB)];
-  const source = { ref, viewOf: viewOf && viewedImageKey(viewOf), domain: domain('public') };
+  const source = { ref, viewOf, domain: domain('public') };
   await ingestImage(deps, { ...source, bytes: Readable.from([Buffer.from(raw)]) });
   await writeFile(at('disk.raw'), '');
   await rm(at('disk.raw'));
