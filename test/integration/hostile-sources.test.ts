@@ -1,5 +1,6 @@
 // A hostile host tries to make the download of another host slow. The tests count bytes: the tracker must take the
 // work away from the hostile host. The nodes are patient, so a read from Glance means that the tracker has failed.
+import { randomBytes } from 'node:crypto';
 import { segmentCount } from '@quarry/content';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
@@ -13,7 +14,7 @@ import { needOf, pretendToRead, serveAt } from './support/hostile-acts.ts';
 import { rawImageOf, startLazyHost } from './support/lazy-host.ts';
 import { until } from './support/until.ts';
 
-const image = rawImageOf(newImage(16).bytes);
+const image = rawImageOf(randomBytes(16 * 2 ** 20));
 const other = newImage(16);
 
 /** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */

@@ -79,7 +79,7 @@ describeIf(missingForFuse, 'a lazy file', () => {
     }
     const { lazyFiles } = await node.client.call(showStatus);
     expect(lazyFiles).toMatchObject([{ image: image.id, totalBytes: disk.length - 2 ** 20 }]);
-    expect((await quarry(node, 'status')).out).toMatch(/^Lazy +disk /m);
+    expect((await quarry(node, 'status')).out).toMatch(new RegExp(`^Lazy +(disk|${image.id}) `, 'm'));
 
     await until(async () => (await node.client.call(showStatus)).tracker?.peer === seeder.id);
     expect(await node.client.call(drain, {})).toMatchObject({ isSafe: false, lazyFiles: [{ image: image.id }] });

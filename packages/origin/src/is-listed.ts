@@ -1,4 +1,4 @@
-/** Such as `SHA256SUMS`, `a.raw.md5` or `sha256sum.txt`, and their signatures. Ironic reads them beside an image. */
+/** Such as `SHA256SUMS`, `a.raw.md5` or `sha256sum.txt`, and their signatures. */
 const CHECKSUMS = /(^|[._-])((md5|sha\d+)(sums?)?|checksums?)([.]txt)?([.](asc|gpg))?$/i;
 /** An image or its signature. Other files with the ending `.asc` can be private keys. */
 const IMAGE = /[.](qcow2|raw|img|vmdk|vdi|vhdx?|iso)([.](xz|gz|bz2|zst))?([.]asc)?$/i;
