@@ -101,6 +101,11 @@ function finish(config: Config): Config {
   const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');
   if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
+  if (
+    config.gateway.listen !== '' &&
+    URL.parse(glance)?.host.replace(/^localhost:/, '127.0.0.1:') === config.gateway.listen
+  )
+    throw badValue('gateway.glance', `gateway.glance is ${glance}, which is the gateway itself. Name the real Glance`);
   if (config.tracing.endpoint !== '') checkUrl('tracing.endpoint', config.tracing.endpoint, '');
   const { caFile } = config.origin;
   if (caFile !== '' && !isReadable(caFile)) {

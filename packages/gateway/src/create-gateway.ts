@@ -1,5 +1,5 @@
-import type { IncomingMessage, Server, ServerResponse } from 'node:http';
-import type { AddressInfo, Socket } from 'node:net';
+import type { IncomingMessage, RequestListener, Server, ServerResponse } from 'node:http';
+import { Server as TcpServer, type AddressInfo, type Socket } from 'node:net';
 import { createClientConnections, errorCode, isCodedError, messageOf, type Logger } from '@quarry/runtime';
 import { createServer } from './create-server.ts';
 import { callerOf, route } from './exchange.ts';
@@ -13,7 +13,7 @@ import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
 import { createHostLoad } from './host-load.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
-import { createUploadPermits } from './upload/upload-permits.ts';
+import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
 export interface GatewayOptions extends Partial<GatewayNumbers> {
   /** The real Glance. */
@@ -26,14 +26,23 @@ export type ListenAt = { readonly host: string; readonly port: number } | { read
 export interface Gateway {
   /** May be called for several addresses. @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED */
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
-  /**
-   * Waits up to `graceMs` for running requests, and then aborts them.
-   * - The gateway's own sockets accept new requests meanwhile, because nothing else listens for Nova.
-   * - A socket of systemd queues new requests for the next process. Nova must not wait long there, so requests without
-   *   a token are aborted after `stallMs`.
-   */
-  close(options: { readonly graceMs: number }): Promise<void>;
+  /** Call it when another process that served the same address has ended. See `UploadPermits.forgetConnections`. */
+  noteLostConnections(): void;
+  /** Waits up to `graceMs` for running requests, and then aborts them. */
+  close(options: CloseOptions): Promise<void>;
 }
+
+interface CloseOptions {
+  readonly graceMs: number;
+  /**
+   * True: another process takes the new connections, so this gateway stops listening before `close` returns.
+   * False: it accepts new requests while the earlier ones run, because nothing else listens for Nova.
+   */
+  readonly hasSuccessor?: boolean;
+}
+
+/** Interval at which a gateway with a successor looks for connections that it can close. */
+const HAND_OVER_POLL_MS = 100;
 
 export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gateway {
   const { clock, logger, observer } = deps;
@@ -46,19 +55,18 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     onCrowded: (waiting) =>
       logger.warn('the gateway has too many connections, so Nova waits. "ss -tnp" shows their processes', { waiting }),
   });
-  const handlers = createHandlers(deps, upstream, numbers);
-  /** The value is true if the socket comes from systemd. */
-  const servers = new Map<Server, boolean>();
+  const permits = createUploadPermits(clock);
+  const handlers = createHandlers(deps, upstream, numbers, permits);
+  const servers = new Set<Server>();
   const running = new Map<AbortController, Promise<void>>();
-  const anonymous = new WeakSet<AbortController>();
   let isClosing = false;
+  /** Until then, Nova may still send the upload for which it has read a record. */
+  let quietAtMs = -Infinity;
 
   const handle = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
-    // A load balancer checks the gateway itself this way (RFC 9110, 7.6.2). /healthcheck is passed on to Glance.
+    // `quarry doctor` recognises a gateway this way (RFC 9110, 7.6.2). /healthcheck is passed on to Glance.
     if (request.method === 'OPTIONS' && request.headers['max-forwards'] === '0')
-      return void response
-        .writeHead(isClosing ? 503 : 200, { 'Content-Type': 'text/plain', 'Content-Length': 0 })
-        .end();
+      return void response.writeHead(200, { 'Content-Type': 'text/plain', 'Content-Length': 0 }).end();
     const ending = new AbortController();
     const startedAtMs = clock.now();
     const method = request.method ?? '';
@@ -73,7 +81,6 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       accept: () => clients.accept(response, String(request.headers['x-auth-token'])),
     };
     const { kind } = exchange.route;
-    if (request.headers['x-auth-token'] === undefined) anonymous.add(ending);
     response.on('error', () => {}); // the client has left, and 'close' follows
     response.once('close', () => {
       if (response.headersSent) observer.answered(kind, response.statusCode, clock.now() - startedAtMs);
@@ -81,64 +88,55 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
     });
     const answered = answer(handlers[kind], exchange, logger).finally(() => {
       running.delete(ending);
-      if (isClosing) for (const server of servers.keys()) server.closeIdleConnections();
+      if (kind === 'show') quietAtMs = clock.now() + numbers.lingerMs;
     });
     running.set(ending, answered);
     await answered;
   };
 
-  const listenOn = (at: ListenAt): Promise<Server> =>
-    new Promise((resolve, reject) => {
-      const server = createServer(numbers, (request, response) =>
-        clients.answer(response, () => void handle(request, response), request.headers['x-auth-token']?.toString()),
-      );
-      clients.guard(server);
-      server.once('error', (cause) => {
-        const where = 'fd' in at ? `file descriptor ${at.fd}` : `${at.host}:${at.port}`;
-        const message = `the gateway cannot listen on ${where}: ${cause.message}`;
-        reject(new GatewayError('GATEWAY_BAD_ADDRESS', message, { details: { ...at }, cause }));
-      });
-      server.listen('fd' in at ? { fd: at.fd, backlog: 4096 } : { host: at.host, port: at.port, backlog: 4096 }, () =>
-        resolve(server),
-      );
-    });
+  const onRequest: RequestListener = (request, response) => {
+    // A busy Nova would otherwise never leave its connections to this process.
+    if (isClosing && mayCloseAfter(request)) response.shouldKeepAlive = false;
+    clients.answer(response, () => void handle(request, response), request.headers['x-auth-token']?.toString());
+  };
+  /** Only the process that has sent a record accepts the upload after it, so that connection must stay until then. */
+  const handOver = async (isGraceOver: () => boolean): Promise<void> => {
+    while (!isGraceOver()) {
+      if (clock.now() >= quietAtMs) {
+        if (running.size === 0) return;
+        for (const server of servers) server.closeIdleConnections();
+      }
+      await clock.sleep(HAND_OVER_POLL_MS);
+    }
+  };
 
   return {
     async listen(at) {
       if (isClosing) throw new GatewayError('GATEWAY_CLOSED', 'the gateway was closed');
-      const server = await listenOn(at);
-      servers.set(server, 'fd' in at);
+      const server = createServer(numbers, onRequest);
+      clients.guard(server);
+      await listenOn(server, at);
+      servers.add(server);
       const { address, port } = server.address() as AddressInfo;
       return { host: address, port };
     },
-    async close({ graceMs }) {
+    noteLostConnections: () => permits.forgetConnections(),
+    async close({ graceMs, hasSuccessor = false }) {
       isClosing = true;
-      const closed: Promise<void>[] = [];
-      const stopListening = (which: { readonly isInherited: boolean }): void => {
-        for (const [server, isInherited] of servers)
-          if (isInherited === which.isInherited) closed.push(new Promise((resolve) => server.close(() => resolve())));
-      };
-      stopListening({ isInherited: true });
-      const hasSystemdSocket = closed.length > 0;
       let isGraceOver = false;
-      const reason = new GatewayError('GATEWAY_CLOSED', 'the gateway was closed');
       const abortAll = (): void => {
         isGraceOver = true;
-        for (const ending of running.keys()) ending.abort(reason);
+        for (const ending of running.keys()) ending.abort(new GatewayError('GATEWAY_CLOSED', 'the gateway was closed'));
       };
-      const abortAnonymous = (): void => {
-        for (const ending of running.keys()) if (anonymous.has(ending)) ending.abort(reason);
-        cancelAnonymous = clock.after(numbers.stallMs, abortAnonymous);
-      };
-      let cancelAnonymous = hasSystemdSocket ? clock.after(numbers.stallMs, abortAnonymous) : undefined;
       const cancel = clock.after(graceMs, abortAll);
       if (graceMs <= 0) abortAll();
-      await Promise.allSettled(running.values());
-      stopListening({ isInherited: false });
+      if (!hasSuccessor) await Promise.allSettled(running.values());
+      const closed = Array.from(servers, stopListening);
+      if (hasSuccessor) await handOver(() => isGraceOver);
+      for (const server of servers) server.close();
       if (isGraceOver) abortAll(); // also the requests that arrived meanwhile
       await Promise.allSettled(running.values());
       cancel();
-      cancelAnonymous?.();
       clients.close();
       upstream.close();
       await Promise.all(closed);
@@ -146,13 +144,38 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
   };
 }
 
+/** An upload must arrive on the connection of its record. And Nova repeats an upload whose connection closes early. */
+function mayCloseAfter({ method = '', url = '' }: IncomingMessage): boolean {
+  const { kind } = route(method, url);
+  return kind !== 'show' && kind !== 'file-put';
+}
+
+function listenOn(server: Server, at: ListenAt): Promise<void> {
+  return new Promise((resolve, reject) => {
+    server.once('error', (cause) => {
+      const where = 'fd' in at ? `file descriptor ${at.fd}` : `${at.host}:${at.port}`;
+      const message = `the gateway cannot listen on ${where}: ${cause.message}`;
+      reject(new GatewayError('GATEWAY_BAD_ADDRESS', message, { details: { ...at }, cause }));
+    });
+    server.listen({ ...at, backlog: 4096 }, resolve);
+  });
+}
+
+/** Resolves when the last connection has ended. The `close` of an HTTP server would also end its idle connections. */
+function stopListening(server: Server): Promise<void> {
+  return new Promise((resolve) => TcpServer.prototype.close.call(server, () => resolve()));
+}
+
 type Handlers = Record<Route['kind'], Handler>;
 
-function createHandlers(deps: GatewayDeps, upstream: Upstream, numbers: GatewayNumbers): Handlers {
-  const { clock } = deps;
+function createHandlers(
+  deps: GatewayDeps,
+  upstream: Upstream,
+  numbers: GatewayNumbers,
+  permits: UploadPermits,
+): Handlers {
   const load = createHostLoad(deps);
   const parts = { ...deps, upstream, numbers, load, preparations: new Map(), downloads: new Map() };
-  const permits = createUploadPermits(clock);
   return {
     show(exchange) {
       const accept = (): void => {

@@ -78,6 +78,8 @@ export const gatewayDefaults = {
    * How long a client's connection is kept open between two requests, and how long the headers of a request may take.
    */
   idleConnectionMs: 75_000,
+  /** How long a gateway that has a successor keeps its idle connections after it has sent a record. */
+  lingerMs: 2_000,
   /** How long a connection to Glance is kept open between two requests. */
   idleUpstreamMs: 5_000,
   /** Size of the read buffer and of the write buffer of each connection. */

@@ -5,3 +5,4 @@ export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { parseNovaConfig } from './placer/nova-config.ts';
 export { isDirectoryOfNova } from './placer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';
+export { createDiskGuard } from './prepare/disk-guard.ts';

@@ -14,5 +14,4 @@ export type { Placer } from './placer/placer.ts';
 export { createLinkService } from './prepare/link-service.ts';
 export type { PreparerObserver } from './prepare/preparer-deps.ts';
 export { createPreparer } from './prepare/preparer.ts';
-export { refuseStaleDisk } from './prepare/refuse-stale-disk.ts';
 export { planMsFor } from './prepare/run-preparation.ts';

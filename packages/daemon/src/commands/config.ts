@@ -27,10 +27,10 @@ export function addConfig({ program }: Cli, context: CliContext): void {
   const config = program
     .command('config')
     .description('Show and check the settings of this host')
-    .addHelpText('after', examples('quarry config show -c /etc/quarry/quarry.toml', 'quarry config docs'));
+    .addHelpText('after', examples('quarry config check', 'quarry config docs'));
   const show = config
     .command('show')
-    .description('Print the values in use, or the errors in the configuration')
+    .description('Print the values in use')
     .addHelpText(
       'after',
       examples('quarry config show -c /etc/quarry/quarry.toml', 'quarry config show --set store.maxBytes=50GiB'),
@@ -46,6 +46,22 @@ export function addConfig({ program }: Cli, context: CliContext): void {
         })
         .join('\n'),
     );
+  });
+  const check = config
+    .command('check')
+    .description('Fail if the daemon would refuse these settings')
+    .addHelpText(
+      'after',
+      examples(
+        'quarry config check && systemctl restart quarry-node',
+        'quarry config check -c /etc/quarry/seeder.toml',
+      ),
+    );
+  addConfigFlags(check).action(async () => {
+    const { checkConfig } = await import('./check-config.ts');
+    const warnings = await checkConfig(configOf(check), context);
+    const lines = ['The settings are valid.', ...warnings.map((warning) => `Warning: ${warning}`)];
+    context.terminal().result({ warnings }, () => lines.join('\n'));
   });
   config
     .command('docs')

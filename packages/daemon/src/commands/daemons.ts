@@ -16,12 +16,12 @@ import type { SeedReport } from '../common/call-types.ts';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
 import { createServiceManager } from '../common/systemd.ts';
 import { createWarnings } from '../common/warnings.ts';
-import type { RunningDaemon, StartOptions } from '../compose.ts';
+import type { RunningDaemon } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
 import * as api from '../control/control-api.ts';
 import { joinAdvice, showJoinToken } from '../features/join/index.ts';
 import { addConfigFlags, configOf } from './flags.ts';
-import { startWithGateway } from './start-with-gateway.ts';
+import { startWithGateway, type GatewayStartOptions } from './start-with-gateway.ts';
 import { leavingLine } from './status.ts';
 
 /** Settings that `--help` lists for both daemons. */
@@ -31,6 +31,7 @@ export function addNode({ program }: Cli, context: CliContext): void {
   const command = program
     .command('node')
     .description('Run the daemon of a compute host')
+    .option('--standby', 'Share the gateway with "quarry standby", as the service does')
     .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
   const displayed: readonly ConfigKey[] = [
     ...daemonKeys,
@@ -39,14 +40,20 @@ export function addNode({ program }: Cli, context: CliContext): void {
     'gateway.glance',
     'store.maxBytes',
   ];
-  addConfigFlags(command, configKeys, displayed).action(() => runNode(() => configOf(command), context));
+  addConfigFlags(command, configKeys, displayed).action(({ standby }: { standby?: boolean }) =>
+    runNode(() => configOf(command), context, { hasStandby: standby }),
+  );
 }
 
 /** Runs the daemon of a compute host until the signal aborts. */
-export async function runNode(readConfig: () => Config, context: CliContext): Promise<void> {
+export async function runNode(
+  readConfig: () => Config,
+  context: CliContext,
+  { hasStandby }: Pick<GatewayStartOptions, 'hasStandby'> = {},
+): Promise<void> {
   const config = readConfig();
   const logger = createLog(config.log);
-  const { daemon, service } = await startService(context, config, { role: 'node', logger });
+  const { daemon, service } = await startService(context, config, { role: 'node', logger, hasStandby });
   reloadOnHangup(daemon, readConfig, logger);
   announceReady(daemon, config, context.terminal());
   void service.ready('ready');
@@ -235,7 +242,11 @@ async function createMissingKey({ network }: Config, logger: Logger): Promise<vo
  * Starts a daemon that outlives errors which no caller handles, because its end would break the downloads of Nova. For
  * systemd it counts as alive if it answers, whatever its disk does.
  */
-async function startService(context: CliContext, config: Config, options: Pick<StartOptions, 'role' | 'logger'>) {
+async function startService(
+  context: CliContext,
+  config: Config,
+  options: Pick<GatewayStartOptions, 'role' | 'logger' | 'hasStandby'>,
+) {
   const { logger } = options;
   const { clock, signal } = context;
   let daemon: RunningDaemon | undefined;

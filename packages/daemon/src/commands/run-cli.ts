@@ -22,6 +22,7 @@ import { addFetch } from './fetch.ts';
 import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags.ts';
 import { addBan, addDrain, addLimits, addPause } from './operator.ts';
 import { addScan } from './scan.ts';
+import { addStandby } from './standby.ts';
 import { addStatus } from './status.ts';
 import { addGc, addImages, addPurge } from './store.ts';
 
@@ -70,6 +71,7 @@ export function createProgram(context: CliContext): Command {
   for (const add of [
     addSeed,
     addNode,
+    addStandby,
     addFetch,
     addStatus,
     addImages,

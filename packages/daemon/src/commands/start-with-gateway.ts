@@ -4,11 +4,19 @@ import type { CliContext } from '../cli/feature-cli.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { controlSockets, makeSpareDirectory } from '../common/spare-path.ts';
 import type { ServiceManager } from '../common/systemd.ts';
+import type { Warnings } from '../common/warnings.ts';
 import type { RunningDaemon, StartOptions } from '../compose.ts';
 import type { Config } from '../config/config.ts';
 import { showStatus } from '../control/control-api.ts';
 import { routeOf } from '../control/control-call.ts';
 import { ownAsRoot, refusePlantedLinks, whileLocked } from './data-directory.ts';
+
+export interface GatewayStartOptions extends Omit<StartOptions, 'gateway'> {
+  readonly service: ServiceManager;
+  readonly warnings: Warnings;
+  /** Whether `quarry standby` serves Nova while this daemon does not. */
+  readonly hasStandby?: boolean | undefined;
+}
 
 /** A start that takes longer is reported as waiting for the disk. */
 const SLOW_START_MS = 30_000;
@@ -23,15 +31,15 @@ const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance'
 export async function startWithGateway(
   context: CliContext,
   config: Config,
-  { service, ...options }: Omit<StartOptions, 'gateway'> & { readonly service: ServiceManager },
+  { service, hasStandby, ...options }: GatewayStartOptions,
 ): Promise<RunningDaemon> {
-  const { logger } = options;
+  const { logger, warnings } = options;
   await refusePlantedLinks(config.node.dataDirectory);
   const { openGateway } = await import('../gateway/open-gateway.ts');
   const { credentialsFile } = config.origin;
   // the credentials may name the certificate authorities of Glance
   const named = credentialsFile === '' ? config : (await import('../node/image-sources.ts')).withAuthorities(config);
-  const gateway = await openGateway(named, { clock: systemClock, logger });
+  const gateway = await openGateway(named, { clock: systemClock, logger, warnings }, { hasStandby });
   const waiting = createLifecycle();
   let problem: string | undefined;
   const report = (reason: string): void => {

@@ -4,18 +4,21 @@ import {
   formatBytes,
   formatDuration,
   formatRate,
+  errorCode,
   isTimeout,
   moveToFront,
   printableData,
   within,
 } from '@quarry/runtime';
 import type { Cli, Session } from '../cli/feature-cli.ts';
+import { findPassing } from '../cli/find-passing.ts';
 import { outputFailed } from '../cli/standard-streams.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
 import * as api from '../control/control-api.ts';
+import { ControlError } from '../control/control-error.ts';
 import { showHealth } from '../features/doctor/index.ts';
 import { lazyFindings } from '../common/lazy-findings.ts';
 import { lazyFileLines, lazyHostLines, lazyReaderLines } from './lazy-file-lines.ts';
@@ -62,9 +65,22 @@ export function addStatus(cli: Cli): void {
   });
 }
 
+/** If the node cannot answer, the error also says what becomes of Nova's requests. */
+async function askDaemon(session: Session): Promise<DaemonStatus> {
+  const passing = await findPassing(session);
+  if (!passing) return await session.send(api.showStatus);
+  const { message, advice } = passing.finding;
+  const explained = new ControlError('CONTROL_NO_DAEMON', message, { details: { lines: [advice] } });
+  if (!passing.mayAskNode) throw explained;
+  return await session.send(api.showStatus).catch((error: unknown) => {
+    throw errorCode(error) === 'CONTROL_NO_DAEMON' ? explained : error;
+  });
+}
+
 /** Reads the status, and for people also the result of the health checks. */
-async function readStatus({ send, terminal, clock, signal }: Session): Promise<StatusReport> {
-  const status = await send(api.showStatus);
+async function readStatus(session: Session): Promise<StatusReport> {
+  const { send, terminal, clock, signal } = session;
+  const status = await askDaemon(session);
   if (terminal.isJson) return { status, health: undefined };
   try {
     return {

@@ -19,13 +19,13 @@ export function serveNova(
   core: Core & { readonly preparedDisks: PreparedDisks | undefined },
   gateway: StartingGateway | undefined,
   lifecycle: Lifecycle,
-): () => void {
+): () => Promise<void> {
   // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
   const deps = { ...core, ...unlessCutOff(core.swarm), origin: undefined, glance: undefined };
   const { config, swarm, images, labels, noteRequested } = deps;
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());
-  return () => {
+  return async () => {
     if (!gateway) return;
     const service = createGatewayImages(
       {
@@ -46,6 +46,7 @@ export function serveNova(
       },
       config.gateway,
     );
-    gateway.begin({ ...deps, images: service }, connected);
+    const findShare = (): number => swarm.originLimit() / (1 + swarm.members().length + swarm.absentMembers().length);
+    await gateway.begin({ ...deps, images: service, findShare }, connected);
   };
 }

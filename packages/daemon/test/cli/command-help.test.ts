@@ -15,7 +15,7 @@ const program = createProgram({
 });
 
 /** Commands that `quarry --help` does not list. */
-const hidden = ['key', 'placer', 'base-directory', 'files', 'dependents', 'remove-images'];
+const hidden = ['key', 'placer', 'base-directory', 'files', 'standby', 'dependents', 'remove-images'];
 
 describe('the help text', () => {
   test.for([...allCommands(program)].map((command) => [fullName(command), command] as const))(

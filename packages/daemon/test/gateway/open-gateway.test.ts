@@ -9,6 +9,7 @@ import type { ImageService } from '@quarry/gateway';
 import { createLifecycle, silentLogger, systemClock } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
+import { createWarnings } from '../../src/common/warnings.ts';
 import { loadConfig } from '../../src/load-config.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { openGateway } from '../../src/gateway/open-gateway.ts';
@@ -52,7 +53,7 @@ async function starting(): Promise<{
   });
   let port: unknown;
   const logger = { ...silentLogger, info: (_: string, fields?: LogFields) => void (port ??= fields?.port) };
-  const gateway = await openGateway(config, { clock: systemClock, logger });
+  const gateway = await openGateway(config, { clock: systemClock, logger, warnings: createWarnings({ logger }) });
   if (!gateway) throw new Error('no gateway');
   return { gateway, url: `http://127.0.0.1:${String(port)}/v2/images/${ID}`, probed: probed.promise };
 }
@@ -74,7 +75,10 @@ test('a gateway answers before its node is up, and serves the downloads that hav
   };
   const lifecycle = createLifecycle();
   const downloads = createDownloadTable({ clock: systemClock });
-  gateway.begin({ images: images as ImageService, metrics: createMetrics(), downloads }, lifecycle);
+  await gateway.begin(
+    { images: images as ImageService, metrics: createMetrics(), downloads, findShare: () => Infinity },
+    lifecycle,
+  );
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
   await gateway.giveUp(); // has no effect any more
   expect((await fetch(url)).status).toBe(200);

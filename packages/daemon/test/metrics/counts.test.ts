@@ -3,7 +3,7 @@ import type { Clock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { createLoopWatch, createStreamTally } from '../../src/metrics/open-metrics.ts';
-import { createBoundedLabel } from '../../src/gateway/open-gateway.ts';
+import { createBoundedLabel } from '../../src/gateway/gateway-observer.ts';
 import { streamEvent } from '../../../download/test/records/stream-event.ts';
 
 describe('the watch of the event loop', () => {

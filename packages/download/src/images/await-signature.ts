@@ -15,7 +15,7 @@ type WaitOptions = Parameters<Swarm['awaitSignature']>[1];
 /** The pause between two polls doubles, so a small image is found soon, and a storm does not keep the seeder busy. */
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
-/** Maximum wait for all seeders. Our haproxy.cfg closes connections that are silent for ten minutes. */
+/** Maximum wait for all seeders. A proxy may close connections that are silent for ten minutes. */
 export const MAX_WAIT_MS: number = 8 * 60_000;
 
 /** See `Swarm.awaitSignature`. All hosts ask the seeders in the same order, so only one seeder reads the image. */

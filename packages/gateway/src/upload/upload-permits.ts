@@ -30,6 +30,11 @@ export interface UploadPermits {
   grant(show: Exchange): void;
   /** Returns the permit for an upload, and marks it as used. */
   take(upload: Exchange): UploadHistory;
+  /**
+   * From now on, no earlier permit counts as being on the same connection. Nova may have sent its first try to another
+   * process. If that has died, the second try can arrive on the connection that carried the record.
+   */
+  forgetConnections(): void;
 }
 
 /** Maximum number of permits. Downloads also read records; the oldest permit is dropped first. */
@@ -39,6 +44,7 @@ const MAX_KEY_LENGTH = 128;
 
 export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
   const permits = new Map<string, { readonly atMs: number; readonly socket: WeakRef<object> } | 'used'>();
+  let forgottenAtMs = -Infinity;
   const keyOf = (exchange: Exchange): string =>
     (downloadKey(exchange) ?? `${exchange.route.image}`).slice(-MAX_KEY_LENGTH);
   return {
@@ -52,8 +58,11 @@ export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
       if (typeof permit === 'string') return permit;
       return {
         ageMs: upload.startedAtMs - permit.atMs,
-        isSameConnection: permit.socket.deref() === upload.request.socket,
+        isSameConnection: permit.atMs > forgottenAtMs && permit.socket.deref() === upload.request.socket,
       };
+    },
+    forgetConnections() {
+      forgottenAtMs = clock.now();
     },
   };
 }

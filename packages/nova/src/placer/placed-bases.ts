@@ -9,7 +9,7 @@
 import { chmod, lstat, readFile, rm, writeFile } from 'node:fs/promises';
 import process from 'node:process';
 import type { Clock, Logger } from '@quarry/runtime';
-import { fromJson } from '@quarry/runtime/schema';
+import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { createRecentFailures } from '../recent-failures.ts';
 import { exists, FILE_MODE, ignoreMissing } from './instance-files.ts';
@@ -91,6 +91,12 @@ export function createPlacedBases(
       await Promise.all(watching);
     },
   };
+}
+
+/** Whether a base file is in place of the download of this request. Needs no placer, and changes nothing. */
+export async function isPlacedFor(files: BaseFiles, request: string): Promise<boolean> {
+  const mark = tryJson(markSchema, (await readFile(files.mark, 'utf8').catch(ignoreMissing)) ?? '');
+  return mark?.request === request && mark.inode !== undefined && mark.inode === (await inodeOf(files.part));
 }
 
 /** Leaves a lazy file and the file of another user as they are: Nova cannot write to those. */

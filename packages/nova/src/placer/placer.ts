@@ -149,7 +149,7 @@ export interface PlaceOptions extends AbortOptions {
   readonly onBuilt?: (() => void) | undefined;
 }
 
-/** Timeout for a preparation. Our haproxy.cfg closes connections that are silent for ten minutes. */
+/** Timeout for a preparation. A proxy may close connections that are silent for ten minutes. */
 export const PREPARE_MS: number = 8 * 60_000;
 
 /** The line that stands for `onBuilt` in an answer. */

@@ -39,6 +39,8 @@ export interface StartProcessOptions {
   readonly prefix?: readonly string[];
   /** Standard error is appended to this file. */
   readonly logFile?: string;
+  /** Descriptors of this process, which the child gets from number 3 on. */
+  readonly descriptors?: readonly number[];
 }
 
 const KILL_AFTER_MS = 5000;
@@ -55,11 +57,11 @@ export function nodeCommand(script: string, ...args: readonly string[]): readonl
 export function startProcess(
   name: string,
   command: readonly string[],
-  { signal, env = process.env, prefix = [], logFile }: StartProcessOptions = {},
+  { signal, env = process.env, prefix = [], logFile, descriptors = [] }: StartProcessOptions = {},
 ): RunningProcess {
   const [file = '', ...args] = [...prefix, ...command];
   const log = logFile === undefined ? undefined : openSync(logFile, 'a');
-  const child = spawn(file, args, { stdio: ['pipe', 'pipe', log ?? 'pipe'], env });
+  const child = spawn(file, args, { stdio: ['pipe', 'pipe', log ?? 'pipe', ...descriptors], env });
   if (log !== undefined) closeSync(log);
   let output = '';
   for (const stream of [child.stdout, child.stderr])

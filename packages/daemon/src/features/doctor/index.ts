@@ -4,6 +4,7 @@ import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { findPassing } from '../../cli/find-passing.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
@@ -108,9 +109,12 @@ function addCommands(cli: Cli): void {
     async (session, { quick, verify, verbose }: DoctorFlags) => {
       const { terminal } = session;
       const isThorough = quick !== true;
-      const findings = [...(await runChecks(session, isThorough)).findings];
-      findings.push(...(await examineNova(session)));
-      if (verify) findings.push(await examineChunks(session));
+      const passing = await findPassing(session);
+      const findings = passing ? [passing.finding] : [];
+      if (passing?.mayAskNode !== false) {
+        findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
+        if (verify) findings.push(await examineChunks(session));
+      }
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
       process.exitCode = exitCodes[health.level];

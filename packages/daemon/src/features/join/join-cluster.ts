@@ -224,7 +224,7 @@ async function hasService(): Promise<boolean> {
 /** Starts the service now and at each boot. Resolves when the daemon is ready. */
 async function startService({ isRestart }: { readonly isRestart: boolean }): Promise<void> {
   try {
-    await run('systemctl', ['enable', NODE_SERVICE]);
+    await run('systemctl', ['enable', NODE_SERVICE, 'quarry-standby']);
     await run('systemctl', [isRestart ? 'restart' : 'start', NODE_SERVICE]);
   } catch (cause) {
     throw new CliError(

@@ -6,8 +6,8 @@ import { createBaseDirectory, novaLazyDirectory } from '@quarry/files/protocol';
 import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
-import { planMsFor, refuseStaleDisk, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
-import { createNovaApi } from '@quarry/nova/host';
+import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
+import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
 import { trustHostAuthorities } from '@quarry/runtime';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
@@ -27,7 +27,7 @@ export async function connectNova(node: NovaNode): Promise<void> {
   const use = watchNovaUse(node.clock, instancesPath);
   const disks: PreparedDisks = writesNovaFiles(node.settings)
     ? await openPreparer(node, instancesPath, use)
-    : { plan: (image) => refuseStaleDisk(image, instancesPath) };
+    : createDiskGuard(node.clock, { instancesPath, novaUrl: url });
   if (node.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
     noteDownload: (image) => use.noteDownload(image),

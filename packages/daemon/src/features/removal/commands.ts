@@ -13,6 +13,7 @@ import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { removeStateOfStore } from '../../node/data-version.ts';
 import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
+import { findNovaUse } from './find-nova-use.ts';
 
 const STATUS_MS = 20_000;
 
@@ -30,6 +31,7 @@ export async function refuseDependents(session: Session, { isOnlyFiles }: { read
     ),
   ];
   if (!isOnlyFiles) {
+    lines.push(...(await findNovaUse({ config: session.config(), clock: session.clock, root: '/' }, session)));
     const status = await findStatus(session);
     for (const host of status?.lazyHosts ?? [])
       lines.push(`host ${host}: its lazy files need this seeder. Run "quarry drain" there`);

@@ -1,8 +1,8 @@
-/** Keeps an operator from taking Quarry away below a guest. The packages and `quarry-files.service` run these commands. */
+/** Keeps an operator from taking Quarry away below Nova. The packages and `quarry-files.service` run these commands. */
 import { examples } from '../../cli/command-help.ts';
 import type { Feature } from '../../node/node.ts';
 
-const NO_DEPENDENTS = 'No instance or other host needs Quarry here. Nova needs it while nova.conf names the gateway.';
+const NO_DEPENDENTS = 'Neither Nova, nor an instance, nor another host needs Quarry here.';
 
 export const removal: Feature = {
   name: 'removal',

@@ -39,10 +39,7 @@ export async function openWatcher(
   { node, store, watch, origin: { kind } }: Config,
 ): Promise<Watcher> {
   const { origin, glance, clock } = deps;
-  const { policyFile } = watch;
-  const usual = glance ? defaultPolicy : selectAll;
-  const policy = policyFile === '' ? usual : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
-  const hours = watch.hours.map(spanOf);
+  const { policy = glance ? defaultPolicy : selectAll, hours } = readWatchRules(watch);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
@@ -57,6 +54,12 @@ export async function openWatcher(
     { ...deps, table, file, lister, seedService },
     { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },
   );
+}
+
+/** `policy` is undefined if no file is set. @throws ConfigError, SeederError SEEDER_BAD_POLICY */
+export function readWatchRules({ policyFile, hours }: Config['watch']) {
+  const policy = policyFile === '' ? undefined : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
+  return { policy, hours: hours.map(spanOf) };
 }
 
 function spanOf(text: string): HourSpan {

@@ -1,28 +1,26 @@
 import { existsSync } from 'node:fs';
-import { readFile, stat } from 'node:fs/promises';
+import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Finding } from '@quarry/summaries';
-import { errorCode, isTimeout, messageOf, requestOverHttp, within, type Abortable } from '@quarry/runtime';
-import { findNovaProcesses, isDirectoryOfNova, parseNovaConfig, parseNovaSettings } from '@quarry/nova/host';
+import { errorCode, isTimeout, messageOf, type Abortable } from '@quarry/runtime';
+import { findNovaProcesses, isDirectoryOfNova, parseNovaConfig } from '@quarry/nova/host';
 import { readFilesOfProcess, readNovaFiles, type NovaFiles, type NovaProcess } from '@quarry/nova/host';
+import {
+  ANY_ADDRESS,
+  glanceSettingsIn,
+  hasNewerSettings,
+  isAddressOf,
+  isGateway,
+} from '../../../common/nova-endpoint.ts';
+import type { Address } from '../../../common/nova-endpoint.ts';
 import { novaSectionOf } from '../../../config/nova-section.ts';
 import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
 type Host = Pick<ExaminedHost, 'config' | 'root' | 'clock'>;
-interface Address {
-  readonly host: string;
-  readonly port: number;
-}
 
-const ANSWER_WITHIN_MS = 5000;
 const PLUG_IN_SETTINGS = '/etc/nova/quarry.conf';
-/** A container copies nova.conf after its process has started. */
-const COPY_WITHIN_MS = 60_000;
-/** The unit of times in /proc (USER_HZ in proc(5)). */
-const TICK_MS = 10;
-const ANY_ADDRESS = new Set(['0.0.0.0', '::']);
 
 /**
  * Checks that nova-compute sends its requests for images to the gateway. A running one shows its own files, also in a
@@ -48,13 +46,8 @@ export async function checkNova(host: Host, { signal }: Abortable): Promise<read
   return await checkSettings(host, gateway, { files: await readNovaFiles({ root }), root }, { signal });
 }
 
-/** Nova reads its settings only when it starts. */
-async function checkRestart(root: string, { directory, startTicks }: NovaProcess): Promise<Finding[]> {
-  const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // a container can hide it
-  const startedAtMs = 1000 * Number(/^btime (\d+)/m.exec(kernel)?.[1]) + TICK_MS * Number(startTicks);
-  const file = await stat(join(directory, 'root/etc/nova/nova.conf')).catch(() => undefined); // Nova may use others
-  const hasChanged = file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS;
-  if (!hasChanged) return [];
+async function checkRestart(root: string, process: NovaProcess): Promise<Finding[]> {
+  if (!(await hasNewerSettings(root, process))) return [];
   return [
     findingsOf('nova').warning(
       'nova.conf has changed since nova-compute started, so Nova may not use Quarry yet',
@@ -94,8 +87,7 @@ async function checkSettings(
       'Start nova-compute. Run this command as root, on the host or in a container that sees its processes.',
     );
 
-  const settings = parseNovaSettings(texts);
-  const valueOf = (name: string): string => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
+  const valueOf = glanceSettingsIn(texts);
   const endpoint = valueOf('endpoint_override');
   const hasPlugIn = existsSync(join(root, PLUG_IN_SETTINGS));
   const withPlugIn = ok(`Nova is set to download images with the plug-in (${PLUG_IN_SETTINGS})`);
@@ -119,13 +111,12 @@ async function checkSettings(
   const setting = `[glance] endpoint_override of Nova is ${JSON.stringify(endpoint)}`;
   const url = /^https?:\/\/[^\s#]+$/.test(endpoint) ? URL.parse(endpoint) : null;
   if (!url) return [error(`${setting}, which is not a URL`, advice)];
-  // The gateway is not asked: a request to its socket would make systemd start a daemon that an operator has stopped.
   if (isAddressOf(gateway, url))
     return url.protocol === 'http:' && /^(\/v2[.\d]*)?\/*$/.test(url.pathname)
       ? [ok(`Nova is set to use the gateway at ${endpoint}`)]
       : [error(`${setting}, but the gateway is at ${gatewayUrl}`, advice)];
   try {
-    return (await within(clock, ANSWER_WITHIN_MS, signal, (options) => isGateway(url, options)))
+    return (await isGateway(clock, url, { signal }))
       ? [ok(`Nova is set to use ${endpoint}, which leads to a gateway`)]
       : bypassed(
           `Nova does not use Quarry: ${setting}, and another server answers there`,
@@ -136,23 +127,4 @@ async function checkSettings(
     const why = isTimeout(cause) ? 'timeout' : (errorCode(cause) ?? messageOf(cause));
     return [error(`${setting}, which does not answer: ${why}`, `${advice} If this is a proxy, start it.`)];
   }
-}
-
-function isAddressOf({ host, port }: Address, url: URL): boolean {
-  const named = url.hostname.replace(/^\[|\]$/g, '');
-  const isLocal = (name: string): boolean => ['localhost', '127.0.0.1', '::1'].includes(name);
-  const isHost = named === host || (isLocal(named) && isLocal(host) && [named, host].includes('localhost'));
-  const isAny = isLocal(named) && ANY_ADDRESS.has(host) && (named !== '::1' || host === '::');
-  return (isHost || isAny) && Number(url.port || (url.protocol === 'http:' ? 80 : 443)) === port;
-}
-
-/** The gateway itself answers `OPTIONS` with `Max-Forwards: 0`, also behind haproxy. Its answer is empty plain text. */
-async function isGateway(url: URL, { signal }: Abortable): Promise<boolean> {
-  const { status, headers, body } = await requestOverHttp(url, {
-    method: 'OPTIONS',
-    headers: { 'max-forwards': '0' },
-    signal,
-  });
-  body.destroy();
-  return status === 200 && headers['content-type'] === 'text/plain' && headers['content-length'] === '0';
 }

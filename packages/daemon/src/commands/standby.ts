@@ -1,0 +1,34 @@
+import { examples } from '../cli/command-help.ts';
+import type { Cli, CliContext } from '../cli/feature-cli.ts';
+import { createLog } from '../cli/log.ts';
+import { skipOutputCheck } from '../cli/standard-streams.ts';
+import { HEARTBEAT_MS } from '../common/standby-protocol.ts';
+import { createServiceManager } from '../common/systemd.ts';
+import { coreSettings } from '../config/settings.ts';
+
+export function addStandby({ program }: Cli, context: CliContext): void {
+  program
+    .command('standby')
+    .description("Pass Nova's requests on to Glance while the node of this host is down")
+    .addHelpText('after', examples('systemctl enable --now quarry-standby', 'quarry standby'))
+    .action(() => runStandby(context));
+}
+
+/** Runs until the signal aborts. After SIGHUP it ends as soon as it is idle, and systemd starts the installed version. */
+async function runStandby({ clock, signal, stopLater }: CliContext): Promise<void> {
+  const logger = createLog({ level: 'info', format: 'auto' });
+  skipOutputCheck();
+  let isOutdated = false;
+  process.on('SIGHUP', () => (isOutdated = true));
+  process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
+    logger.error('a task failed unexpectedly. The standby continues', { error });
+  });
+  const { startStandby } = await import('../gateway/standby.ts');
+  const standby = await startStandby({ clock, logger });
+  const service = createServiceManager({ clock, logger, environment: process.env, isAlive: async () => {} });
+  void service.ready('ready');
+  stopLater(coreSettings['gateway.drainMs'].default);
+  const mayEnd = (): boolean => signal.aborted || (isOutdated && standby.isIdle());
+  while (!mayEnd()) await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // `mayEnd` sees the abort
+  await standby.close();
+}

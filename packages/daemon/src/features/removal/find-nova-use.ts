@@ -1,0 +1,44 @@
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { findNovaProcesses, readFilesOfProcess, readNovaFiles } from '@quarry/nova/host';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { glanceSettingsIn, hasNewerSettings, isAddressOf, isGateway } from '../../common/nova-endpoint.ts';
+import type { Config } from '../../config/config.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import { parseHostAndPort } from '../../config/value-kind.ts';
+
+/**
+ * Resolves to a line for each reason why Nova on this host still needs the gateway. `root` is the root directory of the
+ * host. A Nova that is stopped counts too, because it would use the gateway after its next start.
+ */
+export async function findNovaUse(
+  { config, clock, root }: { readonly config: Config; readonly clock: Clock; readonly root: string },
+  { signal }: Abortable,
+): Promise<string[]> {
+  const gateway = parseHostAndPort(config.gateway.listen);
+  // A seeder has no such directory.
+  const owner = await stat(join(root, novaSectionOf(config).instancesPath)).catch(() => undefined);
+  const processes = await findNovaProcesses(root, owner?.uid || undefined);
+  const reading = processes.length > 0 ? processes.map(readFilesOfProcess) : [readNovaFiles({ root })];
+  const leadsToGateway = async (address: string): Promise<boolean> => {
+    const url = URL.parse(address);
+    if (!url) return false;
+    if (gateway && isAddressOf(gateway, url)) return true;
+    // This finds a gateway behind a proxy, and the standby of a node that has lost its settings.
+    return await isGateway(clock, url, { signal }).catch(() => false);
+  };
+  const lines = new Set<string>();
+  for (const { texts } of await Promise.all(reading)) {
+    const valueOf = glanceSettingsIn(texts);
+    const name = valueOf('api_servers') === '' ? 'endpoint_override' : 'api_servers';
+    if ((await Promise.all(valueOf(name).split(',').map(leadsToGateway))).includes(true))
+      lines.add(
+        `Nova uses the gateway. Remove "${name} = ${valueOf(name)}" from [glance] in nova.conf, and restart nova-compute`,
+      );
+  }
+  if (lines.size > 0 || !gateway) return [...lines];
+  for (const process of processes)
+    if (await hasNewerSettings(root, process))
+      return ['Nova may still use the gateway, because nova.conf has changed since its start. Restart nova-compute'];
+  return [];
+}

@@ -1,0 +1,71 @@
+import type { DownloadEnd } from '@quarry/content';
+import type { Downloads } from '@quarry/download/records';
+import type { GatewayObserver } from '@quarry/gateway';
+import type { Logger } from '@quarry/runtime';
+import type { Metrics } from '../metrics/metrics.ts';
+
+/** Maximum number of error codes in a label. Each is a time series. */
+const MAX_REASONS = 40;
+
+/** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
+export function createGatewayObserver({
+  metrics,
+  logger,
+  downloads,
+}: {
+  readonly metrics: Metrics;
+  readonly logger: Logger;
+  readonly downloads: Downloads;
+}): GatewayObserver {
+  const reasonOf = createBoundedLabel(MAX_REASONS);
+  return {
+    answered(route, status, durationMs) {
+      metrics.count('quarry_gateway_requests_total', 1, { route, status: String(status) });
+      metrics.observe('quarry_gateway_request_seconds', durationMs / 1000, { route });
+    },
+    began: (image, bytes) => downloads.watch({ image, via: 'gateway' }, bytes),
+    served(entry) {
+      const { served, reason, firstByteMs } = entry;
+      logger.info('image served', { audit: true, ...entry });
+      metrics.count('quarry_gateway_served_images_total', 1, { served });
+      if (firstByteMs !== undefined)
+        metrics.observe('quarry_gateway_first_byte_seconds', firstByteMs / 1000, { served });
+      if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
+    },
+    uploaded(entry) {
+      logger.info('image uploaded', { audit: true, ...entry });
+      metrics.count('quarry_gateway_uploads_total', 1, { seeded: entry.seeded, status: String(entry.status) });
+      metrics.count('quarry_gateway_uploaded_bytes_total', entry.receivedBytes);
+    },
+  };
+}
+
+/** Matches error codes and the daemon's own labels. Other text comes from outside and must not become a label. */
+const WORD = /^[A-Za-z][A-Za-z0-9_-]{0,47}$/;
+
+/** Limits a label to its first `maxValues` values. Later values and free text become `other`. */
+export function createBoundedLabel(maxValues: number): (value: string) => string {
+  const seen = new Set<string>();
+  return (value) => {
+    if (seen.has(value)) return value;
+    if (seen.size >= maxValues || !WORD.test(value)) return 'other';
+    seen.add(value);
+    return value;
+  };
+}
+
+/** Passes each event to the observer of the node, which may not have started yet. */
+export function laterObserver(observe: (notify: (observer: GatewayObserver) => void) => void): GatewayObserver {
+  return {
+    answered: (...answer) => observe((observer) => observer.answered(...answer)),
+    began(image, bytes) {
+      let endRecord: ((end: DownloadEnd) => void) | undefined;
+      const begin = (observer: GatewayObserver) => (endRecord ??= observer.began?.(image, bytes));
+      observe(begin);
+      // A node that starts late has missed the beginning, and still gets the end.
+      return (end) => observe((observer) => begin(observer)?.(end));
+    },
+    served: (entry) => observe((observer) => observer.served(entry)),
+    uploaded: (entry) => observe((observer) => observer.uploaded(entry)),
+  };
+}

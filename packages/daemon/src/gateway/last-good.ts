@@ -1,0 +1,36 @@
+/** What the standby remembers of the last node that has worked. It never reads the configuration itself. */
+import { isDeepStrictEqual } from 'node:util';
+import { readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import { heartbeatSchema, standbyPaths } from '../common/standby-protocol.ts';
+import { findGatewaySocket } from './nova-listener.ts';
+
+const savedSchema = v.omit(heartbeatSchema, ['state']);
+type Saved = v.InferOutput<typeof savedSchema>;
+
+export interface LastGood {
+  current(): Saved;
+  /** Keeps the values that are undefined in `change`. Does not wait for the disk. */
+  update(change: Saved): void;
+}
+
+export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promise<LastGood> {
+  const path = standbyPaths().saved;
+  const onDamaged = (details: object): void => logger.error('the last good settings are damaged', { ...details });
+  let saved = (await readSaved(path, fromJson(savedSchema), onDamaged)) ?? {};
+  let writing = Promise.resolve();
+  lifecycle.onClose('the last good settings', () => writing);
+  return {
+    current: () => saved,
+    update({ settings = saved.settings, bytesPerSecond = saved.bytesPerSecond }) {
+      if (!settings || isDeepStrictEqual(saved, { settings, bytesPerSecond })) return;
+      saved = { settings, bytesPerSecond };
+      // quarry-gateway.socket looks for `hasSocket`, so that it opens at the next boot whatever the settings are then.
+      const text = JSON.stringify({ ...saved, hasSocket: findGatewaySocket() !== undefined });
+      writing = writing
+        .then(() => replaceFile(path, `${text}\n`))
+        .catch((error: unknown) => logger.error('cannot save the last good settings', { path, error }));
+    },
+  };
+}

@@ -1,0 +1,108 @@
+/** The node's side of `common/standby-protocol.ts`. It lets the node listen when the standby has made room. */
+import { createSemaphore, messageOf, type Clock } from '@quarry/runtime';
+import { connectToStandby, HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
+import type { NodeState, PassingSettings, StandbyConnection, StandbyStatus } from '../common/standby-protocol.ts';
+import type { Warnings } from '../common/warnings.ts';
+import { probeGlance } from './probe-glance.ts';
+
+interface StandbyClientDeps {
+  readonly clock: Clock;
+  readonly warnings: Pick<Warnings, 'set'>;
+  /** See `createNovaListener`. */
+  readonly listen: () => Promise<void>;
+  readonly onLost: () => void;
+}
+
+export interface StandbyClient extends Disposable {
+  /**
+   * The node has started. Resolves after its first attempt to take Nova's connections. `findShare` returns this host's
+   * share of the limit in bytes per second.
+   */
+  begin(findShare: () => number): Promise<void>;
+  /** Lets the standby take over. Dispose the client only after the node's last connection has ended. */
+  leave(): void;
+}
+
+const PASSING = "this host only passes Nova's requests on to Glance";
+const UNSTABLE =
+  'its node has crashed repeatedly, and must first run for a minute. Look at "journalctl -u quarry-node"';
+const NO_STANDBY = 'the standby does not answer, so Nova needs this node. Run "systemctl restart quarry-standby"';
+
+export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSettings): StandbyClient {
+  const { clock, warnings } = deps;
+  const left = new AbortController();
+  const steps = createSemaphore(1);
+  let state: NodeState = 'starting';
+  let connection: StandbyConnection | undefined;
+  let answeredAtMs = clock.now();
+  let findShare: (() => number) | undefined;
+  /** Whether the settings may replace those that the standby has. */
+  let areGood = false;
+
+  const send = async (): Promise<StandbyStatus | undefined> => {
+    connection ??= connectToStandby(clock, { onLost: deps.onLost });
+    const share = findShare?.();
+    const bytesPerSecond = share === Infinity ? null : share;
+    const status = await connection.send({ state, settings: areGood ? settings : undefined, bytesPerSecond });
+    if (status) answeredAtMs = clock.now();
+    else disconnect();
+    warnings.set('standby', clock.now() - answeredAtMs >= SILENCE_MS ? NO_STANDBY : undefined);
+    return status;
+  };
+  const disconnect = (): void => {
+    connection?.[Symbol.dispose]();
+    connection = undefined;
+  };
+  /** A typing error in the address of Glance is a valid setting. So a new address counts only when Glance answers. */
+  const checkSettings = async (last: PassingSettings | undefined): Promise<void> => {
+    const isNew = last !== undefined && (last.glance !== settings.glance || last.caFile !== settings.caFile);
+    const problem = isNew ? await probeGlance(clock, settings, left) : undefined;
+    if (problem !== undefined)
+      throw new Error(`${problem}, so ${last?.glance} stays in use. Correct gateway.glance or origin.caFile`);
+    areGood = true;
+  };
+  /** Rejects with the reason why the node does not serve Nova. */
+  const advance = async (): Promise<void> => {
+    let status = await send();
+    // The settings of a node that may fail to start are better than none.
+    if (status && !areGood && (findShare || !status.settings)) {
+      await checkSettings(status.settings);
+      status = await send();
+    }
+    if (state === 'starting' && findShare) {
+      if (status && !areGood) return;
+      state = 'ready';
+      status &&= await send();
+    }
+    if (status?.reason === 'unstable') throw new Error(UNSTABLE);
+    if (state === 'ready') state = 'serving';
+    if (state !== 'serving') return;
+    await deps.listen().then(
+      () => warnings.set('listen', undefined),
+      (error: unknown) => warnings.set('listen', messageOf(error)),
+    );
+  };
+  const step = (): Promise<void> =>
+    steps.run(advance).then(
+      () => warnings.set('passing', undefined),
+      (error: unknown) => warnings.set('passing', `${PASSING}: ${messageOf(error)}`),
+    );
+  const run = async (): Promise<void> => {
+    for (;;) {
+      await step();
+      await clock.sleep(HEARTBEAT_MS, left);
+    }
+  };
+  run().catch(disconnect); // the sleep rejects when the client is disposed
+  return {
+    begin(share) {
+      findShare = share;
+      return step();
+    },
+    leave() {
+      state = 'stopping';
+      void send();
+    },
+    [Symbol.dispose]: () => left.abort(),
+  };
+}

@@ -1,0 +1,138 @@
+/**
+ * `quarry standby` accepts Nova's connections while the node does not, and passes their requests on to Glance. Both
+ * processes listen on the same socket in turn, so no byte passes the standby while the node is well.
+ */
+import { once } from 'node:events';
+import { createServer, type Socket } from 'node:net';
+import { createInterface } from 'node:readline';
+import { createLifecycle, createSemaphore, messageOf, type Clock, type Logger } from '@quarry/runtime';
+import { tryJson } from '@quarry/runtime/schema';
+import { HEARTBEAT_MS, heartbeatSchema, standbyPaths } from '../common/standby-protocol.ts';
+import type { PassingReason, StandbyStatus } from '../common/standby-protocol.ts';
+import { createWarnings, type Warnings } from '../common/warnings.ts';
+import { removeStaleSocket } from '../control/sockets.ts';
+import { afterDisconnect, afterHeartbeat, decidePassing, type NodeHistory } from './decide-passing.ts';
+import { openLastGood, type LastGood } from './last-good.ts';
+import type { PassingGateway } from './passing-gateway.ts';
+
+interface StandbyDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export interface Standby {
+  /** Whether this process can end now without disturbing a request of Nova. */
+  isIdle(): boolean;
+  /** Waits for running requests. */
+  close(): Promise<void>;
+}
+
+/** @throws ControlError CONTROL_BAD_SOCKET if another standby runs */
+export async function startStandby(deps: StandbyDeps): Promise<Standby> {
+  const { clock, logger } = deps;
+  const lifecycle = createLifecycle();
+  const lastGood = await openLastGood(logger, lifecycle);
+  const gateways = createGateways(deps, lastGood, createWarnings(deps));
+  const changing = createSemaphore(1);
+  const clients = new Set<Socket>();
+  let history: NodeHistory = {};
+  let ofNode: Socket | undefined;
+
+  const describe = (): StandbyStatus => ({
+    reason: decidePassing(history, clock.now()),
+    settings: lastGood.current().settings,
+  });
+  const reconcile = (): Promise<StandbyStatus> =>
+    changing.run(async () => {
+      const status = describe();
+      if (!lifecycle.signal.aborted) await gateways.follow(status.reason);
+      return status;
+    });
+  const serve = async (client: Socket): Promise<void> => {
+    for await (const line of createInterface(client)) {
+      const heartbeat = tryJson(heartbeatSchema, line);
+      if (heartbeat) {
+        ofNode = client;
+        history = afterHeartbeat(history, heartbeat.state, clock.now());
+        lastGood.update(heartbeat);
+      }
+      client.write(`${JSON.stringify(heartbeat ? await reconcile() : describe())}\n`);
+    }
+  };
+  const onEnd = (client: Socket): void => {
+    clients.delete(client);
+    if (client !== ofNode) return;
+    history = afterDisconnect(history, clock.now());
+    gateways.noteLostConnections();
+    void reconcile();
+  };
+  const server = createServer((client) => {
+    clients.add(client);
+    client.on('error', () => {}); // a broken connection counts like a closed one
+    const end = (): void => onEnd(client);
+    serve(client).then(end, end);
+  });
+  const { socket } = standbyPaths();
+  await removeStaleSocket(socket);
+  await once(server.listen(socket), 'listening');
+  lifecycle.onClose('the socket of the standby', () => {
+    server.close();
+    for (const client of clients) client.destroy();
+  });
+  lifecycle.onClose('the gateways', () => reconcile().then(gateways.close));
+
+  const tick = (): void => {
+    void reconcile();
+    cancelTick = clock.after(HEARTBEAT_MS, tick);
+  };
+  // A node that runs already has time to connect.
+  let cancelTick = clock.after(2 * HEARTBEAT_MS, tick);
+  lifecycle.onClose('the timer', () => cancelTick());
+  return { isIdle: gateways.isIdle, close: () => lifecycle.close() };
+}
+
+/** Each absence of the node gets a gateway with the settings of that time. Its transfers may outlast the absence. */
+function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warnings) {
+  const { logger } = deps;
+  const leaving = new Map<PassingGateway, Promise<unknown>>();
+  let current: PassingGateway | undefined;
+
+  const takeOver = async (reason: PassingReason): Promise<void> => {
+    if (!current) {
+      const { settings, bytesPerSecond } = lastGood.current();
+      if (!settings) throw new Error('no node has started with gateway.glance on this host yet');
+      const { createPassingGateway } = await import('./passing-gateway.ts');
+      current = createPassingGateway(deps, settings, bytesPerSecond ?? Infinity);
+      logger.warn(`the node is ${reason}, so the standby passes Nova's requests on`, { glance: settings.glance });
+    }
+    await current.listen();
+  };
+  const leave = (hasSuccessor: boolean): void => {
+    const gateway = current;
+    if (!gateway) return;
+    current = undefined;
+    if (hasSuccessor) logger.info("the node takes Nova's requests again");
+    const closed = gateway.close({ graceMs: Infinity, hasSuccessor }).then(() => leaving.delete(gateway));
+    leaving.set(gateway, closed);
+  };
+  return {
+    /** Listens while there is a reason. Never rejects, and tries again with the next call. */
+    async follow(reason: PassingReason | undefined): Promise<void> {
+      try {
+        if (reason === undefined) leave(true);
+        else await takeOver(reason);
+        warnings.set('gateway', undefined);
+      } catch (error) {
+        warnings.set('gateway', `the standby cannot serve Nova: ${messageOf(error)}`);
+      }
+    },
+    noteLostConnections(): void {
+      for (const gateway of [current, ...leaving.keys()]) gateway?.noteLostConnections();
+    },
+    isIdle: (): boolean => !current && leaving.size === 0,
+    close: async (): Promise<void> => {
+      leave(false);
+      await Promise.all(leaving.values());
+    },
+  };
+}

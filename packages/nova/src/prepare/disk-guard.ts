@@ -1,0 +1,34 @@
+import { join } from 'node:path';
+import type { PreparedDisks } from '@quarry/gateway';
+import { within, type Clock } from '@quarry/runtime';
+import { createNovaApi } from '../nova-api.ts';
+import { baseFilesOf } from '../placer/instance-files.ts';
+import { isPlacedFor } from '../placer/placed-bases.ts';
+import { isInstanceId } from './decide.ts';
+import { refuseStaleDisk } from './refuse-stale-disk.ts';
+
+/** Timeout for the answers of the Nova API. Without them, the name of the image decides. */
+const NOVA_ANSWER_MS = 10_000;
+
+/**
+ * Prepares nothing, and needs neither the node nor the placer. It refuses a snapshot if Nova would start a stale disk
+ * instead, and it completes a download that an earlier process has replaced with a base file. `novaUrl` may be empty.
+ */
+export function createDiskGuard(
+  clock: Clock,
+  { instancesPath, novaUrl }: { readonly instancesPath: string; readonly novaUrl: string },
+): PreparedDisks {
+  const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl });
+  const baseDirectory = join(instancesPath, '_base');
+  return {
+    async plan(image, { caller, signal }) {
+      if (!isInstanceId(image.ref)) return undefined;
+      const request = caller.headers['x-openstack-request-id'] ?? '';
+      // A daemon that may not read Nova's files has placed none.
+      if (await isPlacedFor(baseFilesOf({ baseDirectory }, image.ref), request).catch(() => false)) return 'placed';
+      return await within(clock, NOVA_ANSWER_MS, signal, (options) =>
+        refuseStaleDisk(image, instancesPath, nova && ((instance) => nova.show(instance, caller, options))),
+      );
+    },
+  };
+}
