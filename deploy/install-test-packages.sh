@@ -8,7 +8,6 @@
 #   python3-setuptools                 makes the plug-in for Nova known to it
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks
 #   xfsprogs                           mkfs.xfs, for base files that share blocks
-#   haproxy                            stands before Quarry and Glance, and leaves Quarry out when it is dead
 #   nginx-light                        a file server to measure ours against, and a proxy in front of the gateway
 #   qemu-utils                         qemu-img, which writes qcow2 as Nova writes it
 #   e2fsprogs                          mkfs.ext4, for images with a real file system in them
@@ -28,7 +27,7 @@ set -euo pipefail
 
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
-  python3-setuptools btrfs-progs haproxy nginx-light qemu-utils e2fsprogs chromium curl openssl
+  python3-setuptools btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
   prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer

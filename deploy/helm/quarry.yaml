@@ -44,8 +44,12 @@ spec:
       containers:
         - name: node
           image: *image
-          args: [node, --unshelve-placer, /run/placer/placer.sock]
-          readinessProbe: { tcpSocket: { host: 127.0.0.1, port: 9292 } }
+          args: [node, --standby, --unshelve-placer, /run/placer/placer.sock]
+          readinessProbe:
+            &status { exec: { command: [quarry, status, --metrics] }, periodSeconds: 20, timeoutSeconds: 20 }
+          # A frozen node keeps the port from the standby.
+          livenessProbe: *status
+          startupProbe: { exec: { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
           securityContext:
             runAsUser: 44747
             runAsGroup: 44747
@@ -59,6 +63,7 @@ spec:
             - *data
             - *instances
             - { name: socket, mountPath: /run/placer, readOnly: true }
+            - { name: standby, mountPath: /run/quarry-standby, readOnly: true }
         - name: placer
           image: *image
           args: [placer, --listen, /run/placer/placer.sock]
@@ -81,7 +86,58 @@ spec:
         - { name: data, hostPath: { path: /var/lib/quarry, type: DirectoryOrCreate } }
         - { name: instances, hostPath: { path: /var/lib/nova/instances, type: Directory } }
         - { name: socket, emptyDir: {} }
+        - { name: standby, hostPath: { path: /run/quarry-standby, type: DirectoryOrCreate } }
         - { name: token, secret: { secretName: quarry-join } }
+---
+# The standby serves Nova while the pod of the node is down.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: quarry-standby
+  namespace: openstack
+spec:
+  # Both pods of a host must not restart at the same time.
+  updateStrategy: { type: OnDelete }
+  selector:
+    matchLabels: { application: quarry-standby }
+  template:
+    metadata:
+      labels: { application: quarry-standby }
+    spec:
+      nodeSelector: { openstack-compute-node: enabled }
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 540
+      initContainers:
+        - name: directories
+          image: &image localhost/quarry
+          command: [install, -d, -o, quarry, -g, quarry, -m, "0700", /run/quarry-standby, /var/lib/quarry-standby]
+          volumeMounts:
+            - &socket { name: socket, mountPath: /run/quarry-standby }
+            - &state { name: state, mountPath: /var/lib/quarry-standby }
+      containers:
+        - name: standby
+          image: *image
+          args: [standby]
+          securityContext:
+            runAsUser: 44747
+            runAsGroup: 44747
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+          resources:
+            requests: { memory: 50Mi }
+            limits: { memory: 1Gi }
+          volumeMounts:
+            - *socket
+            - *state
+            - { name: settings, mountPath: /etc/quarry, readOnly: true }
+            - { name: instances, mountPath: /var/lib/nova/instances, readOnly: true }
+      volumes:
+        - { name: socket, hostPath: { path: /run/quarry-standby, type: DirectoryOrCreate } }
+        - { name: state, hostPath: { path: /var/lib/quarry-standby, type: DirectoryOrCreate } }
+        - { name: settings, hostPath: { path: /etc/quarry, type: DirectoryOrCreate } }
+        - { name: instances, hostPath: { path: /var/lib/nova/instances, type: Directory } }
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -11,7 +11,7 @@ once. Nova needs no change: the daemon is a Glance for the Nova of its host.`;
 
 /** In the order of their start. */
 const UNITS =
-  'quarry-seeder.service quarry-files.service quarry-placer.socket quarry-placer.service quarry-gateway.socket quarry-node.service';
+  'quarry-seeder.service quarry-files.service quarry-placer.socket quarry-placer.service quarry-gateway.socket quarry-standby.service quarry-node.service';
 /** The removal writes lines such as "enable UNIT" and "start UNIT" here, for the next installation. */
 const REMOVED = '/etc/quarry/removed-services';
 
@@ -31,6 +31,8 @@ ln -sfn "\${code##*/}" /usr/lib/quarry/lib.current
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
     systemctl try-restart quarry-node.service quarry-seeder.service quarry-placer.service || true
+    # The old standby has served Nova meanwhile.
+    systemctl try-reload-or-restart quarry-standby.service || true
     # Only a restart keeps the mount. A stop would give I/O errors to guests.
     systemctl try-restart quarry-files.service || true
     if [ -e ${REMOVED} ]; then
@@ -70,7 +72,9 @@ if [ -d /run/systemd/system ]; then
     [ -z "$services" ] || echo "$services" >> ${REMOVED}
     systemctl disable --now quarry-files.service || true
     unmount_lazy_files || true
-    systemctl disable --now quarry-gateway.socket || true
+    # The socket refuses "systemctl stop".
+    systemd-run -q --wait -p Conflicts=quarry-gateway.socket -p After=quarry-gateway.socket true || true
+    systemctl disable --now quarry-standby.service || true
     systemctl disable --now quarry-node.service quarry-seeder.service quarry-placer.socket || true
 fi`;
 
@@ -130,7 +134,7 @@ ${afterStop}
     postrm: `#!/bin/sh
 set -e
 if [ "$1" = purge ]; then
-    rm -rf /var/lib/quarry /var/lib/quarry-seeder /etc/quarry
+    rm -rf /var/lib/quarry /var/lib/quarry-seeder /var/lib/quarry-standby /etc/quarry
     if getent passwd quarry >/dev/null; then userdel quarry || true; fi
 fi
 if [ -d /run/systemd/system ]; then

@@ -30,13 +30,7 @@ export const root: string = resolve(import.meta.dirname, '../..');
 /** Where the modules are that the bundle does not contain, since they are native, or load what is. */
 const NATIVE = ['@napi-rs/blake-hash', 'blake3', 'classic-level', 'koffi'];
 /** Below deploy/: what an operator copies from /usr/share/doc/quarry/examples. */
-const EXAMPLES = [
-  'examples',
-  'prometheus/alerts.yml',
-  'prometheus/scrape.yml',
-  'grafana/quarry.json',
-  'haproxy/haproxy.cfg',
-];
+const EXAMPLES = ['examples', 'prometheus/alerts.yml', 'prometheus/scrape.yml', 'grafana/quarry.json'];
 
 /** Below /usr/share: where shells look for completions of packaged programs. */
 const COMPLETIONS = {

@@ -50,7 +50,7 @@
     owner: root
     group: "{{ 'root' if ansible_check_mode and not quarry_installed.stdout.startswith('installed ') else 'quarry' }}"
     mode: "0640"
-    validate: "{{ omit if ansible_check_mode else '/usr/bin/quarry config show --config %s' }}"
+    validate: "{{ omit if ansible_check_mode else '/usr/bin/quarry config check --config %s' }}"
   notify: Restart Quarry
 
 # The token goes through standard input, so the host does not keep it.
@@ -62,6 +62,13 @@
   changed_when: (quarry_joined.stdout | from_json).isChanged
   when: quarry_role == "node" and quarry_join_token | length > 0 and not ansible_check_mode
   notify: Restart Quarry
+
+# This also reads the files in quarry.d or seeder.d. If it fails, no handler restarts the daemon.
+- name: Check all settings
+  ansible.builtin.command:
+    argv: [quarry, config, check, --config, "/etc/quarry/{{ 'seeder' if quarry_role == 'seeder' else 'quarry' }}.toml"]
+  changed_when: false
+  when: not ansible_check_mode
 
 - name: Make a directory for settings of the slice
   ansible.builtin.file:
@@ -86,7 +93,7 @@
   notify: Restart Quarry
 
 # They are never stopped here: running guests may need them after the settings are gone.
-- name: Start the services for base files and prepared disks
+- name: Start the standby, and the services for base files and prepared disks
   ansible.builtin.systemd_service:
     name: "{{ item.unit }}"
     enabled: true
@@ -96,6 +103,8 @@
     quarry_nova: "{{ quarry_settings.nova | default({}) }}"
     quarry_base_files: "{{ quarry_nova.baseFiles | default('auto') }}"
   loop:
+    - unit: quarry-standby.service
+      needed: true
     - unit: quarry-placer.socket
       needed: "{{ quarry_base_files != 'auto' or quarry_nova.url | default('') != '' }}"
     - unit: quarry-files.service
