@@ -48,7 +48,7 @@ const REPAIRS = {
 
 const newTally = (): Tally => {
   const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0 };
-  const operated = { operations: 0, whileLazy: 0 };
+  const operated = { operations: 0, whileLazy: 0, outages: {} };
   return { steps: 0, faults: 0, repeated: 0, unshelves: 0, ...placed, links: 0, refused: 0, damaged: 0, ...operated };
 };
 
@@ -132,7 +132,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       const difference = await findDifference(withQuarry, steps, tallies[mode]);
       if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
       // Nova alone gets no faults, because it would start the old disk that a failed unshelve has left.
-      const withoutFaults = steps.map((step) => ({ ...step, fault: undefined }));
+      const withoutFaults = steps.map((step) => ({ ...step, fault: undefined, outage: undefined }));
       const ofModel = await findDifference(novaAlone, withoutFaults, newTally());
       const variables = `QUARRY_ORACLE_MODE=${mode} QUARRY_ORACLE_SEED=${seed} QUARRY_ORACLE_SEQUENCES=1`;
       const repeat = `Repeat it: ${variables} npm test -- nova-oracle`;
@@ -167,6 +167,7 @@ describeWithOpenStack('random actions and faults', () => {
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
+        expect(tally.outages).not.toEqual({});
         expect(tally.refused).toBeGreaterThan(0);
         expect(tally.prepared).toBeGreaterThan(tally.unshelves / 2);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);

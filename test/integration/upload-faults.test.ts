@@ -4,17 +4,15 @@ import { createHash, randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { systemClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
 import { startGlance, type Glance } from '../glance/start-glance.ts';
 import { NovaError, startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { describeWith } from '../setup/describe-with.ts';
 import { createCluster, flagWords, type Cluster, type Member } from './support/cluster.ts';
+import { createStandbyHost } from './support/standby-host.ts';
 import { startUploadBrake } from './support/upload-brake.ts';
 
-const HAPROXY_CONFIG = fileURLToPath(new URL('../../deploy/haproxy/haproxy.cfg', import.meta.url));
 const MIB = 2 ** 20;
 /** Glance stores the virtual size from this header, and fails if a random one does not fit into its database. */
 const HEADER = Buffer.alloc(512).fill('QFI\xfb', 0, 4, 'latin1');
@@ -25,12 +23,12 @@ const SHA512 = createHash('sha512').update(DATA).digest('hex');
 const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
 
-type Setup = 'direct' | 'haproxy' | 'nginx';
+type Setup = 'direct' | 'nginx';
 type Outcome = 'whole' | 'failed' | 'damaged';
 /** May return `reset`, which breaks the connections of Nova. */
 type Fault = () => Promise<'reset' | undefined | void>;
 
-describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve', () => {
+describeWith(['glance-api', 'nginx-light', 'python3-nova'], 'a shelve', () => {
   let cluster: Cluster;
   let glance: Glance;
   let nova: NovaClient;
@@ -74,15 +72,9 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
     return ['/usr/sbin/nginx', '-p', directory, '-e', 'error.log', '-c', 'nginx.conf'];
   }
 
-  async function startProxy(setup: Setup): Promise<void> {
-    const command = setup === 'nginx' ? await nginxCommand() : ['/usr/sbin/haproxy', '-db', '-f', HAPROXY_CONFIG];
-    const env = {
-      QUARRY_FRONT: `127.0.0.1:${proxyPort}`,
-      QUARRY_GATEWAY: `127.0.0.1:${gatewayPort}`,
-      GLANCE: `127.0.0.1:${glancePort()}`,
-      QUARRY_LOG: 'stderr',
-    };
-    const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...command], { stdio: 'ignore', env });
+  async function startProxy(): Promise<void> {
+    const command = await nginxCommand();
+    const child = spawn('/usr/bin/setpriv', ['--pdeathsig', 'KILL', ...command], { stdio: 'ignore' });
     const ended = once(child, 'close');
     killProxy = () => {
       child.kill('SIGKILL');
@@ -95,7 +87,7 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
   async function start(setup: Setup): Promise<number> {
     await startNode();
     if (setup === 'direct') return gatewayPort;
-    await startProxy(setup);
+    await startProxy();
     return proxyPort;
   }
 
@@ -150,8 +142,6 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
   test.for([
     ['direct', 'SIGKILL'],
     ['direct', 'SIGTERM'],
-    ['haproxy', 'SIGKILL'],
-    ['haproxy', 'SIGTERM'],
     ['nginx', 'SIGKILL'],
   ] as const)('(%s) is whole or fails if the daemon restarts after %s', async ([setup, signal]) => {
     const port = await start(setup);
@@ -161,26 +151,38 @@ describeWith(['glance-api', 'haproxy', 'nginx-light', 'python3-nova'], 'a shelve
     });
   });
 
-  test.for(['haproxy', 'nginx'] as const)('is whole or fails if %s restarts, and can be repeated', async (setup) => {
-    const port = await start(setup);
+  test('is whole or fails if nginx restarts, and can be repeated', async () => {
+    const port = await start('nginx');
     await expectNoDamage(port, async () => {
       await killProxy?.();
-      await startProxy(setup);
+      await startProxy();
     });
     expect(await shelve(`http://127.0.0.1:${port}`, 'qcow2')).toBe('whole');
   });
 
-  test('is whole or fails if haproxy sends other requests to Glance when Nova tries again', async () => {
-    const port = await start('haproxy');
-    const isAnswered = (): Promise<boolean> => fetch(`http://127.0.0.1:${port}/versions`).then(({ ok }) => ok);
-    let restarted: Promise<void> | undefined;
-    await expectNoDamage(port, async () => {
-      await node?.kill();
-      await expect.poll(isAnswered).toBe(true);
-      restarted = systemClock.sleep(3000).then(() => startNode()); // later than the first retry of Nova
-      return 'reset';
-    });
-    await restarted;
+  test('is whole or fails if the standby takes over from a killed node, and if it is killed itself', async () => {
+    await using host = await createStandbyHost(cluster, 'killed');
+    node = await host.startNode(glance.url);
+    await expectNoDamage(host.port, async () => await node?.kill());
+    await expectNoDamage(host.port, () => host.restartStandby());
+    for (const format of FORMATS) expect(await shelve(host.url, format)).toBe('whole');
+  });
+
+  test('is whole at any moment of the restarts of a node that has a standby', async () => {
+    await using host = await createStandbyHost(cluster, 'restarted');
+    node = await host.startNode(glance.url);
+    const restarted = new AbortController();
+    const restartTwice = async (): Promise<void> => {
+      for (let turn = 0; turn < 2; turn += 1) {
+        await node?.kill('SIGTERM');
+        node = await host.startNode(glance.url);
+      }
+    };
+    const keepShelving = async (format: 'qcow2' | 'raw'): Promise<void> => {
+      while (!restarted.signal.aborted) expect(await shelve(host.url, format)).toBe('whole');
+    };
+    await shelve(host.url, 'raw');
+    await Promise.all([...FORMATS.map(keepShelving), restartTwice().finally(() => restarted.abort())]);
   });
 
   test('is whole or fails if its connection is reset', async () => {

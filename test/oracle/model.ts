@@ -45,6 +45,8 @@ export interface Claims {
 /** Images and instances are numbered in the order of their creation. An image of the operator is public. */
 export type Step = {
   readonly fault?: Fault | undefined;
+  /** The state of the node in which Nova begins this step. */
+  readonly outage?: Outage | undefined;
   /** The comparison after this step does not read lazy files, which would complete them. */
   readonly staysLazy?: boolean;
 } & (
@@ -78,6 +80,18 @@ export const OPERATIONS = [
   'drain',
 ] as const;
 export type Operation = (typeof OPERATIONS)[number];
+
+/** See `run-in-outage.ts`. */
+export const OUTAGES = [
+  'stopped',
+  'bad-settings',
+  'cannot-start',
+  'crashing',
+  'frozen',
+  'banned',
+  'upgrading',
+] as const;
+export type Outage = (typeof OUTAGES)[number];
 
 /** `compressed` is qcow2 as distributions ship it. */
 export const USUAL_FORMATS = ['raw', 'qcow2', 'compressed'] as const;

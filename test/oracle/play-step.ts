@@ -14,8 +14,9 @@ import {
   writeAsGuest,
 } from './disk-files.ts';
 import { applyStep, itemOf } from './model.ts';
-import type { Claims, Fault, HostIndex, Model, Step, StepOf } from './model.ts';
+import type { Claims, Fault, HostIndex, Model, Outage, Step, StepOf } from './model.ts';
 import { operate, throttle } from './operate.ts';
+import { runInOutage } from './run-in-outage.ts';
 import { runWithFault } from './run-with-fault.ts';
 import type { Outcome } from './run-with-fault.ts';
 import type { NovaCall } from './start-nova-compute.ts';
@@ -43,6 +44,8 @@ export interface Tally {
   /** Actions of the operator, and those that found an incomplete lazy file. */
   operations: number;
   whileLazy: number;
+  /** Actions that began in an outage. Some waited for the node because of a lazy file, or met a stale disk. */
+  outages: Partial<Record<Outage | 'waited' | 'stale', number>>;
 }
 
 /** One try of a step. `next` is the model after the step. */
@@ -50,6 +53,7 @@ interface Try {
   readonly world: World;
   readonly next: Model;
   readonly fault: Fault | undefined;
+  readonly outage: Outage | undefined;
   readonly isRetry: boolean;
   readonly tally: Tally;
 }
@@ -68,6 +72,7 @@ export async function playStep(world: World, step: Step, tally: Tally): Promise<
       world,
       next,
       fault: isRetry ? undefined : step.fault,
+      outage: isRetry ? undefined : step.outage,
       isRetry,
       tally,
     });
@@ -192,7 +197,7 @@ async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Prom
   }
   world.imageIds.push(id);
   await world.checkSnapshot(id, content);
-  if (!outcome.isHit) await hosts[host].stored(id);
+  if (!outcome.isHit && !attempt.outage) await hosts[host].stored(id);
   if (step.do === 'shelve') {
     world.placements.delete(instance);
     await rm(world.directoryOf(instance, host), { recursive: true });
@@ -223,12 +228,10 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
     await checkQcow2('the disk on a damaged base file', disk, shelved.content, world.site);
     tally.damaged += 1;
   }
-  if (!attempt.fault) tally.unshelves += 1;
+  if (!attempt.fault && !attempt.outage) tally.unshelves += 1;
   world.lastHosts.set(instance, index);
   world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.original });
-  // Nova only logs that it cannot reach the gateway. The user then deletes the snapshot.
-  const wasDown = outcome.isHit && step.fault?.victim === 'daemon';
-  await world.request(wasDown ? world.site.cloud.glance.url : host.endpoint(), shelved.owner, 'DELETE', `/${image}`);
+  await world.request(host.endpoint(), shelved.owner, 'DELETE', `/${image}`);
   return outcome;
 }
 
@@ -255,10 +258,19 @@ async function move(step: StepOf<'resize' | 'migrate'>, attempt: Try): Promise<O
 }
 
 async function runNova(attempt: Try, instance: number, index: HostIndex, call: NovaCall): Promise<Outcome> {
-  const { world, next, fault, tally } = attempt;
+  const { world, next, fault, outage, tally } = attempt;
   const host = world.site.hosts[index];
   const { owner, image } = itemOf(next.instances, instance);
   const identity = world.identityOf(owner);
+  await host.settle();
+  if (outage) {
+    const outcome = await runInOutage(world.site, { call, host, identity }, outage);
+    const count = (name: keyof Tally['outages']): void => void (tally.outages[name] = (tally.outages[name] ?? 0) + 1);
+    count(outage);
+    if (outcome.hasWaited) count('waited');
+    if (outcome.isHit) count('stale');
+    return outcome;
+  }
   if (fault) return await runWithFault(world.site, { call, host, identity, fault });
   const id = itemOf(world.imageIds, image);
   const isMissing = (await kindOf(pathInBase(host.instancesPath, id))) === undefined;

@@ -4,13 +4,12 @@ import { join } from 'node:path';
 import { startProcess } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { listImages, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
-import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { daemonScript, flagWords } from '../integration/support/cluster.ts';
 import type { Cluster } from '../integration/support/cluster.ts';
 import type { FuseHost, FuseService } from '../integration/support/fuse-host.ts';
-import { startGatewayNode } from '../integration/support/gateway-node.ts';
 import type { GatewayNode } from '../integration/support/gateway-node.ts';
 import type { Seeder } from '../integration/support/glance-seeder.ts';
+import { createStandbyHost } from '../integration/support/standby-host.ts';
 import { until } from '../integration/support/until.ts';
 
 export const MODES = ['whole', 'joined', 'lazy'] as const;
@@ -27,13 +26,17 @@ export interface Host {
   /** Whether a base file can be lazy while a guest needs it. */
   readonly isLazy: boolean;
   kill(victim: 'daemon' | 'placer' | 'files'): Promise<void>;
-  /** Starts the daemon and the placer, if they do not run. */
-  start(): Promise<void>;
+  /** Stops the daemon cleanly, if it runs. */
+  stopDaemon(): Promise<void>;
+  /** Starts the daemon and the placer, if they do not run. `flags` win over the usual ones of the daemon. */
+  start(flags?: readonly string[]): Promise<void>;
+  /** Resolves when the daemon gets all requests. The standby forgets its crashes, and loses its connections. */
+  settle(): Promise<void>;
   /** Resolves when the daemon has stored an image that was uploaded through its gateway. It may be unsigned. */
   stored(image: string): Promise<void>;
   /** Number of disks and of base files that the daemon has placed since its start. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
-  /** Stops the placer and `quarry files`. The cluster stops the daemon. */
+  /** Stops the standby, the placer and `quarry files`. The cluster stops the daemon. */
   stop(): Promise<void>;
 }
 
@@ -56,7 +59,9 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     },
     isLazy: false,
     kill: nothing,
+    stopDaemon: nothing,
     start: nothing,
+    settle: nothing,
     stored: nothing,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
@@ -73,11 +78,13 @@ interface QuarryHostOptions {
   readonly fuse: FuseHost | undefined;
 }
 
-/** A host with a daemon and a placer, and with `quarry files` unless its mode is `whole`. The caller starts it. */
+/** A host with a daemon, a standby and a placer, and with `quarry files` unless its mode is `whole`. The caller starts it. */
 export async function createQuarryHost(cluster: Cluster, name: string, options: QuarryHostOptions): Promise<Host> {
   const { mode, glanceUrl, novaUrl, seeder, fuse } = options;
   const instancesPath = await makeInstancesPath(cluster, name);
-  const [socket, gateway] = [join(cluster.root, `${name}.sock`), `127.0.0.1:${await findFreePort()}`];
+  const socket = join(cluster.root, `${name}.sock`);
+  const gateway = await createStandbyHost(cluster, name);
+  let settled: GatewayNode | undefined;
   let placer: RunningProcess | undefined;
   let node: GatewayNode | undefined;
   let files: FuseService | undefined;
@@ -91,15 +98,14 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
     placer = startProcess('placer', [process.execPath, daemonScript, ...words], { prefix: fuse?.prefix ?? [] });
     await Promise.race([until(() => isListening(socket)), placer.fails]);
   };
-  const startDaemon = async (): Promise<void> => {
+  const startDaemon = async (moreFlags: readonly string[]): Promise<void> => {
     const flags = flagWords({
-      gateway,
       'unshelve-nova': novaUrl,
       'unshelve-instances': instancesPath,
       'unshelve-placer': socket,
       'unshelve-base-files': mode === 'lazy' ? 'lazy' : 'auto',
     });
-    node = await startGatewayNode(cluster, name, glanceUrl, [...seeder.joining, ...flags]);
+    node = await gateway.startNode(glanceUrl, [...seeder.joining, ...flags, ...moreFlags]);
   };
   const startFiles = async (): Promise<void> => {
     const config = join(cluster.root, `${name}.toml`);
@@ -109,7 +115,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
   };
   return {
     instancesPath,
-    endpoint: () => `http://${gateway}`,
+    endpoint: () => gateway.url,
     daemon,
     isLazy: mode === 'lazy',
     async kill(victim) {
@@ -118,8 +124,18 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       if (victim === 'daemon') node = undefined;
       else placer = undefined;
     },
-    async start() {
-      await Promise.all([placer ?? startPlacer(), node ?? startDaemon()]);
+    async stopDaemon() {
+      await node?.kill('SIGTERM');
+      node = undefined;
+    },
+    async settle() {
+      if (settled === node) return;
+      settled = node;
+      await gateway.restartStandby();
+      await until(async () => (await gateway.findReason()) === undefined);
+    },
+    async start(flags = []) {
+      await Promise.all([placer ?? startPlacer(), node ?? startDaemon(flags)]);
       if (mode !== 'whole' && !files) await startFiles();
     },
     stored: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
@@ -130,7 +146,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       const [whole, lazy] = [count('base_files', 'whole'), count('base_files', 'lazy')];
       return { prepared: count('unshelve_disks', 'prepared'), whole, lazy };
     },
-    stop: async () => void (await Promise.all([placer?.stop(), files?.stop()])),
+    stop: async () => void (await Promise.all([placer?.stop(), files?.stop(), gateway[Symbol.asyncDispose]()])),
   };
 }
 

@@ -10,7 +10,6 @@ const PACKAGES = {
   chromium: 'chromium',
   e2fsprogs: 'mke2fs',
   'glance-api': 'glance-api',
-  haproxy: 'haproxy',
   keystone: 'keystone-manage',
   lintian: 'lintian',
   'nginx-light': 'nginx',

@@ -26,6 +26,11 @@ request() { on controller curl -sS --fail-with-body --max-time 300 -H "X-Auth-To
 api() { request -X "$1" -H 'X-OpenStack-Nova-API-Version: 2.93' ${3:+--json "$(jq -nc "$3")"} "$2"; }
 sql() { on controller mysql -Ne "$1"; }
 
+start_glance() {
+  on controller systemctl start glance-api
+  POLL_SECONDS=2 wait_until 200 api GET "$GLANCE/images" > /dev/null
+}
+
 # Images
 
 image_id() { api GET "$GLANCE/images?name=$1" | jq -er '.images[0].id'; }

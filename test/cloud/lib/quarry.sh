@@ -98,10 +98,15 @@ configure_seeder() {
   on_each "${COMPUTES[*]}" wait_for_node
 }
 
-is_connected() { on "$1" quarry status 2>&1 | tr '\n' ' ' | grep -q 'with 2 other hosts'; }
-wait_for_node() { POLL_SECONDS=1 wait_until 180 is_connected "$1"; }
+# After repeated crashes, a node is connected a minute before it serves Nova.
+is_serving() {
+  local status
+  status=$(on "$1" quarry status 2>&1 | tr -s '\n ' ' ') || return 1
+  [[ $status == *'with 2 other hosts'* && $status != *'only passes'* ]]
+}
+wait_for_node() { POLL_SECONDS=1 wait_until 180 is_serving "$1"; }
 start_node() { on "$1" systemctl start quarry-node; }
-stop_node() { on "$1" systemctl stop quarry-gateway.socket quarry-node; }
+stop_node() { on "$1" systemctl stop quarry-node; }
 
 set_mode() {
   configure_node "$1" "$2"
@@ -115,14 +120,6 @@ use_mode() {
   on_each "${COMPUTES[*]}" wait_for_node
 }
 
-# move_gateway HOST FROM_PORT TO_PORT
-move_gateway() {
-  local file=$CLOUD/$1/etc/quarry/quarry.d/join.toml
-  grep -q "127.0.0.1:$2" "$file" || return 0
-  stop_node "$1"
-  sed -i "s/127.0.0.1:$2/127.0.0.1:$3/" "$file"
-}
-
 # reset_cloud MODE: undoes all that an earlier scenario may have changed, also if that scenario failed.
 reset_cloud() {
   local host
@@ -130,10 +127,11 @@ reset_cloud() {
     on "$host" systemctl stop 'scenario-*' 'cinder-*'
     on "$host" systemctl reset-failed
   done
+  start_glance
   on controller systemctl start quarry-seeder
   for host in "${COMPUTES[@]}"; do
     fast_link "$host"
-    move_gateway "$host" 9293 9292
+    rm -f "$CLOUD/$host/etc/quarry/quarry.d/scenario.toml"
     start_node "$host"
   done
   configure_seeder ''

@@ -16,23 +16,7 @@ rebuild_poisons_cache() {
   WHO=bob create "$public" "$(host_of "$id")"
 }
 
-# haproxy is in front of the gateway, and the daemon dies during a shelve. Glance must not accept half a snapshot.
-scenario haproxy-truncates-snapshot
-haproxy_truncates_snapshot() {
-  local id config=/shared/haproxy.cfg
-  on controller cp /usr/share/doc/quarry/examples/haproxy/haproxy.cfg $config
-  id=$(create "$(image_id tiny)" c1)
-  move_gateway c1 9292 9293
-  start_node c1
-  wait_for_node c1
-  on c1 systemd-run -q --collect --unit scenario-haproxy -E GLANCE=controller:9292 haproxy -db -f $config
-  wait_until 60 on c1 curl -s -o /dev/null --max-time 10 $GATEWAY
-  interrupt_shelve "$id" kill-node
-  unshelve "$id" c2
-  check_guest "$id"
-}
-
-# Nova creates the disk from the snapshot, and then downloads the original image. If the daemon is dead at that moment,
+# Nova creates the disk from the snapshot, and then downloads the original image. If Glance is down at that moment,
 # the unshelve fails and its disk stays on c2. The guest then runs on c1 and is shelved again, so that disk is old.
 leave_old_disk() {
   local id=$1 image=$2 copy
@@ -43,13 +27,11 @@ leave_old_disk() {
     setpriv --reuid "$(nova_user c2)" python3 /shared/inside/hold-lock.py "locks/nova-$(cache_name "$image")"
   begin_unshelve "$id" c2
   within 200 on c2 test -e "$(base_of "$copy")" -a -e "$INSTANCES/$id/disk" || missed "Nova did not create the disk"
-  disturb c2 kill-node
-  stop_node c2
+  on controller systemctl stop glance-api
   on c2 systemctl stop scenario-lock
   wait_for_idle "$id"
   has_status "$id" SHELVED_OFFLOADED || missed "the unshelve did not fail: the instance is $(state_of "$id")"
-  start_node c2
-  wait_for_node c2
+  start_glance
   unshelve "$id" c1
   check_guest "$id"
   shelve "$id"
@@ -81,6 +63,9 @@ crash_leaves_old_disk_gateway() {
   leave_old_disk "$id" "$image"
   on c2 test -e "$INSTANCES/$id/disk" || missed "the failed unshelve left no disk"
   copy=$(shelved_image "$id")
+  begin_unshelve "$id" c2
+  settle "$id" SHELVED_OFFLOADED
+  stop_node c2 # The standby must refuse it, too.
   begin_unshelve "$id" c2
   settle "$id" SHELVED_OFFLOADED
   is_active_image "$copy" || fail "the snapshot is deleted"

@@ -181,6 +181,7 @@ lazy_removed_under_stopped_instance() {
   purge_package c2 2>&1 | grep "$id" || fail "the removal was not refused with the name of the instance"
   fast_link c2
   check_base c2 "$image" padded.raw
+  set_endpoint c2 ''
   trap 'install_package c2; has_join_command; join_cluster c2' EXIT
   purge_package c2
   [ -z "$(on c2 find $INSTANCES/_base -type l -o -name '*quarry*')" ] || fail "Quarry has left files in _base"

@@ -1,5 +1,5 @@
 # Upgrades the hosts one after the other during unshelves, and removes and installs the package. No action may fail.
-UNITS=(quarry-{seeder,node,placer,files}.service quarry-{gateway,placer}.socket)
+UNITS=(quarry-{seeder,node,standby,placer,files}.service quarry-{gateway,placer}.socket)
 
 installed_version() { on "$1" quarry --version; }
 versions_seen_by() { on "$1" quarry status --json | jq -r '[.versions[].version] | join(" ")'; }
@@ -102,11 +102,20 @@ reinstall() {
   diff <(echo "$before") <(unit_states "$1") || fail "the services on $1 are not as they were"
 }
 
+check_removal_is_refused() {
+  local before
+  before=$(unit_states "$1")
+  { purge_package "$1" 2>&1 || true; } | grep "endpoint_override = $GATEWAY" || fail "$1 did not name Nova's line"
+  diff <(echo "$before") <(unit_states "$1") || fail "the refused removal has changed the services on $1"
+}
+
 # The lazy mode uses all services.
 scenario lazy-reinstall
 lazy_reinstall() {
   local id
   on c1 systemctl start quarry-placer
+  on_each "${COMPUTES[*]}" check_removal_is_refused
+  on_each "${COMPUTES[*]}" set_endpoint ''
   on_each "${HOSTS[*]}" reinstall
   on_each "${COMPUTES[*]}" wait_for_node
 

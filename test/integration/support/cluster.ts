@@ -8,7 +8,7 @@ import { generateClusterKey } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
 import type { ControlClient } from '../../../packages/daemon/src/control/control-client.ts';
 import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
-import type { RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
+import type { RunningProcess, StartProcessOptions } from '../../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../../../packages/storm/src/toolkit/start-daemon.ts';
 
@@ -21,7 +21,12 @@ export interface Cluster {
   startSeeder(what: readonly string[], flags?: readonly string[], command?: readonly string[]): Promise<Member>;
   /** For a cluster with several seeders. `name` is that of its directory. */
   startNamedSeeder(name: string, what: readonly string[], flags: readonly string[]): Promise<Member>;
-  startNode(name: string, flags?: readonly string[], command?: readonly string[]): Promise<Member>;
+  startNode(
+    name: string,
+    flags?: readonly string[],
+    command?: readonly string[],
+    options?: StartProcessOptions,
+  ): Promise<Member>;
   /** Runs a `quarry` command until it ends. */
   run(...words: string[]): Promise<Outcome>;
   stop(): Promise<void>;
@@ -84,6 +89,7 @@ export async function createCluster({
     words: readonly string[],
     flags: readonly string[],
     [script = daemonScript, ...leading]: readonly string[],
+    options: StartProcessOptions = {},
   ): Promise<Member> => {
     const directory = join(root, name);
     await mkdir(directory, { recursive: true, mode: 0o700 });
@@ -95,6 +101,7 @@ export async function createCluster({
       ...(!flags.includes('--listen') && { listen: '/ip4/127.0.0.1/tcp/0' }),
     });
     const daemon = await startDaemon(name, nodeCommand(script, ...leading, ...words, ...common, ...flags), {
+      ...options,
       onStart: (started) => processes.add(started),
     });
     return {
@@ -120,7 +127,7 @@ export async function createCluster({
     keyFile,
     startSeeder: (what, flags = [], command = usual) => startSeeder('seeder', what, flags, command),
     startNamedSeeder: startSeeder,
-    startNode: (name, flags = [], command = usual) => start(name, ['node'], flags, command),
+    startNode: (name, flags = [], command = usual, options = {}) => start(name, ['node'], flags, command, options),
     run,
     async stop() {
       await Promise.all([...processes].map((process) => process.stop()));

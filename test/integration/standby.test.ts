@@ -1,0 +1,134 @@
+// While Glance works, the gateway answers, whatever state the node is in. The oracle test does the same with Nova.
+import { randomUUID } from 'node:crypto';
+import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { query } from '../../packages/gateway/test/support/start-gateway.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { originBytesOf } from './support/attacked-cluster.ts';
+import { createCluster, type Cluster, type Member } from './support/cluster.ts';
+import { newImage, startSmallGlance } from './support/small-glance.ts';
+import { createStandbyHost, type StandbyHost } from './support/standby-host.ts';
+
+const instance = randomUUID();
+const image = { ...newImage(2), fields: { name: 'vm-shelved', instance_uuid: instance } };
+const headers = { 'x-auth-token': 'any', 'x-openstack-request-id': 'req-1', connection: 'close' };
+
+let cluster: Cluster;
+let glance: Awaited<ReturnType<typeof startSmallGlance>>;
+beforeAll(async () => {
+  cluster = await createCluster();
+  glance = await startSmallGlance([image]);
+});
+afterAll(async () => {
+  await cluster.stop();
+  glance.stop();
+});
+
+async function expectImage({ url }: StandbyHost): Promise<void> {
+  expect(image.bytes.equals((await query(url, `/v2/images/${image.id}/file`, { headers })).body)).toBe(true);
+}
+
+/** Resolves to whether the node has sent the image, and not the standby. */
+async function isServedBy(node: Member, host: StandbyHost): Promise<boolean> {
+  const before = await originBytesOf(node);
+  await expectImage(host);
+  return (await originBytesOf(node)) > before;
+}
+
+const warningsOf = async ({ client }: Member): Promise<string> => (await client.call(showStatus)).warnings.join('\n');
+
+test.for([true, false])('node and standby take turns at one address (systemd holds it: %s)', async (hasSocket) => {
+  await using host = await createStandbyHost(cluster, `turns-${hasSocket}`, { hasSocket });
+  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+    const node = await host.startNode(glance.url);
+    for (let turn = 0; turn < 5; turn += 1) expect(await isServedBy(node, host)).toBe(true);
+    await node.kill(signal);
+    // Without the socket, the port is closed for a moment. Nova tries again then.
+    if (!hasSocket) await expect.poll(() => query(host.url, '/', { headers })).toBeDefined();
+    await expectImage(host);
+  }
+});
+
+test('wrong settings never replace the last good ones, also over a reboot, and the commands say so', async () => {
+  await using host = await createStandbyHost(cluster, 'settings');
+  await (await host.startNode(glance.url)).kill('SIGTERM');
+  const nowhere = `http://127.0.0.1:${await findFreePort()}`;
+  await expect(host.startNode(nowhere, ['--listen', 'nonsense'])).rejects.toThrow('not a valid address');
+  const node = await host.startNode(nowhere);
+  expect(await warningsOf(node)).toContain(`no Glance answers at ${nowhere}`);
+  await expectImage(host);
+  await node.kill();
+  await host.restartStandby();
+  await expectImage(host);
+
+  const passing = "only passes Nova's requests on to Glance, because its";
+  expect(await host.run('status')).toMatchObject({
+    code: 4,
+    err: expect.stringContaining(`${passing} node does not run`),
+  });
+  const file = join(cluster.root, 'wrong.toml');
+  await writeFile(file, '[store]\nmaxBites = "1GiB"\n');
+  const { code, out } = await host.run('doctor', '--json', '--config', file);
+  expect([code, out]).toEqual([2, expect.stringMatching(`${passing} settings are wrong.*maxBites`)]);
+});
+
+test('the standby follows a Glance that has really moved', async () => {
+  await using host = await createStandbyHost(cluster, 'moved');
+  await (await host.startNode(`http://127.0.0.1:${await findFreePort()}`)).kill('SIGTERM');
+  await (await host.startNode(glance.url)).kill('SIGTERM');
+  await expectImage(host);
+});
+
+test('a frozen node loses new connections to the standby, and gets them again when it goes on', async () => {
+  await using host = await createStandbyHost(cluster, 'frozen');
+  const node = await host.startNode(glance.url);
+  node.process.signal('SIGSTOP');
+  await expectImage(host);
+  expect((await host.run('status')).err).toContain('its node does not respond');
+  node.process.signal('SIGCONT');
+  await expect.poll(() => isServedBy(node, host)).toBe(true);
+  await node.kill();
+});
+
+test('a node that has crashed twice gets no requests, and one without a standby gets all', async () => {
+  await using host = await createStandbyHost(cluster, 'crashing');
+  for (let crash = 0; crash < 2; crash += 1) await (await host.startNode(glance.url)).kill();
+  const node = await host.startNode(glance.url);
+  expect(await isServedBy(node, host)).toBe(false);
+  expect(await warningsOf(node)).toContain('has crashed repeatedly');
+  await host.standby().kill();
+  expect(await isServedBy(node, host)).toBe(true);
+  await node.kill();
+});
+
+test('the standby refuses a snapshot whose instance has a stale disk, and keeps the share of the limit', async () => {
+  await using host = await createStandbyHost(cluster, 'safe');
+  const instances = join(cluster.root, 'instances');
+  const node = await host.startNode(glance.url, ['--unshelve-instances', instances, '--origin-rate', '1MiB/s']);
+  await node.kill('SIGTERM');
+  const show = () => query(host.url, `/v2/images/${image.id}`, { headers });
+  expect((await show()).status).toBe(200);
+  const beganMs = performance.now();
+  await expectImage(host);
+  expect(performance.now() - beganMs, 'a slower machine only takes longer').toBeGreaterThan(1000);
+
+  await mkdir(join(instances, instance), { recursive: true });
+  await writeFile(join(instances, instance, 'disk'), 'old');
+  await utimes(join(instances, instance, 'disk'), 1, 1);
+  expect(String((await show()).body)).toContain('a failed unshelve has left a disk');
+});
+
+test('the standby stays small, and ends for an upgrade only when Nova does not use it', async () => {
+  await using host = await createStandbyHost(cluster, 'upgraded');
+  await (await host.startNode(glance.url)).kill('SIGTERM');
+  host.standby().signal('SIGHUP');
+  for (let turn = 0; turn < 20; turn += 1) await expectImage(host);
+  const status = await readFile(`/proc/${host.standby().pid}/status`, 'utf8');
+  // Its other pages are the code of Node.js, which it shares with the node.
+  expect(Number(/RssAnon:\s+(\d+)/.exec(status)?.[1])).toBeLessThan(50 * 1024);
+  const node = await host.startNode(glance.url);
+  await host.standby().ended;
+  expect(await isServedBy(node, host)).toBe(true);
+});

@@ -1,0 +1,74 @@
+// A compute host with a standby. This process holds the socket of the gateway, as systemd does.
+import { closeSync } from 'node:fs';
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
+import { callLibc } from '@quarry/runtime/linux';
+import { connectToStandby, standbyPaths } from '../../../packages/daemon/src/common/standby-protocol.ts';
+import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
+import { startProcess, type RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
+import { daemonEnvironment, daemonFlags } from '../../../packages/storm/src/toolkit/start-daemon.ts';
+import { daemonScript, runQuarry, type Cluster } from './cluster.ts';
+import type { GatewayNode } from './gateway-node.ts';
+import { until } from './until.ts';
+
+export type StandbyHost = Awaited<ReturnType<typeof createStandbyHost>>;
+
+const AF_INET = 2;
+const SOCK_STREAM_CLOEXEC = 0o2000001;
+const AS_SYSTEMD = ['sh', '-c', 'LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=gateway exec "$@"', 'sh'];
+
+/** Without `hasSocket`, node and standby open the port themselves, as in Kubernetes. The standby runs at the end. */
+export async function createStandbyHost(cluster: Cluster, name: string, { hasSocket = true } = {}) {
+  const directory = join(cluster.root, `${name}-standby`);
+  await mkdir(directory);
+  const port = await findFreePort();
+  const url = `http://127.0.0.1:${port}`;
+  const env = { ...process.env, QUARRY_STANDBY_DIRECTORY: directory };
+  const descriptors = hasSocket ? [listenWithoutAccepting(port)] : [];
+  const options = { env, descriptors, prefix: hasSocket ? AS_SYSTEMD : [] };
+  const ask = async () => {
+    using connection = connectToStandby(systemClock, { path: standbyPaths(directory).socket });
+    return await connection.send();
+  };
+  const start = async (): Promise<RunningProcess> => {
+    const command = [process.execPath, ...daemonFlags, daemonScript, 'standby'];
+    const started = startProcess('the standby', command, { ...options, env: { ...env, ...daemonEnvironment } });
+    await Promise.race([until(async () => (await ask()) !== undefined), started.fails]);
+    return started;
+  };
+  let standby = await start();
+  return {
+    port,
+    url,
+    standby: () => standby,
+    /** Why the standby passes requests on. */
+    findReason: async () => (await ask())?.reason,
+    async restartStandby(): Promise<void> {
+      await standby.kill();
+      standby = await start();
+    },
+    async startNode(glanceUrl: string, flags: readonly string[] = []): Promise<GatewayNode> {
+      const gateway = ['--standby', '--gateway', `127.0.0.1:${port}`, '--glance', glanceUrl, '--gateway-stall', '60s'];
+      return { ...(await cluster.startNode(name, [...gateway, ...flags], undefined, options)), url };
+    },
+    /** Runs a command on this host. */
+    run: (...words: string[]) => runQuarry([...words, '--data', join(cluster.root, name)], { env }),
+    async [Symbol.asyncDispose](): Promise<void> {
+      await standby.kill();
+      for (const fd of descriptors) closeSync(fd);
+    },
+  };
+}
+
+/** A server of Node.js would take the connections itself. */
+function listenWithoutAccepting(port: number): number {
+  const address = Buffer.alloc(16);
+  address.writeUInt16LE(AF_INET);
+  address.writeUInt16BE(port, 2);
+  address.set([127, 0, 0, 1], 4);
+  const fd = callLibc('int socket(int, int, int)', AF_INET, SOCK_STREAM_CLOEXEC, 0);
+  callLibc('int bind(int, void *, int)', fd, address, address.length);
+  callLibc('int listen(int, int)', fd, 4096);
+  return fd;
+}
