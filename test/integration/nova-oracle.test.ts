@@ -72,7 +72,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('a seed gives the same steps on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(drawSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('ffd1ab8d3da39290');
 });
 
 /** Returns a function that registers a service, which stops after the current suite. */

@@ -6,9 +6,11 @@ import * as fs from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { createBaseDirectory } from '@quarry/files/protocol';
 import { encodeDisk } from '@quarry/qcow2';
+import type { GlanceImage } from '@quarry/gateway';
 import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { describeIf, describeWith } from '../../../test/setup/describe-with.ts';
+import { createDiskGuard } from '../src/host.ts';
 import { checkBaseFiles } from '../src/doctor/check-base-files.ts';
 import { findLazyInstances, removeOwnFiles } from '../src/lazy-instances.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
@@ -163,6 +165,16 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
   });
 });
 
+/** What the standby decides when a client reads the record of the image. */
+function planWithoutNode(request: string) {
+  const guard = createDiskGuard(clock, { instancesPath: join(base, '../..'), novaUrl: '' });
+  const requester = { caller: { headers: { 'x-openstack-request-id': request } }, findAllowed: async () => undefined };
+  return guard.plan({ ref: image, name: 'linux' } as GlanceImage, {
+    ...requester,
+    signal: new AbortController().signal,
+  });
+}
+
 describeWith(['qemu-utils', 'python3'], 'a base file', () => {
   test('is placed only while Nova holds its lock, and is raw only for the request of Nova', async () => {
     await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
@@ -171,6 +183,10 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
     expect(await placer.lookAtBase(download)).toMatchObject({ stage: 'locked', obstacle: undefined });
     await place();
     await placer.close();
+    expect([await planWithoutNode(download.request), await planWithoutNode('req-cinder')]).toEqual([
+      'placed',
+      undefined,
+    ]);
     placer = open();
     await placer.recover();
     expect(await placer.lookAtBase({ image, request: 'req-cinder' })).toMatchObject({ isDownloading: true });

@@ -92,6 +92,24 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     expect(await call('PUT', `${id}/file`, NOVA, TAIL)).toBe(204);
   });
 
+  test('in raw format is rejected there too, if a process has died that may have had the first try', async () => {
+    const id = add('raw');
+    await show(id);
+    running.gateway.noteLostConnections();
+    nowMs += 1000;
+    expect([await call('PUT', `${id}/file`, NOVA, TAIL), uploadsInGlance()]).toEqual([502, 0]);
+  });
+
+  test('is whole if the gateway hands its address over between the record and the upload', async () => {
+    const id = add('qcow2');
+    await show(id);
+    const closed = running.gateway.close({ graceMs: Infinity, hasSuccessor: true });
+    await expect(fetch(running.url)).rejects.toThrow();
+    expect(await call('PUT', `${id}/file`, NOVA, QCOW2)).toBe(204);
+    nowMs += 60_000;
+    await closed;
+  });
+
   test('needs a permit with a service token instead of a request id', async () => {
     expect(await put(add('raw'), [TAIL], { 'User-Agent': name, 'X-Service-Token': 'nova' })).toBe(502);
   });

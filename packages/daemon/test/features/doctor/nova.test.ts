@@ -2,6 +2,7 @@ import { mkdir, rm, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { checkNova } from '../../../src/features/doctor/checks/nova.ts';
+import { findNovaUse } from '../../../src/features/removal/find-nova-use.ts';
 import { createWard } from './patients.ts';
 import type { Ward } from './patients.ts';
 
@@ -47,6 +48,21 @@ test.for([
   expect(await check()).toMatchObject([
     { level, message: expect.stringContaining(message), advice: expect.stringContaining(ADVICE) },
   ]);
+});
+
+test('a removal names the line by which Nova reaches the gateway, also through a proxy, and no other line', async () => {
+  const proxy = await ward.serve((_, response) =>
+    response.writeHead(200, { 'content-type': 'text/plain', 'content-length': 0 }).end(),
+  );
+  const glance = await ward.serve((_, response) => response.writeHead(300).end());
+  const findUse = async (lines: string): Promise<string[]> => {
+    await write('nova.conf', `[glance]\n${lines}`);
+    return await findNovaUse(ward.patient(GATEWAY, { root: ward.directory }), new AbortController());
+  };
+  for (const line of [ADVICE, `endpoint_override = ${proxy}`, `api_servers = ${glance}, http://localhost:9292`])
+    expect(await findUse(line)).toEqual([expect.stringContaining(`Remove "${line}"`)]);
+  for (const lines of [`#${ADVICE}`, `endpoint_override = ${glance}`, `${ADVICE}\napi_servers = ${glance}`])
+    expect(await findUse(lines)).toEqual([]);
 });
 
 test('a later file of Nova wins', async () => {
