@@ -1,4 +1,4 @@
-export type { DataProblem, Member, Role } from './members/member.ts';
+export type { DataProblem, Member, PassingReason, Role } from './members/member.ts';
 export { channelNumbers } from './service.ts';
 export type * from './service.ts';
 export type * from './segments/fetcher-port.ts';

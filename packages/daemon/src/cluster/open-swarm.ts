@@ -18,7 +18,7 @@ import {
 import type { ClusterSetting, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
-import { UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
+import { passingReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
@@ -194,7 +194,13 @@ async function openParts(
   const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
   const describe = () => {
     const addresses = { addresses: network.addresses().slice(0, 16), dataAddresses: transfer.addresses().slice(0, 4) };
-    return { ...self, ...addresses, version, dataProblem: dataProblem() };
+    return {
+      ...self,
+      ...addresses,
+      version,
+      dataProblem: dataProblem(),
+      passingReason: passingReasonOf(deps.warnings),
+    };
   };
   const { savedMembers, saveMembers } = await openMemberFile(deps, lifecycle);
   const setHosts = (members: readonly Member[]): void => {

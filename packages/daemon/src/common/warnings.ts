@@ -1,5 +1,6 @@
 import { systemClock } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import type { PassingReason } from '@quarry/tracker';
 
 /** The topic of the warning that a seeder needs qemu-img, and cannot run it. */
 export const QEMU_IMG_TOPIC = 'qemu-img';
@@ -8,8 +9,18 @@ export const QEMU_IMG_TOPIC = 'qemu-img';
 export const UNSIGNED_TOPIC = 'unsigned';
 /** The topic of the warning that Glance hides an image from a seeder. */
 export const HIDDEN_TOPIC = 'account';
+/** The topic of the warning that this node runs but does not serve Nova, whose requests go to Glance. */
+export const PASSING_TOPIC = 'passing';
+/** The topic of the warning that the cache disk of this node fails. */
+export const CACHE_TOPIC = 'store';
 
 export type Warnings = ReturnType<typeof createWarnings>;
+
+/** Why this node only passes Nova's requests on to Glance. Undefined if it serves them. */
+export function passingReasonOf(warnings: Pick<Warnings, 'find'>): PassingReason | undefined {
+  if (warnings.find(PASSING_TOPIC) !== undefined) return 'gateway';
+  return warnings.find(CACHE_TOPIC) === undefined ? undefined : 'cache';
+}
 
 /** The problems of this daemon, which `quarry status` shows. The log gets only the first message of a topic. */
 export function createWarnings({ logger, clock = systemClock }: { readonly logger: Logger; readonly clock?: Clock }) {

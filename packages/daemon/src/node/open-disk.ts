@@ -8,6 +8,7 @@ import { createDiskStore, findNewerFormat, openOptionalStore, storeDefaults, Sto
 import type { DiskStore } from '@quarry/store';
 import { DaemonError } from '../common/daemon-error.ts';
 import { sparePath } from '../common/spare-path.ts';
+import { CACHE_TOPIC } from '../common/warnings.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Base } from './base.ts';
 import { explainNewerData, removeStateOfStore, saveVersion } from './data-version.ts';
@@ -44,7 +45,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
   };
   const onFault = (fault: string | undefined): void =>
     warnings.set(
-      'store',
+      CACHE_TOPIC,
       fault && `the store does not work, so Nova gets its images from Glance until it does: ${fault}`,
     );
   const nova = novaSectionOf(config);

@@ -14,6 +14,13 @@ export const dataProblems = [
 ] as const;
 export type DataProblem = (typeof dataProblems)[number];
 
+/**
+ * Why a running node only passes Nova's requests on to Glance: its gateway does not serve Nova, or its cache disk fails.
+ * The order is part of the protocol.
+ */
+const passingReasons = ['gateway', 'cache'] as const;
+export type PassingReason = (typeof passingReasons)[number];
+
 /** A host, as it describes itself. The tracker takes `peer`, `role`, `host` and `zone` from its certificate. */
 export interface Member {
   readonly peer: PeerId;
@@ -31,6 +38,8 @@ export interface Member {
   readonly clockAheadMs: number;
   /** The result of the host's last probes, for operators. */
   readonly dataProblem?: DataProblem | undefined;
+  /** For operators. An older host does not send it, and drops it as the tracker. */
+  readonly passingReason?: PassingReason | undefined;
 }
 
 export const MAX_ADDRESSES = 16;
@@ -49,10 +58,12 @@ const signed = pb.mapped<number, number>(pb.uint(), {
 });
 
 /** 0 means none. Unknown values of a later version do too. */
-const dataProblem = pb.mapped<DataProblem | undefined, number>(pb.uint(), {
-  encode: (problem) => (problem ? dataProblems.indexOf(problem) + 1 : 0),
-  decode: (value) => dataProblems[value - 1],
-});
+function noneOrOneOf<Name extends string>(names: readonly Name[]) {
+  return pb.mapped<Name | undefined, number>(pb.uint(), {
+    encode: (name) => (name ? names.indexOf(name) + 1 : 0),
+    decode: (value) => names[value - 1],
+  });
+}
 
 export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   peer: [1, pb.peerId],
@@ -63,5 +74,6 @@ export const memberMessage: Message<Member> = pb.message<Member>('Member', {
   addresses: [6, pb.repeated(pb.text(255), MAX_ADDRESSES)],
   dataAddresses: [7, pb.repeated(pb.text(255), 4)],
   clockAheadMs: [9, { ...signed, proto: 'sint64' }],
-  dataProblem: [12, dataProblem],
+  dataProblem: [12, noneOrOneOf(dataProblems)],
+  passingReason: [13, noneOrOneOf(passingReasons)],
 });
