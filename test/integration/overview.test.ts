@@ -57,7 +57,7 @@ test('"quarry console" shows the cluster at once, with the downloads before it, 
   await nodes[0].client.call(pause, {});
   await nodes[1].kill();
   const problems = async () => (await overview()).attention?.map(({ check }) => check);
-  await expect.poll(problems, LONG_POLL).toEqual(expect.arrayContaining(['silent-hosts', 'paused-hosts']));
+  await expect.poll(problems, LONG_POLL).toEqual(expect.arrayContaining(['absent', 'paused-hosts']));
 
   await seeder.kill('SIGTERM');
   await cluster.startSeeder([store]);

@@ -100,7 +100,8 @@ export interface MemberSummary {
   readonly host: string;
   readonly zone: string;
   readonly role: 'node' | 'seeder';
-  readonly state: OwnState | 'banned' | 'silent';
+  /** `silent`: absent. `passing`: the host only passes Nova's requests on to Glance. */
+  readonly state: OwnState | 'banned' | 'silent' | 'passing';
   /** Why it is banned. */
   readonly reason?: string;
   /** The figures that the member reported. Null: none. */
@@ -261,8 +262,8 @@ export interface Overview {
   /** The hosts of the running storm, or else of the last one. Hosts that have finished stay until the next storm. */
   readonly hosts: readonly HostProgress[];
   /**
-   * Problems of all hosts that `summaryPaths.health` lacks: silent, paused and full hosts, and failed downloads. One
-   * finding for each kind, never `ok`. Show both lists as one.
+   * Problems of all hosts: absent, paused and full hosts, and failed downloads. One finding for each kind, never `ok`.
+   * Show them in one list with those of `summaryPaths.health`. If both have a check, this one is newer.
    */
   readonly attention?: readonly Finding[];
   /** Only a seeder knows it. `storeBytes` would leave the store if all shelved instances were unshelved now. */

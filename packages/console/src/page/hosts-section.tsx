@@ -9,13 +9,18 @@ import type { Column } from './page.tsx';
 const EVERY_MS = 5000;
 
 const nameOf = ({ host, peer }: MemberSummary): string => hostName({ host, node: peer });
+const stateText = (state: MemberSummary['state']): string => (state === 'silent' ? 'absent' : state);
 const isOdd = ({ state }: MemberSummary): number => Number(state !== 'ok');
 
 const columnsFor = (tracker: string | null): readonly Column<MemberSummary>[] => [
   { title: 'Host', show: nameOf, by: nameOf },
   { title: 'Role', show: ({ peer, role }) => (peer === tracker ? `${role}, tracker` : role), by: ({ role }) => role },
   { title: 'Zone', show: ({ zone }) => zone, by: ({ zone }) => zone },
-  { title: 'State', show: ({ state }) => <span class={state === 'ok' ? '' : 'failed'}>{state}</span>, by: isOdd },
+  {
+    title: 'State',
+    show: ({ state }) => <span class={state === 'ok' ? '' : 'failed'}>{stateText(state)}</span>,
+    by: isOdd,
+  },
   {
     title: 'Store',
     show: ({ figures }) =>
@@ -53,7 +58,7 @@ export function HostsSection(): VNode {
               rows={members.toSorted((a, b) => isOdd(b) - isOdd(a))}
               columns={columnsFor(tracker)}
               keyOf={({ peer }) => peer}
-              textOf={({ peer, host, zone, role, state }) => [peer, host, zone, role, state].join(' ')}
+              textOf={({ peer, host, zone, role, state }) => [peer, host, zone, role, stateText(state)].join(' ')}
               chosen={chosen}
               choose={(row) => setChosen(row?.peer)}
             />

@@ -82,7 +82,8 @@ function recent(store: OriginTraffic, hosts: readonly HostProgress[]): OriginTra
 function Checks({ ofCluster }: { ofCluster: readonly Finding[] }): VNode {
   const { session } = usePage();
   const health = useQuery<HealthSummary>(summaryPaths.health, CHECKS_EVERY_MS);
-  const findings = [...ofCluster, ...(health.value?.findings ?? [])];
+  const ofHost = (health.value?.findings ?? []).filter(({ check }) => !ofCluster.some((one) => one.check === check));
+  const findings = [...ofCluster, ...ofHost];
   const passed = findings.filter(({ level }) => level === 'ok');
   const paused = 'This host is paused and does not read from Glance. A paused seeder also sends no data.';
   const problems: Problem[] = [

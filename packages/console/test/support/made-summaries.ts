@@ -41,7 +41,7 @@ function madeImage(random: Random): string {
 
 export function madeCluster(count: number, zones: number): ClusterSummary {
   const random = createSeededRandom(7);
-  const odd: readonly MemberSummary['state'][] = ['draining', 'paused', 'silent', 'banned'];
+  const odd: readonly Exclude<MemberSummary['state'], 'passing'>[] = ['draining', 'paused', 'silent', 'banned'];
   const members = Array.from({ length: count }, (_, index): MemberSummary => {
     const isSeeder = index < zones;
     const state = !isSeeder && random.next() < 0.04 ? (odd[Math.floor(random.next() * odd.length)] ?? 'ok') : 'ok';

@@ -7,7 +7,7 @@ export type AbsentHost = Pick<MemberSummary, 'peer' | 'host' | 'zone' | 'role'>;
 
 const showCluster = query<ClusterSummary>(summaryPaths.cluster);
 
-/** The hosts that have left the cluster within the last day. Only a seeder knows them. */
+/** The hosts that belong to the cluster but are not connected. Only a seeder knows them. */
 export async function findAbsentHosts(send: SendCall): Promise<readonly AbsentHost[]> {
   const { members } = await send(showCluster);
   return members.flatMap(({ state, peer, host, zone, role }) => (state === 'silent' ? { peer, host, zone, role } : []));

@@ -15,6 +15,7 @@ import { findPassing } from '../cli/find-passing.ts';
 import { outputFailed } from '../cli/standard-streams.ts';
 import { progressBar, textTable } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
+import { outageChecks, outageFindings } from '../cluster/host-outages.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
 import * as api from '../control/control-api.ts';
@@ -114,7 +115,7 @@ const MAX_NAME = 32;
 
 export function statusText(report: StatusReport, { isVerbose }: { readonly isVerbose: boolean }): string {
   const { status } = report;
-  const problems = problemsOf(report);
+  const problems = problemsOf(report, { isVerbose });
   return [
     ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
     '',
@@ -236,14 +237,17 @@ function originName(kind: string): string {
   return kind === 'directory' ? 'the image directory' : 'Glance';
 }
 
-function problemsOf({ status, health }: StatusReport): Problem[] {
+function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}): Problem[] {
   const { warnings, offenders, skipped, control, leaving } = status;
   // Each offender is listed below, with its name.
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
   // The result of the health check may be older than an I/O error.
   listed.push('lazy files');
+  // Outages come from the status, so they also show if the health check is late.
+  if (status.outages) listed.push(...outageChecks);
   const findings = [
     ...lazyFindings(status.lazyFiles, status.lazyReaders),
+    ...outageFindings(status.outages ?? [], { isVerbose }),
     ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check)),
   ];
   const found: Problem[] = [

@@ -5,7 +5,7 @@ import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
 import type { LazyReaders } from '@quarry/files/protocol';
 import type { Readiness } from '@quarry/pins';
-import type { Member, QuotaStatus, Role } from '@quarry/tracker';
+import type { Member, QuotaStatus, PassingReason, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
 
@@ -131,6 +131,8 @@ export interface DaemonStatus {
   readonly today: TotalsOfToday;
   /** What is wrong with this daemon or its host, in sentences. */
   readonly warnings: readonly string[];
+  /** Empty on a node. An older daemon does not send it. */
+  readonly outages?: readonly HostOutage[];
   readonly addresses: readonly string[];
   readonly digest: string;
   readonly origin: string;
@@ -300,4 +302,14 @@ export function limitsOf(rates: SwarmRates): Limits {
 /** JSON has no Infinity, so null stands for "no limit" and "never". */
 export function finiteOrNull(value: number): number | null {
   return value < Infinity ? value : null;
+}
+
+/** Another host that is absent, or that only passes Nova's requests on to Glance. */
+export interface HostOutage {
+  readonly peer: string;
+  /** The name in its certificate, which is the same on all seeders. */
+  readonly host: string;
+  readonly kind: `absent-${Role}` | PassingReason;
+  /** Whether another host has the same name, so that a command needs the peer id. */
+  readonly isNameShared: boolean;
 }

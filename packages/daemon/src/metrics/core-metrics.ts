@@ -50,6 +50,12 @@ export const coreMetrics = {
   quarry_store_evicted_bytes_total: counter('Evicted bytes, as stored on the disk.'),
   quarry_members: gauge('Hosts in the cluster, including this one.'),
   quarry_seeders: gauge('Seeders in the cluster, including this one.'),
+  quarry_host_absent: gauge('On a seeder: 1 for each host that belongs to the cluster but is not connected.', 'host'),
+  quarry_host_passing: gauge(
+    "On a seeder: 1 for each connected host that only passes Nova's requests on to Glance, by reason: gateway (the node does not serve Nova), cache (its disk fails).",
+    'host',
+    'reason',
+  ),
   quarry_is_tracker: gauge('1 if this host uses its own tracker, otherwise 0. A cluster that is not split has one.'),
   quarry_tracker_streams: gauge('Running streams that the tracker of this host has assigned.'),
   quarry_tracker_waiting_segments: gauge('Segments that hosts need, and for which this tracker has no free source.'),

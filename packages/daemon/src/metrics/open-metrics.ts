@@ -4,6 +4,7 @@ import type { PeerId, StoreUsage } from '@quarry/content';
 import { openFileLimit, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
+import type { HostOutage } from '../common/call-types.ts';
 import type { SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
 import { version } from '../version.ts';
 import type { MetricTable } from './core-metrics.ts';
@@ -143,6 +144,15 @@ export function setFigures(
   if (role === 'seeder') metrics.set('quarry_seeder_leaving_unsafe_segments', swarm.leaving?.unsafeSegments ?? 0);
   setTransfer(metrics, swarm.transfer);
   setTracker(metrics, swarm, swarm.tracker?.peer === now.peer);
+}
+
+export function setOutages(metrics: Metrics, outages: readonly HostOutage[]): void {
+  metrics.clear('quarry_host_absent');
+  metrics.clear('quarry_host_passing');
+  for (const { host, kind } of outages) {
+    if (kind === 'absent-node' || kind === 'absent-seeder') metrics.set('quarry_host_absent', 1, { host });
+    else metrics.set('quarry_host_passing', 1, { host, reason: kind });
+  }
 }
 
 function setTransfer(metrics: Metrics, transfer: SwarmFigures['transfer']): void {

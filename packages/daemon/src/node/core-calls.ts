@@ -7,6 +7,7 @@ import { limitsOf, originBudgetOf } from '../common/call-types.ts';
 import type { ActivitySummary, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { groupByVersion } from '../common/host-versions.ts';
+import { passingReasonOf } from '../common/warnings.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf, sizeOf, textOf, textsOf } from '../control/control-call.ts';
 import type { ControlRoute } from '../control/control-call.ts';
@@ -15,7 +16,7 @@ import { fetchRoutes } from '../images/fetch-routes.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import { listImages } from '../images/list-images.ts';
 import { affectedImages, isGroup, previewPurge, purgeImages } from '../images/purge-images.ts';
-import { setFigures } from '../metrics/open-metrics.ts';
+import { setFigures, setOutages } from '../metrics/open-metrics.ts';
 import { version } from '../version.ts';
 import type { Core } from './node.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -29,6 +30,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
   const { self, store, swarm, network, operator, metrics, clock } = deps;
   const storeMaxBytes = deps.config.store.maxBytes;
   const startedMs = clock.now();
+  const outages = () => (self.role === 'seeder' ? deps.outages() : []);
   metrics.onScrape(() => {
     const { isPaused, isDraining } = operator.summary();
     metrics.set('quarry_paused', Number(isPaused));
@@ -36,6 +38,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
     metrics.set('quarry_audit_failures_total', operator.audit.failures);
     for (const problem of dataProblems)
       metrics.set('quarry_data_problem', Number(problem === swarm.dataFinding()?.problem), { problem });
+    setOutages(metrics, outages());
     setFigures(metrics, {
       ...self,
       members: [self, ...swarm.members()],
@@ -85,6 +88,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         readiness,
         today: deps.dailyTotals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
+        outages: outages(),
         addresses: network.addresses(),
         digest: `${digestBackend.kind}, ${digestBackend.name}`,
         origin: deps.origin?.kind ?? 'none',
@@ -101,7 +105,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         tracker: deps.trackerSummary(),
         originBudget: originBudgetOf(figures.quota),
         offenders: [
-          ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
+          ...operator.bansToReport().map(({ peer, reason }) => offender(peer, true, reason)),
           ...figures.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
         ],
         crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },
@@ -232,9 +236,10 @@ function activitySummary({
 /**
  * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
  */
-export function createHealthCheck({ operator, expectsPeers, swarm }: Core): HealthCheck {
+export function createHealthCheck({ operator, expectsPeers, swarm, warnings }: Core): HealthCheck {
   const findProblem = (): string | undefined => {
     if (operator.summary().isDraining) return 'this host is being drained';
+    if (passingReasonOf(warnings)) return "this host only passes Nova's requests on to Glance";
     if (expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
     if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
     return undefined;

@@ -3,6 +3,7 @@ import type { PeerId } from '@quarry/content';
 import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
+import { findOutages } from '../cluster/host-outages.ts';
 import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberReports } from '../cluster/member-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
@@ -126,6 +127,12 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     peerOfKey: peerOfPublicKey,
     /** Names of all hosts by peer id, also of hosts that left or are banned. */
     hostNames: namesNow,
+    /** Without banned hosts, which have a warning of their own. */
+    outages: () =>
+      findOutages({
+        connected: [self, ...swarm.members()],
+        absent: swarm.absentMembers().filter(({ peer }) => !isBanned(peer)),
+      }),
     /** Null while this host is looking for a tracker. */
     trackerSummary: (): TrackerSummary | null => {
       const peer = swarm.tracker()?.peer;

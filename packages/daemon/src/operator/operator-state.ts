@@ -4,6 +4,7 @@ import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { decodeSetting, encodeSetting, isGenuine, subjectOf } from '@quarry/tracker';
 import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import * as v from 'valibot';
+import { REMOVED_REASON } from '../cluster/host-outages.ts';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlSummary } from '../common/call-types.ts';
 import { openStateFile } from '../common/state-file.ts';
@@ -50,6 +51,13 @@ export async function openOperatorState(
     });
   return {
     banned,
+    /** The bans that are a problem: without those of hosts that an operator has retired. */
+    bansToReport(): readonly BannedPeer[] {
+      const retired = new Set<string>();
+      for (const { change } of settings.all)
+        if (change.kind === 'ban' && change.reason === REMOVED_REASON) retired.add(change.peer);
+      return banned.all.filter(({ peer }) => !retired.has(peer));
+    },
     audit,
     state,
     settings,

@@ -9,7 +9,7 @@ import type { Cluster } from '../../node/open-cluster.ts';
 import type { Base } from '../../node/base.ts';
 import type { Disk } from '../../node/open-disk.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
-import { makeOverview, silentHosts } from './make-overview.ts';
+import { makeOverview } from './make-overview.ts';
 import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 import type { ReportedHosts } from './summaries.ts';
@@ -50,7 +50,8 @@ export function createClusterSummaries(
   const summaries: { readonly [Name in keyof ClusterSummaries]: () => ClusterSummaries[Name] } = {
     overview() {
       const more = { nowMs: clock.now(), self: self.peer, names: node.hostNames(), traffic: table.traffic() };
-      const overview = makeOverview({ ...facts(), ...more, limitBytesPerSecond: swarm.originLimit() });
+      const outages = isTracker() ? node.outages() : [];
+      const overview = makeOverview({ ...facts(), ...more, outages, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
       const tracker = node.trackerSummary();
       const where = `For the cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
@@ -62,7 +63,8 @@ export function createClusterSummaries(
       const figures = now.hosts.flatMap(({ peer, report }) =>
         report ? [[peer, { ...report.figures, version: versions.get(peer) ?? '', atMs: now.wallMs }] as const] : [],
       );
-      const silent = silentHosts(now).map(({ peer, host, zone, role }) => ({ peer, host, zone, role }));
+      const absent = self.role === 'seeder' || isTracker() ? swarm.absentMembers() : [];
+      const silent = absent.map(({ peer, host, zone, role }) => ({ peer, host, zone, role }));
       return { figures: { ...Object.fromEntries(figures), [self.peer]: node.ownFigures() }, silent };
     },
     transfers() {

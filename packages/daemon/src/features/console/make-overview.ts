@@ -2,6 +2,8 @@
 import type { Finding, HostProgress, Overview, Savings } from '@quarry/summaries';
 import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/records';
 import { counted } from '@quarry/runtime';
+import { outageFindings } from '../../cluster/host-outages.ts';
+import type { HostOutage } from '../../common/call-types.ts';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
@@ -14,14 +16,13 @@ export interface OverviewFacts {
   readonly hosts: readonly KnownHost[];
   /** The hosts that are connected, including this one. */
   readonly members: ReadonlyMap<string, { readonly role: string }>;
+  readonly outages: readonly HostOutage[];
   readonly names: ReadonlyMap<string, string>;
   readonly traffic: ReturnType<ReportTable['traffic']>;
   /** Infinity: none. */
   readonly limitBytesPerSecond: number;
 }
 
-/** A host that has left is probably gone for good after this time. */
-const SILENT_MS = 86_400_000;
 /** A host reports within a second after it has joined. */
 const FIRST_REPORT_MS = 10_000;
 const NAMED_HOSTS = 5;
@@ -74,24 +75,15 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));
 }
 
-export function silentHosts({
-  hosts,
-  members,
-  wallMs,
-}: Pick<OverviewFacts, 'hosts' | 'members' | 'wallMs'>): KnownHost[] {
-  return hosts.filter(({ peer, seenAtMs }) => !members.has(peer) && wallMs - seenAtMs < SILENT_MS);
-}
-
 function findProblems(facts: OverviewFacts): Finding[] {
   const { hosts, members, names, wallMs, self } = facts;
-  const findings: Finding[] = [];
+  const findings = outageFindings(facts.outages);
   const add = (check: string, of: readonly KnownHost[], message: string, advice: string): void => {
     const list = of.slice(0, NAMED_HOSTS).map(({ peer, host }) => names.get(peer) || host || peer);
     const more = of.length > NAMED_HOSTS ? ` and ${of.length - NAMED_HOSTS} more` : '';
     if (of.length > 0)
       findings.push({ check, level: 'warning', message: `${list.join(', ')}${more}: ${message}`, advice });
   };
-  add('silent-hosts', silentHosts(facts), 'not connected any more', 'Run "systemctl status quarry-node" there.');
   const failedOf = (host: KnownHost): number => totalsOf([host], wallMs, 1).failed;
   const failing = hosts.filter((host) => failedOf(host) > 0).sort((a, b) => failedOf(b) - failedOf(a));
   const failed = counted(totalsOf(failing, wallMs, 1).failed, 'download');

@@ -3,6 +3,7 @@ import { readdir, readFile } from 'node:fs/promises';
 import type { Caller, ClusterSummary, MemberFigures, MemberSummary, SessionSummary } from '@quarry/summaries';
 import { messageOf } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
 import { hostNames } from '../../cluster/member-names.ts';
 import type { BannedPeer } from '../../common/call-types.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
@@ -89,7 +90,7 @@ interface ClusterSummaryDeps {
   readonly addresses: () => readonly string[];
   readonly selfFigures: () => MemberFigures;
   /** All other members. */
-  readonly members: () => readonly PlacedMember[];
+  readonly members: () => readonly (PlacedMember & Pick<Member, 'passingReason'>)[];
   /** Peer id of the host that is the tracker. */
   readonly tracker: () => string | null;
   readonly banned: () => readonly BannedPeer[];
@@ -116,6 +117,7 @@ export function createClusterSummary(deps: ClusterSummaryDeps): (reported: Repor
       seen.set(member.peer, { member: seen.get(member.peer)?.member ?? member, atMs: nowMs - 1 });
     const banned = new Map(deps.banned().map(({ peer, reason }) => [peer, reason]));
     const present = deps.members();
+    const passing = new Set(present.filter(({ passingReason }) => passingReason).map(({ peer }) => peer));
     const hosts = hostNames([{ ...self, addresses: deps.addresses() }, ...present]);
     for (const { peer, zone, role } of present)
       seen.set(peer, { member: { peer, host: hosts.get(peer) ?? '', zone, role }, atMs: nowMs });
@@ -128,7 +130,8 @@ export function createClusterSummary(deps: ClusterSummaryDeps): (reported: Repor
         continue;
       }
       const figures = atMs === nowMs ? (reported.figures[peer] ?? null) : null;
-      members.push({ ...member, state: atMs === nowMs ? (figures?.state ?? 'ok') : 'silent', figures });
+      const state = passing.has(peer) ? 'passing' : (figures?.state ?? 'ok');
+      members.push({ ...member, state: atMs === nowMs ? state : 'silent', figures });
     }
     for (const [peer, reason] of banned) {
       const member = seen.get(peer)?.member ?? { peer, host: '', zone: '', role: 'node' };

@@ -3,7 +3,7 @@ import type { Abortable, Clock, Random } from '@quarry/runtime';
 import type { DataProblem, Role } from '@quarry/tracker';
 import type { DataFinding } from '../../cluster/data-problems.ts';
 import type { KeyReader } from '../../cluster/open-network.ts';
-import type { OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
+import type { HostOutage, OriginBudgetSummary, TrackerSummary } from '../../common/call-types.ts';
 import type { Config } from '../../config/config.ts';
 
 /** The host to examine, with everything that a check needs. Tests pass in hosts with problems. */
@@ -27,8 +27,7 @@ export interface DaemonFacts {
   /** Multiaddrs of the daemon. */
   readonly addresses: readonly string[];
   readonly members: readonly MemberFacts[];
-  /** Name and peer id of each host that belongs to the cluster but is not connected. */
-  readonly absentHosts: readonly string[];
+  readonly outages: readonly HostOutage[];
   readonly tracker: TrackerSummary | null;
   /** Hosts that the tracker of this daemon does not use as sources for now. */
   readonly setAside: readonly { readonly host: string; readonly reason: string }[];

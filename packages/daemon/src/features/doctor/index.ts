@@ -8,6 +8,7 @@ import { findPassing } from '../../cli/find-passing.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import { verifyStore } from '../../control/control-api.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
+import { passingReasonOf } from '../../common/warnings.ts';
 import { query, work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
@@ -39,7 +40,7 @@ export const doctor: Feature = {
         { signal, isThorough },
       );
     };
-    let last: { readonly atMs: number; readonly cluster: string; readonly health: Promise<HealthSummary> } | undefined;
+    let last: { readonly atMs: number; readonly state: string; readonly health: Promise<HealthSummary> } | undefined;
 
     node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
     node.addCheck('lazy files', async (options) =>
@@ -47,16 +48,21 @@ export const doctor: Feature = {
     );
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(showHealth, () => {
-      // The status shows the current tracker beside the findings, so they must not be about an earlier one.
-      const cluster = `${node.trackerSummary()?.peer} ${node.network.unreachable().size}`;
-      if (last?.cluster !== cluster || clock.now() - last.atMs > MAX_AGE_MS)
-        last = { atMs: clock.now(), cluster, health: examine(false) };
+      // The status and the console show the current state beside the findings, so they must not be about an earlier one.
+      const state = JSON.stringify([
+        node.trackerSummary()?.peer,
+        node.network.unreachable().size,
+        node.operator.bansToReport().length,
+        self.role === 'seeder' ? node.outages() : passingReasonOf(node.warnings),
+      ]);
+      if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
+        last = { atMs: clock.now(), state, health: examine(false) };
       return last.health;
     });
   },
 };
 
-function factsOf({ config, store, swarm, network, operator, trackerSummary, hostNames }: Core) {
+function factsOf({ config, store, swarm, network, operator, trackerSummary, hostNames, outages }: Core) {
   const { scheduler, quota } = swarm.figures();
   const { storedBytes, pinnedPacks } = store.usage();
   const ownAheadMs = swarm.clockAheadMs();
@@ -69,12 +75,12 @@ function factsOf({ config, store, swarm, network, operator, trackerSummary, host
       host: names.get(member.peer) ?? '',
       clockAheadMs: ownAheadMs - member.clockAheadMs,
     })),
-    absentHosts: swarm.absentMembers().map(({ host, peer }) => `${host} (${peer})`),
+    outages: outages(),
     tracker: trackerSummary(),
     setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
     strangers: network.strangers(),
     unreachable: network.unreachable(),
-    banned: operator.banned.all,
+    banned: operator.bansToReport(),
     dataFinding: swarm.dataFinding(),
     limits: limitsOf(swarm.rates()),
     originBudget: originBudgetOf(quota),

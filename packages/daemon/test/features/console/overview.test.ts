@@ -4,9 +4,11 @@ import type { DownloadEnd } from '@quarry/content';
 import { createDailyTotals, createDownloadTable, dayOf, sumDays, type DownloadVia } from '@quarry/download/records';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import type { Member } from '@quarry/tracker';
 import { expect, test } from 'vitest';
 import { createLocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
 import type { HostOptions, LocalCluster } from '../../../../tracker/test/support/local-cluster.ts';
+import { findOutages } from '../../../src/cluster/host-outages.ts';
 import { createDownloadMeter } from '../../../src/features/console/download-meter.ts';
 import { makeOverview } from '../../../src/features/console/make-overview.ts';
 import { reportChannel } from '../../../src/features/console/report-messages.ts';
@@ -20,11 +22,12 @@ const NONE = { local: 0, peer: 0, seeder: 0, origin: 0 };
 const quiet = reportChannel.update.decode(new Uint8Array());
 const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
-function overviewOf(clock: Clock, table: ReportTable): Overview {
+function overviewOf(clock: Clock, table: ReportTable, absent: readonly Member[] = []): Overview {
   const hosts = table.hosts();
   const members = new Map(hosts.filter(({ report }) => report).map((host) => [host.peer, host]));
   const times = { nowMs: clock.now(), wallMs: clock.wallMs(), limitBytesPerSecond: Infinity };
-  return makeOverview({ ...times, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
+  const outages = findOutages({ connected: [], absent });
+  return makeOverview({ ...times, outages, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
 }
 
 function addHost({ clock, add }: LocalCluster, name: string, options: HostOptions = {}) {
@@ -70,7 +73,8 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     host.kill();
     stop();
   };
-  return { download, totals, received, kill, overview: () => overviewOf(clock, table) };
+  const absent = () => [...host.client.roster().values()].filter(({ peer }) => !host.client.members().has(peer));
+  return { download, totals, received, kill, overview: () => overviewOf(clock, table, absent()) };
 }
 
 test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by the next tracker', async (ms) => {
@@ -98,10 +102,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   first.kill();
   await clock.advance(10_000);
   expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
-  expect(second.overview().attention).toMatchObject([
-    { message: 'A: not connected any more' },
-    { check: 'host-warnings' },
-  ]);
+  expect(second.overview().attention).toMatchObject([{ message: '1 seeder is absent: A' }, { check: 'host-warnings' }]);
   const { length } = second.received;
   await clock.advance(30_000);
   expect(second.received).toHaveLength(length);
@@ -127,7 +128,9 @@ test('prefetches and rehearsals take bytes from the store and deliver none; a la
   late.kill();
   await cluster.clock.advance(2000);
   expect(seeder.overview().hosts).toMatchObject([{ downloads: { running: 0, failed: 1 } }]);
-  expect(seeder.overview().attention).toContainEqual(expect.objectContaining({ message: 'd: not connected any more' }));
+  expect(seeder.overview().attention).toContainEqual(
+    expect.objectContaining({ message: '1 host is absent, so its Nova gets no images from the cluster: d' }),
+  );
 });
 
 test.each([true, false])('a tracker learns names of images only if it is a seeder (%s)', async (isTrusted) => {

@@ -70,7 +70,7 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
     uptimeMs: 3_600_000,
     addresses: [],
     members: [],
-    absentHosts: [],
+    outages: [],
     tracker: null,
     setAside: [],
     strangers: [],

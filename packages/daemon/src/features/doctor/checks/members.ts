@@ -3,6 +3,7 @@ import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
+import { outageFindings } from '../../../cluster/host-outages.ts';
 import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
 import type { DaemonFacts, ExaminedHost } from '../host.ts';
@@ -11,7 +12,6 @@ import type { DaemonFacts, ExaminedHost } from '../host.ts';
 const RECENT_MS = 10 * 60_000;
 /** A node that started less than this ago may not know others yet. */
 const YOUNG_MS = 30_000;
-const MAX_NAMES = 10;
 
 /** Checks which nodes the daemon sees. Without a daemon `reachability` checks whether it could see them. */
 export async function checkMembers({ config, role, daemon }: ExaminedHost): Promise<readonly Finding[]> {
@@ -44,7 +44,7 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     );
   findings.push(
     ...trackerFindings(daemon),
-    ...(role === 'seeder' ? absentFindings(daemon) : []),
+    ...(role === 'seeder' ? outageFindings(daemon.outages) : []),
     ...zoneFindings(
       config.node.zone,
       members.map(({ zone }) => zone),
@@ -88,18 +88,6 @@ function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts):
       : ok(`${name} is the tracker`),
     ...setAside.map(({ host, reason }) =>
       findingsOf('set-aside').warning(`${host} is not used for now: ${reason}`, `Run "quarry doctor" on ${host}.`),
-    ),
-  ];
-}
-
-/** An absent host may read from Glance in another part of a split cluster, so no other host gets its share. */
-function absentFindings({ absentHosts, originBudget, uptimeMs }: DaemonFacts): readonly Finding[] {
-  if (absentHosts.length === 0 || !originBudget || uptimeMs < YOUNG_MS) return [];
-  const names = absentHosts.slice(0, MAX_NAMES).join(', ');
-  return [
-    findingsOf('absent').warning(
-      `a share of the limit on reads from Glance is reserved for ${counted(absentHosts.length, 'absent host')}: ${names}`,
-      'If a host will not return, run "quarry ban HOST --reason removed --cluster".',
     ),
   ];
 }

@@ -1,7 +1,14 @@
 /** Finds the reasons why a seeder does not sign images, or does not notice their deletion. */
 import type { Finding } from '@quarry/summaries';
 import * as v from 'valibot';
-import { HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC, type Warnings } from '../../../common/warnings.ts';
+import {
+  CACHE_TOPIC,
+  HIDDEN_TOPIC,
+  PASSING_TOPIC,
+  QEMU_IMG_TOPIC,
+  UNSIGNED_TOPIC,
+  type Warnings,
+} from '../../../common/warnings.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 
@@ -29,6 +36,12 @@ const ADVICE = [
       'Hosts share only images that a seeder has signed. Check that a seeder runs, that its origin is Glance, and that "quarry watch --stage skipped" there does not list the image.',
   },
   { topic: HIDDEN_TOPIC, check: 'hidden-images', advice: ROLE_ADVICE },
+  { topic: PASSING_TOPIC, check: 'passing', advice: 'See "When Quarry is down" in docs/openstack.md.' },
+  {
+    topic: CACHE_TOPIC,
+    check: 'cache',
+    advice: 'Repair the disk of node.dataDirectory. Quarry uses it again as soon as it works.',
+  },
 ] as const;
 
 export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Finding[] {

@@ -1,0 +1,92 @@
+/** The hosts on which Quarry does not help Nova. The status, the doctor, the console and the metrics all name them. */
+import type { Finding } from '@quarry/summaries';
+import type { Member } from '@quarry/tracker';
+import type { HostOutage } from '../common/call-types.ts';
+
+/** A ban in the whole cluster with this reason retires a host, and leaves no warning. */
+export const REMOVED_REASON = 'removed';
+const MAX_NAMES = 10;
+
+interface OutageFacts {
+  /** Including this host. */
+  readonly connected: readonly Pick<Member, 'peer' | 'host' | 'passingReason'>[];
+  readonly absent: readonly Pick<Member, 'peer' | 'host' | 'role'>[];
+}
+
+/** The result is sorted by name. */
+export function findOutages({ connected, absent }: OutageFacts): HostOutage[] {
+  const byName = Map.groupBy([...connected, ...absent], ({ host }) => host);
+  const outageOf = ({ peer, host }: Pick<Member, 'peer' | 'host'>, kind: HostOutage['kind']): HostOutage => ({
+    peer,
+    host: host || peer,
+    kind,
+    isNameShared: host !== '' && byName.get(host)?.length !== 1,
+  });
+  return [
+    ...absent.map((member) => outageOf(member, `absent-${member.role}`)),
+    ...connected.flatMap((member) => (member.passingReason ? outageOf(member, member.passingReason) : [])),
+  ].sort((a, b) => a.host.localeCompare(b.host, 'en', { numeric: true }));
+}
+
+interface OutageText {
+  readonly kind: HostOutage['kind'];
+  readonly check: string;
+  /** The words after the number of hosts. */
+  readonly singular: string;
+  readonly plural: string;
+  readonly advice: string;
+}
+
+const RETIRE = `If a host will not return, run "quarry ban HOST --reason ${REMOVED_REASON} --cluster" here. That frees its share of the limit on reads from Glance.`;
+const SHARED_NAME = 'If hosts share a name, as after a reinstallation, use the peer id as HOST.';
+const SHOW_ALL = '"quarry status --verbose" names all of them.';
+
+const TEXTS: readonly OutageText[] = [
+  {
+    kind: 'absent-node',
+    check: 'absent',
+    singular: 'host is absent, so its Nova gets no images from the cluster',
+    plural: 'hosts are absent, so their Nova gets no images from the cluster',
+    advice: `The node is stopped, has failed, or cannot reach this host. Run "quarry status" there. ${RETIRE}`,
+  },
+  {
+    kind: 'absent-seeder',
+    check: 'absent',
+    singular: 'seeder is absent',
+    plural: 'seeders are absent',
+    advice: `Run "systemctl status quarry-seeder" there. ${RETIRE}`,
+  },
+  {
+    kind: 'gateway',
+    check: 'passing-hosts',
+    singular: "host only passes Nova's requests on to Glance",
+    plural: "hosts only pass Nova's requests on to Glance",
+    advice:
+      'The node runs but does not serve Nova, for example after several crashes or with a wrong gateway.glance. Run "quarry status" there for the cause.',
+  },
+  {
+    kind: 'cache',
+    check: 'passing-hosts',
+    singular: "host only passes Nova's requests on to Glance, because its cache disk fails",
+    plural: "hosts only pass Nova's requests on to Glance, because their cache disks fail",
+    advice: 'Run "quarry status" there for the error, and repair the disk.',
+  },
+];
+
+export const outageChecks: readonly string[] = TEXTS.map(({ check }) => check);
+
+/** One warning for each kind of outage. Unless `isVerbose`, it names only the first hosts. */
+export function outageFindings(outages: readonly HostOutage[], { isVerbose = false } = {}): Finding[] {
+  return TEXTS.flatMap(({ kind, check, singular, plural, advice }) => {
+    const hosts = outages.filter((outage) => outage.kind === kind);
+    if (hosts.length === 0) return [];
+    const named = isVerbose ? hosts : hosts.slice(0, MAX_NAMES);
+    const names = named.map(({ host, peer, isNameShared }) => (isNameShared ? `${host} (${peer})` : host));
+    const more = hosts.length > named.length ? ` and ${hosts.length - named.length} more` : '';
+    const sentences = [advice];
+    if (check === 'absent' && named.some(({ isNameShared }) => isNameShared)) sentences.push(SHARED_NAME);
+    if (more !== '') sentences.unshift(SHOW_ALL);
+    const message = `${hosts.length} ${hosts.length === 1 ? singular : plural}: ${names.join(', ')}${more}`;
+    return { check, level: 'warning', message, advice: sentences.join(' ') };
+  });
+}

@@ -1,0 +1,22 @@
+import { expect, test } from 'vitest';
+import { findOutages, outageFindings } from '../../src/cluster/host-outages.ts';
+import { memberOf } from '../support/member.ts';
+
+const named = (peer: string, host: string) => ({ ...memberOf(peer), host });
+
+test('100 absent hosts make one short warning, and its verbose form names all', () => {
+  const names = Array.from({ length: 100 }, (_, index) => `compute-${index + 1}`);
+  const outages = findOutages({ connected: [], absent: names.toReversed().map((name) => named(`id-${name}`, name)) });
+  const problem = '100 hosts are absent, so their Nova gets no images from the cluster';
+  expect(outageFindings(outages)).toMatchObject([
+    { message: `${problem}: ${names.slice(0, 10).join(', ')} and 90 more`, advice: expect.stringMatching('--verbose') },
+  ]);
+  expect(outageFindings(outages, { isVerbose: true })).toMatchObject([{ message: `${problem}: ${names.join(', ')}` }]);
+});
+
+test('the old entry of a reinstalled host has its peer id, which the remedy needs', () => {
+  const outages = findOutages({ connected: [named('new', 'c1')], absent: [named('old', 'c1')] });
+  expect(outageFindings(outages)).toMatchObject([
+    { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use the peer id') },
+  ]);
+});

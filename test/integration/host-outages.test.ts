@@ -1,0 +1,109 @@
+// Each seeder names the hosts on which Quarry does not help Nova: in its status, doctor, console and metrics.
+import { join } from 'node:path';
+import { silentLogger } from '@quarry/runtime';
+import { summaryPaths } from '@quarry/summaries';
+import type { ClusterSummary, Overview } from '@quarry/summaries';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { CACHE_TOPIC, createWarnings, PASSING_TOPIC } from '../../packages/daemon/src/common/warnings.ts';
+import { startDaemon } from '../../packages/daemon/src/compose.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { query } from '../../packages/daemon/src/control/control-call.ts';
+import { showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
+import { loadConfig } from '../../packages/daemon/src/load-config.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+
+let cluster: Cluster;
+let first: Member;
+let second: Member;
+const startSeeder = (name: string, ...flags: string[]) =>
+  cluster.startNamedSeeder(name, [], ['--drain', '0s', ...flags]);
+const startNode = () => cluster.startNode('node', ['--bootstrap', first.address]);
+const statusText = async ({ directory }: Member): Promise<string> =>
+  (await cluster.run('status', '--verbose', '--data', directory)).out.replaceAll(/\s+/g, ' ');
+
+beforeEach(async () => {
+  cluster = await createCluster();
+  first = await startSeeder('first');
+  second = await startSeeder('second', '--bootstrap', first.address);
+});
+afterEach(() => cluster.stop());
+
+/** All daemons of a test have one host name, so the warnings contain their peer ids. */
+async function viewOf({ client }: Member, peer: string) {
+  const { outages = [] } = await client.call(showStatus);
+  const { findings } = await client.call(showHealth);
+  const { attention = [] } = await client.call(query<Overview>(summaryPaths.overview));
+  const { members } = await client.call(query<ClusterSummary>(summaryPaths.cluster));
+  return {
+    kind: outages.find((outage) => outage.peer === peer)?.kind,
+    checks: [...findings, ...attention].filter(({ message }) => message.includes(peer)).map(({ check }) => check),
+    state: members.find((member) => member.peer === peer)?.state,
+    metric: /^quarry_host_\w+/m.exec(await client.call(showMetrics))?.[0],
+  };
+}
+
+async function expectOnBoth(peer: string, view: object): Promise<void> {
+  for (const seeder of [first, second]) await expect.poll(() => viewOf(seeder, peer), { interval: 250 }).toEqual(view);
+}
+
+const WELL = { checks: [], state: 'ok' };
+const ABSENT = { kind: 'absent-node', checks: ['absent', 'absent'], state: 'silent', metric: 'quarry_host_absent' };
+const PASSING = { checks: ['passing-hosts', 'passing-hosts'], state: 'passing', metric: 'quarry_host_passing' };
+
+test('a node that is frozen, crashed or stopped is named until it returns or is retired', async () => {
+  let node = await startNode();
+  await expectOnBoth(node.id, WELL);
+  node.process.signal('SIGSTOP');
+  await expectOnBoth(node.id, ABSENT).finally(() => node.process.signal('SIGCONT'));
+  await expectOnBoth(node.id, WELL);
+  await node.kill();
+  await expectOnBoth(node.id, ABSENT);
+  node = await startNode();
+  await expectOnBoth(node.id, WELL);
+  await node.kill('SIGTERM');
+  await expectOnBoth(node.id, ABSENT);
+
+  await Promise.all([first.kill('SIGTERM'), second.kill('SIGTERM')]);
+  first = await startSeeder('first');
+  const text = await statusText(first);
+  expect(text).not.toContain('is healthy');
+  expect(text.match(/1 \w+ is absent/g)).toEqual(['1 host is absent', '1 seeder is absent']);
+  second = await startSeeder('second', '--bootstrap', first.address);
+  await expectOnBoth(node.id, ABSENT);
+
+  await cluster.run('ban', node.id, '--reason', 'removed', '--cluster', '--data', first.directory);
+  await expectOnBoth(node.id, { checks: [], state: 'banned' });
+  for (const seeder of [first, second]) expect(await statusText(seeder)).not.toMatch(/absent|banned/);
+});
+
+test('a node that only passes requests on shows that itself, and is named until it serves Nova again', async () => {
+  const metricsListen = `127.0.0.1:${await findFreePort()}`;
+  const flags = {
+    'node.dataDirectory': join(cluster.root, 'node'),
+    'network.listen': '/ip4/127.0.0.1/tcp/0',
+    'network.bootstrap': first.address,
+    'network.clusterKeyFile': cluster.keyFile,
+    'control.metricsListen': metricsListen,
+  };
+  const warnings = createWarnings({ logger: silentLogger });
+  const node = await startDaemon(loadConfig({ flags }), { role: 'node', logger: silentLogger, warnings });
+  const ownView = async () => ({
+    hasFinding: (await node.call(showHealth)).findings.some(({ message }) => message === 'the cause'),
+    healthz: await (await fetch(`http://${metricsListen}/healthz`, { headers: { connection: 'close' } })).text(),
+  });
+  try {
+    for (const [kind, topic] of Object.entries({ gateway: PASSING_TOPIC, cache: CACHE_TOPIC })) {
+      warnings.set(topic, 'the cause');
+      await expectOnBoth(node.nodeId, { ...PASSING, kind });
+      expect(await ownView()).toEqual({ hasFinding: true, healthz: expect.stringContaining('only passes') });
+      expect(await statusText(first)).toContain("warning: 1 host only passes Nova's requests on to Glance");
+      warnings.set(topic, undefined);
+      expect(await ownView()).toEqual({ hasFinding: false, healthz: 'ready\n' });
+    }
+    await expectOnBoth(node.nodeId, WELL);
+  } finally {
+    await node.close();
+  }
+});
