@@ -141,6 +141,26 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuarryNodeDown"}', value: 1 }
 
+  - name: two seeders name the same hosts until these return; c3 only restarts, and c4 crashes again and again
+    interval: 1m
+    input_series:
+      - { series: 'quarry_host_absent{job="quarry",instance="a",host="c1"}', values: "1x10 stale" }
+      - { series: 'quarry_host_absent{job="quarry",instance="b",host="c1"}', values: "1x10 stale" }
+      - { series: 'quarry_host_passing{job="quarry",instance="a",host="c2",reason="cache"}', values: "1x10 stale" }
+      - { series: 'quarry_host_passing{job="quarry",instance="b",host="c2",reason="cache"}', values: "1x10 stale" }
+      - { series: 'quarry_host_absent{job="quarry",instance="a",host="c3"}', values: "_x4 1 1 stale" }
+      - { series: 'quarry_host_absent{job="quarry",instance="a",host="c4"}', values: "1 stale 1 stale 1 stale 1 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="QuarryHostAbsent",host="c1"}', value: 1 }
+          - { labels: '{alertname="QuarryHostOnlyPasses",host="c2"}', value: 1 }
+          - { labels: '{alertname="QuarryHostAbsent",host="c4"}', value: 1 }
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: []
+
   - name: a node is alone among two
     interval: 1m
     input_series:

@@ -65,10 +65,35 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: Quarry on {{ $labels.instance }} does not answer
-          description: Nova on this host gets no images, unless haproxy sends it to Glance (docs/openstack.md).
+          description: While the node is down, Nova on this host reads its images from Glance ("When Quarry is down" in docs/openstack.md).
           runbook: |
             1. Run `systemctl status quarry-node`. The last line of the log names the problem.
-            2. If `quarry status` works on the host, only the port for metrics is closed.
+            2. If `quarry status` on the host shows a running node, only the port for metrics is closed.
+
+      # The range in the next two alerts covers a restart of the seeder, and a node that connects between its crashes.
+      - alert: QuarryHostAbsent
+        expr: max by (job, host) (max_over_time(quarry_host_absent[2m])) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.host }} is absent from {{ $labels.job }}"
+          description: Quarry on this host is stopped, has failed, or cannot reach a seeder. The host gets no images from the cluster.
+          runbook: |
+            1. Run `quarry status` on the host. If many hosts are absent, check the last change of their settings, and see QuarrySeveralTrackers.
+            2. If the host will not return, run `quarry ban HOST --reason removed --cluster` on a seeder.
+            3. If the host was reinstalled, do the same with its old peer id. `quarry status` on a seeder shows it.
+
+      - alert: QuarryHostOnlyPasses
+        expr: max by (job, host) (max_over_time(quarry_host_passing[2m])) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.host }} only passes Nova's requests on to Glance"
+          description: The node is connected, but Nova on this host reads its images from Glance.
+          runbook: |
+            1. Run `quarry status` on the host. It shows the cause.
+            2. If quarry_host_passing has the reason `cache`, repair the disk of node.dataDirectory.
+            3. If the reason is `gateway`, check gateway.glance, and search the log of quarry-node for crashes.
 
       - alert: QuarryNodeWithoutPeers
         expr: quarry_members == 1 and on (job) (count by (job) (quarry_info) > 1)

@@ -1,6 +1,6 @@
 # To go below `scrape_configs:` of prometheus.yml. One job for each Quarry cluster: the alerts and the dashboard take what has one job together.
 #
-# Each daemon needs `control.metricsListen` (docs/reference/settings.md). What it says there names no image and no peer, but it is not protected: bind it to
+# Each daemon needs `control.metricsListen` (docs/reference/settings.md). The metrics name hosts but no image, and the port is not protected: bind it to
 # the management network.
 scrape_configs:
   - job_name: quarry
