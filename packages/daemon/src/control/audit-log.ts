@@ -1,12 +1,12 @@
-import { constants } from 'node:fs';
-import { open, readFile, rename, rm } from 'node:fs/promises';
-import type { FileHandle } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import type { AuditEntry, Caller } from '@quarry/summaries';
-import { codesOf, errorCode, exists, messageOf, printable } from '@quarry/runtime';
+import { codesOf, errorCode, messageOf, printable } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
 import type { Schema } from '@quarry/runtime/schema';
 import * as v from 'valibot';
+import { createAppendedFile } from './appended-file.ts';
+import type { AppendedFileOptions } from './appended-file.ts';
 import { listChanges } from './control-api.ts';
 import type { ChangeNote, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
@@ -30,10 +30,15 @@ export interface AuditLog {
    */
   refused(attempt: RefusedAttempt): void;
   /** The last `limit` entries since then (Unix milliseconds), the oldest first. */
-  read(query: { readonly sinceMs: number; readonly limit: number }): Promise<readonly AuditEntry[]>;
+  read(query: AuditQuery): Promise<readonly AuditEntry[]>;
   /** Entries that could not be written since it was opened. */
   readonly failures: number;
   close(): Promise<void>;
+}
+
+interface AuditQuery {
+  readonly sinceMs: number;
+  readonly limit: number;
 }
 
 export interface RefusedAttempt {
@@ -42,13 +47,7 @@ export interface RefusedAttempt {
   readonly error: ControlError;
 }
 
-export interface AuditLogOptions {
-  readonly path: string;
-  /** Size in bytes at which the file is rotated. */
-  readonly maxBytes: number;
-  /** Older files that are kept: `.1` is the newest. */
-  readonly keptFiles: number;
-}
+export type AuditLogOptions = AppendedFileOptions;
 
 const auditDefaults: Omit<AuditLogOptions, 'path'> = Object.freeze({ maxBytes: 10 * 2 ** 20, keptFiles: 9 });
 
@@ -65,8 +64,8 @@ export function createAuditLog(
   chosen: Pick<AuditLogOptions, 'path'> & Partial<AuditLogOptions>,
 ): AuditLog {
   const options = { ...auditDefaults, ...chosen };
-  const { path, keptFiles } = options;
-  const file = createAppendedFile(options);
+  const { path } = options;
+  const file = createAppendedFile(deps.clock, options);
   let failures = 0;
   // Unix microseconds, so that numbers also grow across restarts.
   let lastChange = Math.floor(deps.clock.wallMs()) * 1000;
@@ -101,7 +100,7 @@ export function createAuditLog(
       } catch (cause) {
         throw new ControlError(
           'CONTROL_UNRECORDED',
-          `nothing was changed, because the audit log ${path} cannot be written (${errorCode(cause) ?? String(cause)}). Free some space, or correct its permissions`,
+          `nothing was changed, because the audit log ${path} cannot be written (${errorCode(cause) ?? String(cause)}). Check its disk, its free space and its permissions`,
           { cause, details: { path }, canRetry: true },
         );
       }
@@ -136,24 +135,7 @@ export function createAuditLog(
         () => {},
       );
     },
-    async read({ sinceMs, limit }) {
-      await file.written();
-      const found: AuditEntry[] = [];
-      let bytes = 0;
-      for (const name of [path, ...Array.from({ length: keptFiles }, (_, i) => `${path}.${i + 1}`)]) {
-        const text = await readFile(name, 'utf8').catch((error: unknown) => {
-          if (errorCode(error) === 'ENOENT') return undefined;
-          throw error;
-        });
-        if (text === undefined) break;
-        bytes += text.length;
-        const entries = text.split('\n').flatMap((line) => tryJson(entrySchema, line) ?? []);
-        const recent = entries.filter(({ at }) => Date.parse(at) >= sinceMs);
-        found.unshift(...recent);
-        if (recent.length < entries.length || found.length >= limit || bytes > MAX_READ_BYTES) break;
-      }
-      return found.slice(-limit);
-    },
+    read: (query) => file.inTurn(() => readEntries(options, query)),
     get failures() {
       return failures;
     },
@@ -161,73 +143,25 @@ export function createAuditLog(
   };
 }
 
-/** A file to which lines are added one by one, and that is renamed when it is full. */
-function createAppendedFile({ path, maxBytes, keptFiles }: AuditLogOptions) {
-  let file: { readonly handle: FileHandle; bytes: number } | undefined;
-  let writing: Promise<void> = Promise.resolve();
-  let isClosed = false;
-  const write = async (line: string): Promise<void> => {
-    if (isClosed) throw new Error('the audit log is closed');
-    file ??= await openToAppend(path);
-    if (file.bytes > 0 && file.bytes + line.length > maxBytes) {
-      await file.handle.close();
-      file = undefined;
-      await rotate(path, keptFiles);
-      file = await openToAppend(path);
-    }
-    await file.handle.appendFile(line);
-    await file.handle.datasync();
-    file.bytes += line.length;
-  };
-  return {
-    /** Resolves when the line is on the disk. */
-    append(line: string): Promise<void> {
-      const written = writing.then(async () => {
-        try {
-          await write(line);
-        } catch (error) {
-          // the next write reopens the file, which detects a half-written last line
-          await file?.handle.close().catch(() => {});
-          file = undefined;
-          throw error;
-        }
-      });
-      // The caller gets the error. The next line only waits for this one.
-      writing = written.catch(() => {});
-      return written;
-    },
-    written: () => writing,
-    async close(): Promise<void> {
-      await writing;
-      isClosed = true;
-      await file?.handle.close();
-    },
-  };
-}
-
-/** A killed daemon may have left an incomplete line. The next entry starts on a new line. */
-async function openToAppend(path: string): Promise<{ readonly handle: FileHandle; bytes: number }> {
-  const { O_APPEND, O_CREAT, O_RDWR, O_NOFOLLOW } = constants;
-  const handle = await open(path, O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW, 0o600);
-  try {
-    await handle.chmod(0o600);
-    const { size } = await handle.stat();
-    const { buffer } = await handle.read({ buffer: Buffer.alloc(1), position: Math.max(0, size - 1) });
-    const isTorn = size > 0 && buffer[0] !== 0x0a;
-    if (isTorn) await handle.appendFile('\n');
-    return { handle, bytes: isTorn ? size + 1 : size };
-  } catch (error) {
-    await handle.close();
-    throw error;
+async function readEntries(
+  { path, keptFiles }: AuditLogOptions,
+  { sinceMs, limit }: AuditQuery,
+): Promise<AuditEntry[]> {
+  const found: AuditEntry[] = [];
+  let bytes = 0;
+  for (const name of [path, ...Array.from({ length: keptFiles }, (_, i) => `${path}.${i + 1}`)]) {
+    const text = await readFile(name, 'utf8').catch((error: unknown) => {
+      if (errorCode(error) === 'ENOENT') return undefined;
+      throw error;
+    });
+    if (text === undefined) break;
+    bytes += text.length;
+    const entries = text.split('\n').flatMap((line) => tryJson(entrySchema, line) ?? []);
+    const recent = entries.filter(({ at }) => Date.parse(at) >= sinceMs);
+    found.unshift(...recent);
+    if (recent.length < entries.length || found.length >= limit || bytes > MAX_READ_BYTES) break;
   }
-}
-
-async function rotate(path: string, keptFiles: number): Promise<void> {
-  await rm(`${path}.${keptFiles}`, { force: true });
-  for (let i = keptFiles - 1; i >= 0; i -= 1) {
-    const from = i === 0 ? path : `${path}.${i}`;
-    if (await exists(from)) await rename(from, `${path}.${i + 1}`);
-  }
+  return found.slice(-limit);
 }
 
 /** A crash can leave an incomplete line. The other fields are shown as they are. */

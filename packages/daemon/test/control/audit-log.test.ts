@@ -1,7 +1,9 @@
+import { execFileSync } from 'node:child_process';
+import { closeSync, openSync, rmSync } from 'node:fs';
 import { appendFile, chmod, mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import { createVirtualClock, errorCode, silentLogger } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { audited, createAuditLog } from '../../src/control/audit-log.ts';
@@ -153,4 +155,24 @@ test('a route that changes something is recorded without saying so, and what it 
   expect(text).toContain('"action":"console"');
   expect(text).toContain('alice');
   expect(text).not.toContain('secret');
+});
+
+test('a file that hangs refuses changes and queries, occupies one thread, and does not hold the stop', async () => {
+  execFileSync('mkfifo', [path]);
+  // A read of a named pipe hangs in a thread until this writer closes.
+  const writer = openSync(path, 'r+');
+  const log = openLog();
+  try {
+    const outcomes: unknown[] = [];
+    const calls = [...Array.from({ length: 8 }, () => log.read(everything)), change(log)];
+    for (const call of calls) void call.catch(errorCode).then((outcome) => outcomes.push(outcome));
+    void log.close().then(() => outcomes.push('closed'));
+    await clock.advance(60_000);
+    expect(outcomes).toEqual(['closed', ...Array<string>(8).fill('RUNTIME_STALLED'), 'CONTROL_UNRECORDED']);
+    expect(log.failures).toBe(1);
+    expect(await readdir(directory)).toEqual(['audit.jsonl']);
+  } finally {
+    rmSync(path);
+    closeSync(writer);
+  }
 });

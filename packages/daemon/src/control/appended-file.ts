@@ -1,0 +1,95 @@
+import { constants } from 'node:fs';
+import { open, rename, rm } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import { createSemaphore, exists, isTimeout, unlessAborted, within } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
+
+export interface AppendedFileOptions {
+  readonly path: string;
+  /** Size in bytes at which the file is rotated. */
+  readonly maxBytes: number;
+  /** Older files that are kept: `.1` is the newest. */
+  readonly keptFiles: number;
+}
+
+/** Maximum time that a caller waits for the disk. A sync can take many seconds while Nova writes images. */
+const DISK_TIMEOUT_MS = 30_000;
+/** Maximum time that the stop of a daemon waits for the last line. */
+const CLOSE_TIMEOUT_MS = 500;
+
+/** A file to which lines are added one by one, and that is renamed when it is full. */
+export function createAppendedFile(clock: Clock, { path, maxBytes, keptFiles }: AppendedFileOptions) {
+  let file: { readonly handle: FileHandle; bytes: number } | undefined;
+  const turns = createSemaphore(1);
+  let isClosed = false;
+  const write = async (line: string): Promise<void> => {
+    if (isClosed) throw new Error('the audit log is closed');
+    file ??= await openToAppend(path);
+    if (file.bytes > 0 && file.bytes + line.length > maxBytes) {
+      await file.handle.close();
+      file = undefined;
+      await rotate(path, keptFiles);
+      file = await openToAppend(path);
+    }
+    await file.handle.appendFile(line);
+    await file.handle.datasync();
+    file.bytes += line.length;
+  };
+  const inTurn = <T>(work: () => Promise<T>): Promise<T> =>
+    within(clock, DISK_TIMEOUT_MS, undefined, (options) => unlessAborted(turns.run(work, options), options));
+  return {
+    /**
+     * Runs one operation at a time, so a disk that hangs occupies one thread. Rejects with RUNTIME_STALLED after the
+     * timeout. An operation that has not begun by then never runs.
+     */
+    inTurn,
+    /** Resolves when the line is on the disk. */
+    append: (line: string): Promise<void> =>
+      inTurn(async () => {
+        try {
+          await write(line);
+        } catch (error) {
+          // the next write reopens the file, which detects a half-written last line
+          await file?.handle.close().catch(() => {});
+          file = undefined;
+          throw error;
+        }
+      }),
+    async close(): Promise<void> {
+      const closed = turns.run(async () => {
+        isClosed = true;
+        await file?.handle.close();
+      });
+      try {
+        await within(clock, CLOSE_TIMEOUT_MS, undefined, (options) => unlessAborted(closed, options));
+      } catch (error) {
+        if (!isTimeout(error)) throw error; // the file closes when its disk answers again
+      }
+    },
+  };
+}
+
+/** A killed daemon may have left an incomplete line. The next entry starts on a new line. */
+async function openToAppend(path: string): Promise<{ readonly handle: FileHandle; bytes: number }> {
+  const { O_APPEND, O_CREAT, O_RDWR, O_NOFOLLOW } = constants;
+  const handle = await open(path, O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW, 0o600);
+  try {
+    await handle.chmod(0o600);
+    const { size } = await handle.stat();
+    const { buffer } = await handle.read({ buffer: Buffer.alloc(1), position: Math.max(0, size - 1) });
+    const isTorn = size > 0 && buffer[0] !== 0x0a;
+    if (isTorn) await handle.appendFile('\n');
+    return { handle, bytes: isTorn ? size + 1 : size };
+  } catch (error) {
+    await handle.close();
+    throw error;
+  }
+}
+
+async function rotate(path: string, keptFiles: number): Promise<void> {
+  await rm(`${path}.${keptFiles}`, { force: true });
+  for (let i = keptFiles - 1; i >= 0; i -= 1) {
+    const from = i === 0 ? path : `${path}.${i}`;
+    if (await exists(from)) await rename(from, `${path}.${i + 1}`);
+  }
+}
