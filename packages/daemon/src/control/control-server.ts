@@ -4,7 +4,6 @@ import process from 'node:process';
 import {
   codesOf,
   createClientConnections,
-  createSingleFlight,
   isDiskFault,
   isTimeout,
   messageOf,
@@ -121,15 +120,12 @@ export async function serveMetrics(
   lifecycle: Lifecycle,
 ): Promise<void> {
   const { host, port } = listenAddress(hostAndPort, 'control.metricsListen');
-  const scrapes = createSingleFlight<string>(); // a flood of requests costs one scrape at a time
   const answer = (request: IncomingMessage, response: ServerResponse): void => {
     if (request.url === showMetrics.path && request.method === 'GET')
-      return void scrapes
-        .run('', () => metrics.text())
-        .then(
-          (text) => response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4' }).end(text),
-          (error: unknown) => response.writeHead(500, { 'content-type': 'text/plain' }).end(`${messageOf(error)}\n`),
-        );
+      return void metrics.text().then(
+        (text) => response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4' }).end(text),
+        (error: unknown) => response.writeHead(500, { 'content-type': 'text/plain' }).end(`${messageOf(error)}\n`),
+      );
     if (request.url === HEALTH_PATH && (request.method === 'GET' || request.method === 'HEAD')) {
       const { status, headers, body } = checkHealth();
       return void response.writeHead(status ?? 200, headers).end(body);

@@ -71,3 +71,17 @@ describe('metrics that are updated at each scrape', () => {
     expect(errors).toHaveLength(2);
   });
 });
+
+test('any number of readers cause one read of a disk that hangs', async () => {
+  const metrics = createMetrics();
+  const disk = Promise.withResolvers<void>();
+  let reads = 0;
+  metrics.onScrape(() => {
+    reads += 1;
+    return disk.promise;
+  });
+  const texts = Array.from({ length: 8 }, () => metrics.text());
+  disk.resolve();
+  await Promise.all(texts);
+  expect(reads).toBe(1);
+});
