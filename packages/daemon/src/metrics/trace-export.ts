@@ -1,4 +1,5 @@
 /** Exports recorded downloads as OpenTelemetry traces. Loaded only if `tracing.endpoint` is set. */
+import { urlToHttpOptions } from 'node:url';
 import { defaultTextMapGetter, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import { W3CTraceContextPropagator } from '@opentelemetry/core';
 import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
@@ -11,6 +12,7 @@ import {
 } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
 import type { DownloadRecord } from '@quarry/download/records';
+import { createLookup, systemClock } from '@quarry/runtime';
 
 export interface TraceExport {
   /**
@@ -36,7 +38,12 @@ const SEND_WITHIN_MS = 3000;
 const SEND_EVERY_MS = 2000;
 
 export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceExportOptions): TraceExport {
-  const exporter = new OTLPTraceExporter({ url: endpoint, timeoutMillis: SEND_WITHIN_MS });
+  const url = URL.parse(endpoint); // the exporter reports an invalid one
+  // While a name server hangs, each batch would start another lookup, and those of Glance would wait behind them.
+  const lookup = url ? createLookup(systemClock, urlToHttpOptions(url).hostname ?? '') : undefined;
+  // The exporter's own timeout only begins when it is connected.
+  const httpAgentOptions = { keepAlive: true, lookup, timeout: SEND_WITHIN_MS };
+  const exporter = new OTLPTraceExporter({ url: endpoint, timeoutMillis: SEND_WITHIN_MS, httpAgentOptions });
   const provider = new TracerProvider({
     resource: resourceFromAttributes({ ...resource }),
     sampler: new ParentBasedSampler({ root: new TraceIdRatioBasedSampler(ratio) }),

@@ -1,0 +1,25 @@
+import dns from 'node:dns';
+import type { DownloadRecord } from '@quarry/download/records';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { createTraceExport } from '../../src/metrics/trace-export.ts';
+
+test('a collector whose name server hangs costs one lookup, and its spans are counted as lost', async () => {
+  const answer = Promise.withResolvers<never>();
+  const lookups = [
+    vi.spyOn(dns, 'lookup').mockImplementation(() => {}),
+    vi.spyOn(dns.promises, 'lookup').mockReturnValue(answer.promise),
+  ];
+  onTestFinished(() => {
+    for (const lookup of lookups) lookup.mockRestore();
+    answer.reject(new Error('no answer'));
+  });
+  let lost = 0;
+  const endpoint = 'http://collector.invalid/v1/traces';
+  const traces = createTraceExport({ endpoint, ratio: 1, resource: {}, onLost: (spans) => (lost += spans) });
+  const record = { image: 'a', via: 'file', beganAtMs: 0, durationMs: 1, error: null, bytesBySource: {}, parts: [] };
+  const spans = 1500; // three batches
+  for (let i = 0; i < spans; i += 1) traces.add(record as unknown as DownloadRecord, undefined);
+  await expect(traces.close()).rejects.toThrow();
+  expect(lookups.flatMap(({ mock }) => mock.calls.map(([name]) => name))).toEqual(['collector.invalid']);
+  await expect.poll(() => lost).toBe(spans);
+});
