@@ -1,7 +1,8 @@
 import { isCodedError, printable } from '@quarry/runtime';
 import type { LogFields, Logger } from '@quarry/runtime';
-import { destination, pino } from 'pino';
+import { pino } from 'pino';
 import type { Logger as PinoLogger } from 'pino';
+import { unblockOutput } from '../common/daemon-output.ts';
 import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
 import type { Config } from '../config/config.ts';
 
@@ -15,8 +16,8 @@ export interface DaemonLog extends Logger {
 }
 
 /**
- * Logs go to standard error, so that standard output carries results alone. Synchronous: the last line before an end is
- * not lost.
+ * Logs go to standard error, so that standard output carries results alone. From this call on, the process never
+ * waits for the reader of either stream: it drops lines instead, and counts them.
  */
 export function createLog(options: Config['log']): DaemonLog {
   let least = LEVELS.indexOf(options.level);
@@ -24,16 +25,12 @@ export function createLog(options: Config['log']): DaemonLog {
   const { isTTY } = process.stderr;
   const isText = options.format === 'text' || (options.format === 'auto' && isTTY);
   const isJournal = isLoggingToJournal();
-  // A log on a full disk loses lines. The failed destination would keep all of them in memory.
-  const open = (): { write(text: string): unknown } =>
-    destination({ dest: 2, sync: true }).on('error', () => (output = open()));
-  let output = isText || isTTY ? process.stderr : open();
   const stream = {
     write(line: string): void {
       const text = `${printable(isText ? asText(line) : line.trimEnd())}\n`;
-      if (isJournal) output.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
+      if (isJournal) process.stderr.write(withPriority((JSON.parse(line) as { level: Level }).level, text));
       // On a terminal, the line replaces the progress bar, which is drawn again below it.
-      else output.write(isTTY ? `\r\u001b[K${text}` : text);
+      else process.stderr.write(isTTY ? `\r\u001b[K${text}` : text);
     },
   };
   const log = pino(
@@ -45,6 +42,13 @@ export function createLog(options: Config['log']): DaemonLog {
     },
     stream,
   );
+  unblockOutput((lines) => log.warn({ lines }, 'log lines were dropped, because the reader of the log was too slow'));
+  process.on('uncaughtExceptionMonitor', (error) => {
+    if (process.listenerCount('uncaughtException') > 0) return;
+    // Node.js would print the error itself, and wait for the reader.
+    log.error(fieldsOf({ error }), 'this process ends because of an unexpected error');
+    process.exit(1);
+  });
   return { ...wrap(log, isOn), setLevel: (level) => void (least = LEVELS.indexOf(level)) };
 }
 

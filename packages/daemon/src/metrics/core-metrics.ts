@@ -80,6 +80,7 @@ export const coreMetrics = {
   quarry_shelved_store_bytes: gauge('Bytes that would leave the store if all shelved instances were unshelved now.'),
   quarry_shelved_count_is_exact: gauge('0 if this seeder may not know all shelved snapshots, or has not read all.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
+  quarry_log_lines_dropped_total: counter('Log lines that were dropped because their reader was too slow or had left.'),
   quarry_audit_failures_total: counter(
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',
   ),

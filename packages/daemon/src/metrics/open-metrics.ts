@@ -5,6 +5,7 @@ import { openFileLimit, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
+import { countDroppedLines } from '../common/daemon-output.ts';
 import type { SwarmFigures, SwarmRates } from '../common/swarm-figures.ts';
 import { version } from '../version.ts';
 import type { MetricTable } from './core-metrics.ts';
@@ -80,6 +81,7 @@ async function setProcessMetrics(metrics: Metrics): Promise<void> {
   metrics.set('process_cpu_seconds_total', (user + system) / 1e6);
   metrics.set('process_resident_memory_bytes', rss);
   metrics.set('process_start_time_seconds', performance.timeOrigin / 1000);
+  metrics.set('quarry_log_lines_dropped_total', countDroppedLines());
   metrics.set('quarry_heap_used_bytes', heapUsed);
   metrics.set('quarry_event_loop_busy_seconds_total', performance.eventLoopUtilization().active / 1000);
   const open = await readdir('/proc/self/fd').catch(() => undefined); // not Linux, or no descriptor is free

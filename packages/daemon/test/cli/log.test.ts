@@ -9,7 +9,13 @@ const root = join(import.meta.dirname, '..', '..', '..', '..');
 const TOKEN = 'gAAAAABmZ-a_token-that-nobody-may-see';
 
 /** What a process of its own writes to its log. */
-async function logged(format: 'json' | 'text', level: string, script: string, before = ''): Promise<string> {
+async function logged(
+  format: 'json' | 'text',
+  level: string,
+  script: string,
+  before = '',
+  shell = 'exec "$@"',
+): Promise<string> {
   const log = join(root, 'packages/daemon/src/cli/log.ts');
   const text = `import { createLog } from ${JSON.stringify(log)};
     ${before}
@@ -17,7 +23,7 @@ async function logged(format: 'json' | 'text', level: string, script: string, be
     const TOKEN = '${TOKEN}';
     ${script}`;
   const words = ['--conditions=source', '--disable-warning=ExperimentalWarning', '--input-type=module', '-e', text];
-  return (await promisify(execFile)(process.execPath, words, { cwd: root })).stderr;
+  return (await promisify(execFile)('sh', ['-c', shell, 'sh', process.execPath, ...words], { cwd: root })).stderr;
 }
 
 describe('the log', () => {
@@ -63,6 +69,20 @@ describe('the log', () => {
     const lines = (await logged(format, 'debug', script, asJournal)).trimEnd().split('\n');
     expect(lines.map((line) => line.slice(0, 3))).toEqual(['<7>', '<6>', '<4>', '<3>']);
     expect(await logged(format, 'debug', script, `process.env.JOURNAL_STREAM = '1:1';`)).not.toContain('<');
+  });
+
+  describe.each([
+    ['pipe', '"$@" 2>&1 | cat >&2'],
+    ['file', 'file=$(mktemp); "$@" 2> "$file"; cat "$file" >&2; rm "$file"'],
+  ])('in a %s', (_, shell) => {
+    test.each([
+      ['an exit', `log.info('the end'); process.exit();`],
+      ['a fatal error', `void Promise.reject(new Error('the end'));`],
+    ])('has the last lines before %s', async (_, end) => {
+      const burst = `log.info('x'.repeat(700_000));`; // more than the kernel takes at once
+      const lines = (await logged('json', 'info', burst + end, '', shell)).trimEnd().split('\n');
+      expect(lines.map((line) => line.includes('the end'))).toEqual([false, true]);
+    });
   });
 
   test('redacts a long text in linear time', () => {

@@ -1,0 +1,140 @@
+import { execFileSync, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { open, readFile, writeFile } from 'node:fs/promises';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { openConsole } from '../../packages/daemon/src/control/control-api.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import { createCluster, daemonScript, flagWords } from './support/cluster.ts';
+import type { Cluster } from './support/cluster.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
+import { newImage, startSmallGlance } from './support/small-glance.ts';
+
+/** Python that sets `out` to a descriptor which takes no further byte. The daemon inherits the unread end. */
+const STALLED = {
+  'a full pipe': 'unread, out = os.pipe(); os.write(out, bytes(fcntl.fcntl(out, fcntl.F_GETPIPE_SZ)))',
+  'a stopped terminal': 'unread, out = os.openpty(); termios.tcflow(out, termios.TCOOFF)',
+};
+
+const image = newImage(1);
+let cluster: Cluster;
+let glance: Awaited<ReturnType<typeof startSmallGlance>>;
+beforeAll(async () => {
+  cluster = await createCluster();
+  glance = await startSmallGlance([image]);
+});
+afterAll(async () => {
+  await cluster.stop();
+  glance.stop();
+});
+
+async function download(url: string): Promise<void> {
+  const response = await fetch(`${url}/v2/images/${image.id}/file`, { headers: { 'x-auth-token': 'token' } });
+  expect(Buffer.from(await response.arrayBuffer()).equals(image.bytes)).toBe(true);
+}
+
+async function startNode(output: 'pipe' | number, wrapper: readonly string[] = [], more: readonly string[] = []) {
+  const port = await findFreePort();
+  const metricsAddress = `127.0.0.1:${await findFreePort()}`;
+  const flags = flagWords({
+    data: join(cluster.root, String(port)),
+    'cluster-key-file': cluster.keyFile,
+    listen: '/ip4/127.0.0.1/tcp/0',
+    gateway: `127.0.0.1:${port}`,
+    glance: glance.url,
+    'metrics-listen': metricsAddress,
+  });
+  const [file = '', ...args] = [...wrapper, ...nodeCommand(daemonScript, 'node', ...flags, ...more)];
+  // With one thread, a log that occupies the pool would stop the daemon.
+  const env = { ...process.env, UV_THREADPOOL_SIZE: '1' };
+  const child = spawn(file, args, { stdio: ['ignore', output, output], env });
+  onTestFinished(() => void child.kill('SIGKILL'));
+  const countDropped = async (): Promise<number> => {
+    const metrics = await (await fetch(`http://${metricsAddress}/metrics`)).text();
+    return Number(/^quarry_log_lines_dropped_total (\d+)$/m.exec(metrics)?.[1]);
+  };
+  await expect.poll(countDropped).toBe(0);
+  const stop = async (): Promise<void> => {
+    child.kill('SIGTERM');
+    expect(await once(child, 'exit')).toEqual([0, null]);
+  };
+  return { child, url: `http://127.0.0.1:${port}`, countDropped, stop };
+}
+
+test.each(Object.entries(STALLED))('a node whose log is %s starts, serves and stops', async (_, stall) => {
+  const script = `import fcntl, os, sys, termios; ${stall}
+os.set_inheritable(unread, True); os.dup2(out, 1); os.dup2(out, 2); os.execvp(sys.argv[1], sys.argv[1:])`;
+  const node = await startNode('pipe', ['python3', '-c', script]);
+  await download(node.url);
+  await node.stop();
+});
+
+const hasLoopDevice = process.getuid?.() === 0 && spawnSync('losetup', ['--find']).status === 0;
+
+describeIf(hasLoopDevice ? [] : ['permission to attach a loop device'], 'if the disk of the log hangs', () => {
+  test('a node starts, serves and stops, and its lines arrive later', async () => {
+    const shell = (script: string): void => void execFileSync('sh', ['-ec', script], { cwd: cluster.root });
+    shell('mkdir logs; truncate -s 8M disk; mkfs.ext4 -q disk; mount -o loop disk logs');
+    onTestFinished(() => shell('umount --lazy logs'));
+    const path = join(cluster.root, 'logs', 'log');
+    await using log = await open(path, 'a');
+    shell('fsfreeze --freeze logs');
+    onTestFinished(() => shell('fsfreeze --unfreeze logs 2> /dev/null || true'));
+    const node = await startNode(log.fd);
+    await download(node.url);
+    await node.stop();
+    shell('fsfreeze --unfreeze logs');
+    await expect.poll(() => readFile(path, 'utf8')).toContain('image served');
+  });
+});
+
+test('a node whose log is an unread socket serves, and reports the lines that it has dropped', async () => {
+  const config = join(cluster.root, 'quarry.toml');
+  await writeFile(config, '');
+  const node = await startNode('pipe', [], ['-c', config]);
+  await once(node.child.stdout as Readable, 'data'); // from now on, SIGHUP reloads
+  // Each reload logs this invalid value.
+  await writeFile(config, `log.level = "${'x'.repeat(100_000)}"`);
+  do node.child.kill('SIGHUP');
+  while ((await node.countDropped()) === 0);
+  await download(node.url);
+  let log = '';
+  node.child.stderr?.on('data', (part: Buffer) => (log += part.toString()));
+  const reported = (): number => Number(/"lines":(\d+),"msg":"log lines were dropped/.exec(log)?.[1]);
+  await expect.poll(reported).toBeGreaterThan(0);
+  expect(await node.countDropped()).toBe(reported());
+  await node.stop();
+});
+
+test('a collector, and readers of metrics and of the console, hold no download and no stop if they stall', async () => {
+  const collector = createServer((socket) => socket.on('error', () => {}).resume()); // never answers
+  await once(collector.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void collector.close());
+  const metricsPort = await findFreePort();
+  const flags = flagWords({
+    'metrics-listen': `127.0.0.1:${metricsPort}`,
+    'trace-endpoint': `http://127.0.0.1:${(collector.address() as AddressInfo).port}/v1/traces`,
+  });
+  const node = await startGatewayNode(cluster, 'watched', glance.url, flags);
+  const { port } = await node.client.call(openConsole, { name: 'carl', role: 'read' });
+  const readers = [
+    { socket: connect(metricsPort, '127.0.0.1'), path: '/metrics' },
+    { socket: connect(join(node.directory, 'control.sock')), path: '/metrics' },
+    { socket: connect(port, '127.0.0.1'), path: '/page.js' },
+  ];
+  for (const { socket, path } of readers) {
+    onTestFinished(() => void socket.destroy());
+    socket.on('error', () => {}); // the stop resets the connection
+    socket.write(`${`GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`.repeat(15)}GET /unfinished`);
+    await once(socket, 'readable');
+  }
+  await Promise.all([download(node.url), once(collector, 'connection')]);
+  await download(node.url);
+  node.process.signal('SIGTERM');
+  await node.process.ended;
+});
