@@ -167,7 +167,7 @@ describeWith(['qemu-utils', 'python3'], 'the link below a stopped instance', () 
 
 /** What the standby decides when a client reads the record of the image. */
 function planWithoutNode(request: string) {
-  const guard = createDiskGuard(clock, { instancesPath: join(base, '../..'), novaUrl: '' });
+  const guard = createDiskGuard(placerDeps.clock, { instancesPath: join(base, '../..'), novaUrl: '' });
   const requester = { caller: { headers: { 'x-openstack-request-id': request } }, findAllowed: async () => undefined };
   return guard.plan({ ref: image, name: 'linux' } as GlanceImage, {
     ...requester,

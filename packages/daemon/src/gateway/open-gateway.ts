@@ -3,7 +3,7 @@ import type { Downloads } from '@quarry/download/records';
 import { createGateway, openSpool, type GatewayObserver, type Spool } from '@quarry/gateway';
 import { unlessAborted, type AbortOptions, type Clock, type Lifecycle, type Logger } from '@quarry/runtime';
 import type { PassingSettings } from '../common/standby-protocol.ts';
-import type { Warnings } from '../common/warnings.ts';
+import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Metrics } from '../metrics/metrics.ts';
@@ -59,7 +59,7 @@ export async function openGateway(
   const fd = findGatewaySocket();
   if (fd !== undefined && glance === '')
     warnings.set(
-      'passing',
+      PASSING_TOPIC,
       'this node does not serve Nova, because gateway.glance is not set. Set it, and restart the node',
     );
   if (glance === '' || (listen === '' && fd === undefined)) return undefined;

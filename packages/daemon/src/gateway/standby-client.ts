@@ -2,7 +2,7 @@
 import { createSemaphore, messageOf, type Clock } from '@quarry/runtime';
 import { connectToStandby, HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
 import type { NodeState, PassingSettings, StandbyConnection, StandbyStatus } from '../common/standby-protocol.ts';
-import type { Warnings } from '../common/warnings.ts';
+import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
 import { probeGlance } from './probe-glance.ts';
 
 interface StandbyClientDeps {
@@ -84,8 +84,8 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
   };
   const step = (): Promise<void> =>
     steps.run(advance).then(
-      () => warnings.set('passing', undefined),
-      (error: unknown) => warnings.set('passing', `${PASSING}: ${messageOf(error)}`),
+      () => warnings.set(PASSING_TOPIC, undefined),
+      (error: unknown) => warnings.set(PASSING_TOPIC, `${PASSING}: ${messageOf(error)}`),
     );
   const run = async (): Promise<void> => {
     for (;;) {
