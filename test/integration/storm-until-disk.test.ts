@@ -1,5 +1,5 @@
 // A storm with `--until disk`: Quarry prepares the disks of the instances, and all of them are right.
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
@@ -8,23 +8,6 @@ import { stormCli } from '../../packages/storm/src/main.ts';
 import type { ContestantResult, StormResult } from '../../packages/storm/src/run/storm-result.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
 import { isInstalled } from '../setup/describe-with.ts';
-
-const scenario = `about = "Two shelved instances of one image."
-[hosts]
-count = 2
-[[images]]
-name = "base"
-size = "6MiB"
-[[images]]
-name = "snapshot"
-count = "perHost"
-size = "8MiB"
-base = "base"
-common = "75%"
-[[unshelves]]
-images = "snapshot"
-choose = "own"
-`;
 
 async function runStorm(words: readonly string[]): Promise<{ readonly code: number; out: string; err: string }> {
   const written = { out: '', err: '' };
@@ -70,34 +53,25 @@ describeWithNetwork('a host with 20 unshelves at once', () => {
   );
 });
 
-describeWithNetwork('a storm of shelved instances', () => {
-  test.runIf(isInstalled('qemu-utils'))('measures the time until Quarry has prepared their disks', async () => {
-    const directory = await mkdtemp(join(tmpdir(), 'quarry-disk-'));
-    try {
-      const file = join(directory, 'shelved.toml');
-      await writeFile(file, scenario);
-      const { code, out, err } = await runStorm(['--scenario', file, '--scale', '1']);
-      expect(err).toContain('quarry prepared 2 of 2 disks');
-      expect(code, out).toBe(0);
-    } finally {
-      await rm(directory, { recursive: true });
-    }
-  });
-});
-
-describeWithNetwork('the storm without a scenario', () => {
+describeWithNetwork('the storm of the README, with a tenth of its instances', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
-  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 1_800_000 }, async () => {
-    const { code, out, err } = await runStorm(['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s', '--json']);
+  test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 600_000 }, async () => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-disk-'));
+    const file = join(directory.path, 'mission.toml');
+    const mission = await readFile(join(import.meta.dirname, '../../packages/scenario/scenarios/mission.toml'), 'utf8');
+    await writeFile(file, mission.replaceAll('count = 100', 'count = 10'));
+    const small = ['--hosts', '4', '--scale', '1/256', '--link', '1Gbit/s'];
+    const { code, out, err } = await runStorm(['--scenario', file, ...small, '--against', 'direct', '--json']);
     expect(code, out + err).toBe(0);
     const { played, contestants } = JSON.parse(out) as StormResult;
     const [quarry, direct] = contestants as readonly ContestantResult[];
-    expect(played.join('\n')).toMatch(/300 different images.*300 snapshots.*ext4.*have shelved 300 snapshots/s);
-    expect(err).toContain('quarry prepared 300 of 300 disks');
+    expect(played.join('\n')).toMatch(/30 different images.*30 snapshots.*ext4.*have shelved 30 snapshots/s);
+    expect(err).toContain('quarry prepared 30 of 30 disks');
     for (const contestant of [quarry, direct]) {
-      expect(contestant).toMatchObject({ right: 300, wrongBytes: 0 });
+      expect(contestant).toMatchObject({ right: 30, wrongBytes: 0 });
       expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
     }
-    expect(quarry?.originBytes).toBeLessThan(0.01 * (direct?.originBytes ?? 0));
+    // Glance alone sends 30 snapshots. Quarry reads less than three of them, whatever their number is.
+    expect(quarry?.originBytes).toBeLessThan((3 / 30) * (direct?.originBytes ?? 0));
   });
 });

@@ -1,5 +1,4 @@
 import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
@@ -8,7 +7,7 @@ import { createDiskStore } from '@quarry/store';
 import { expect, test } from 'vitest';
 import { startChild } from './processes/child.ts';
 import { CRASH_PACKS, crashPackOptions } from './processes/crash-packs.ts';
-import { deps } from './temporary-store.ts';
+import { deps, parentDirectory } from './temporary-store.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 
 const KILLS = propertyRuns(20);
@@ -47,7 +46,7 @@ async function workUntilKilled(
 test(`a process killed at ${KILLS} random instants leaves a store in which everything present is right, everything synced is present and nothing discarded is`, async () => {
   const random = createSeededRandom(seed);
   const samples = Array.from({ length: CRASH_PACKS }, (_, i) => samplePack(crashPackOptions(i)));
-  const directory = await mkdtemp(join(tmpdir(), 'quarry-crash-'));
+  const directory = await mkdtemp(join(parentDirectory(), 'quarry-crash-'));
   const durable: Durable = new Map();
   let discardedPacks = 0;
   let compared = 0;

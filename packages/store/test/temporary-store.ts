@@ -8,9 +8,9 @@ import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import type { DiskStore, StoreOptions } from '@quarry/store';
 
-/** The quick tests keep stores in memory if there is room, because syncs to a disk take most of their time. */
+/** Stores are in memory if there is room: syncs to a disk would take most of the time, and power cuts are simulated. */
 export function parentDirectory(): string {
-  if (process.env.QUARRY_QUICK_TESTS === undefined || !existsSync('/dev/shm')) return tmpdir();
+  if (!existsSync('/dev/shm')) return tmpdir();
   const { bavail, bsize } = statfsSync('/dev/shm');
   return bavail * bsize >= 2 ** 30 ? '/dev/shm' : tmpdir();
 }
