@@ -5,7 +5,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
-import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
+import { boots, createAttackedCluster, learn, newImage, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
 import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
 import type { HostileHost } from './support/hostile-host.ts';

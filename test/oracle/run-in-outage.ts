@@ -87,7 +87,8 @@ const outages: Record<Outage, (scene: Scene) => Promise<unknown>> = {
     const request = { peer: host.daemon().id, isClusterWide: true };
     await client.call(ban, { ...request, reason: 'an outage' });
     await until(async () => (await host.daemon().client.call(showStatus)).members === 1);
-    await act().finally(() => client.call(unban, request));
+    await act();
+    await client.call(unban, request);
     await host.stopDaemon(); // a new daemon connects at once
   },
   upgrading: ({ host, act }) => Promise.all([act(), host.stopDaemon().then(() => host.start())]),

@@ -4,7 +4,7 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
-import { connectToStandby, standbyPaths } from '../../../packages/daemon/src/common/standby-protocol.ts';
+import { connectToStandby, standbyPaths } from '../../../packages/daemon/src/common/standby-connection.ts';
 import { findFreePort } from '../../../packages/storm/src/toolkit/free-port.ts';
 import { startProcess, type RunningProcess } from '../../../packages/storm/src/toolkit/processes.ts';
 import { daemonEnvironment, daemonFlags } from '../../../packages/storm/src/toolkit/start-daemon.ts';

@@ -3,7 +3,8 @@ import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { messageOf } from '@quarry/runtime';
 import type { Finding } from '@quarry/summaries';
-import { connectToStandby, type PassingReason } from '../common/standby-protocol.ts';
+import { connectToStandby } from '../common/standby-connection.ts';
+import type { PassingReason } from '../common/standby-protocol.ts';
 import type { Session } from './feature-cli.ts';
 
 export interface Passing {

@@ -4,12 +4,6 @@
  * The node stays connected to the unix socket of the standby, and sends a `Heartbeat` every second. The standby answers
  * each line with its `StandbyStatus`. A command sends an empty object, and gets the same answer. Each line is JSON.
  */
-import { connect } from 'node:net';
-import { join } from 'node:path';
-import process from 'node:process';
-import { createInterface } from 'node:readline';
-import { unlessAborted, within, type Clock } from '@quarry/runtime';
-import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 
 export const HEARTBEAT_MS = 1000;
@@ -39,51 +33,10 @@ const passingReasons = ['absent', 'starting', 'stopping', 'frozen', 'unstable'] 
 /** What is wrong with the node. `unstable`: it has crashed repeatedly, and must first run for a while. */
 export type PassingReason = (typeof passingReasons)[number];
 
-const statusSchema = v.object({
+export const statusSchema = v.object({
   /** Why the standby takes Nova's connections. Undefined: it leaves them to the node. */
   reason: v.optional(v.picklist(passingReasons)),
   /** Undefined until a node has sent its settings. */
   settings: v.optional(settingsSchema),
 });
 export type StandbyStatus = v.InferOutput<typeof statusSchema>;
-
-/**
- * These paths are no settings, because they are needed while the settings are wrong. They are outside of the data
- * directory, whose disk may fail. Tests move both files with the variable.
- */
-export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): {
-  readonly socket: string;
-  readonly saved: string;
-} {
-  return {
-    socket: join(directory ?? '/run/quarry-standby', 'standby.sock'),
-    saved: join(directory ?? '/var/lib/quarry-standby', 'last-good.json'),
-  };
-}
-
-export interface StandbyConnection extends Disposable {
-  /** Resolves to undefined if no standby runs, or if it is frozen. The connection is useless then. */
-  send(heartbeat?: Heartbeat): Promise<StandbyStatus | undefined>;
-}
-
-/** `onLost` is called when a connection that was open has ended. */
-export function connectToStandby(
-  clock: Clock,
-  { path = standbyPaths().socket, onLost = () => {} }: { readonly path?: string; readonly onLost?: () => void } = {},
-): StandbyConnection {
-  const socket = connect(path, () => socket.once('close', onLost));
-  socket.on('error', () => {}); // `send` reports the end of the connection
-  const lines = createInterface(socket)[Symbol.asyncIterator]();
-  return {
-    async send(heartbeat) {
-      socket.write(`${JSON.stringify(heartbeat ?? {})}\n`);
-      try {
-        const line = await within(clock, SILENCE_MS, undefined, (options) => unlessAborted(lines.next(), options));
-        return fromJson(statusSchema)(String(line.value));
-      } catch {
-        return undefined; // each failure means that the caller must do without the standby
-      }
-    },
-    [Symbol.dispose]: () => void socket.destroy(),
-  };
-}

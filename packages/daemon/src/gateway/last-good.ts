@@ -3,7 +3,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import { heartbeatSchema, standbyPaths } from '../common/standby-protocol.ts';
+import { standbyPaths } from '../common/standby-connection.ts';
+import { heartbeatSchema } from '../common/standby-protocol.ts';
 import { findGatewaySocket } from './nova-listener.ts';
 
 const savedSchema = v.omit(heartbeatSchema, ['state']);

@@ -1,7 +1,8 @@
 /** The node's side of `common/standby-protocol.ts`. It lets the node listen when the standby has made room. */
 import { createSemaphore, messageOf, type Clock } from '@quarry/runtime';
-import { connectToStandby, HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
-import type { NodeState, PassingSettings, StandbyConnection, StandbyStatus } from '../common/standby-protocol.ts';
+import { connectToStandby, type StandbyConnection } from '../common/standby-connection.ts';
+import { HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
+import type { NodeState, PassingSettings, StandbyStatus } from '../common/standby-protocol.ts';
 import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
 import { probeGlance } from './probe-glance.ts';
 

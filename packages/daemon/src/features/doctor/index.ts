@@ -117,7 +117,7 @@ function addCommands(cli: Cli): void {
       const isThorough = quick !== true;
       const passing = await findPassing(session);
       const findings = passing ? [passing.finding] : [];
-      if (passing?.mayAskNode !== false) {
+      if (!passing || passing.mayAskNode) {
         findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
         if (verify) findings.push(await examineChunks(session));
       }

@@ -1,0 +1,48 @@
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import process from 'node:process';
+import { createInterface } from 'node:readline';
+import { unlessAborted, within, type Clock } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import { SILENCE_MS, statusSchema, type Heartbeat, type StandbyStatus } from './standby-protocol.ts';
+
+/**
+ * The paths of the standby are fixed, because it needs them while the settings are wrong. They are outside of the
+ * data directory, whose disk may fail. Tests move both files with the variable.
+ */
+export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): {
+  readonly socket: string;
+  readonly saved: string;
+} {
+  return {
+    socket: join(directory ?? '/run/quarry-standby', 'standby.sock'),
+    saved: join(directory ?? '/var/lib/quarry-standby', 'last-good.json'),
+  };
+}
+
+export interface StandbyConnection extends Disposable {
+  /** Resolves to undefined if no standby runs, or if it is frozen. The connection is useless then. */
+  send(heartbeat?: Heartbeat): Promise<StandbyStatus | undefined>;
+}
+
+/** `onLost` is called when a connection that was open has ended. */
+export function connectToStandby(
+  clock: Clock,
+  { path = standbyPaths().socket, onLost = () => {} }: { readonly path?: string; readonly onLost?: () => void } = {},
+): StandbyConnection {
+  const socket = connect(path, () => socket.once('close', onLost));
+  socket.on('error', () => {}); // `send` reports the end of the connection
+  const lines = createInterface(socket)[Symbol.asyncIterator]();
+  return {
+    async send(heartbeat) {
+      socket.write(`${JSON.stringify(heartbeat ?? {})}\n`);
+      try {
+        const line = await within(clock, SILENCE_MS, undefined, (options) => unlessAborted(lines.next(), options));
+        return fromJson(statusSchema)(String(line.value));
+      } catch {
+        return undefined; // each failure means that the caller must do without the standby
+      }
+    },
+    [Symbol.dispose]: () => void socket.destroy(),
+  };
+}
