@@ -8,10 +8,12 @@ import { createHash } from 'node:crypto';
 import { join } from 'node:path';
 import { messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { createDraws } from '../corpus/draws.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
+import { addOutages } from '../oracle/draw-operations.ts';
 import { drawSteps } from '../oracle/draw-steps.ts';
-import type { Step } from '../oracle/model.ts';
+import { itemOf, OUTAGES, type Step } from '../oracle/model.ts';
 import { playStep } from '../oracle/play-step.ts';
 import type { Tally } from '../oracle/play-step.ts';
 import { withDeletedImage, withSnapshot } from '../oracle/repair-steps.ts';
@@ -46,6 +48,14 @@ const REPAIRS = {
   'after its image was deleted and its host was wiped': withDeletedImage('wipe-host'),
 };
 
+/** Two actions of a sequence begin while the node is down. The usual seeds have none: one test has all outages instead. */
+function stepsOf(seed: number): readonly Step[] {
+  if (Object.values(USUAL_SEEDS).flat().includes(seed)) return drawSteps(seed);
+  const draws = createDraws(seed, 2);
+  const drawOutage = () => itemOf(OUTAGES, draws.below(OUTAGES.length));
+  return addOutages(drawSteps(seed), [drawOutage(), drawOutage()], draws);
+}
+
 const newTally = (): Tally => {
   const placed = { prepared: 0, needed: 0, whole: 0, lazy: 0 };
   const operated = { operations: 0, whileLazy: 0, outages: {} };
@@ -72,7 +82,7 @@ async function findDifference(site: Site, steps: readonly Step[], tally: Tally):
 
 test('a seed gives the same steps on every machine', () => {
   const steps = JSON.stringify([1, 2, 3].map(drawSteps));
-  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('ffd1ab8d3da39290');
+  expect(createHash('sha256').update(steps).digest('hex').slice(0, 16)).toBe('da0675c49e3408ec');
 });
 
 /** Returns a function that registers a service, which stops after the current suite. */
@@ -128,7 +138,7 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
     const seeds = seedsOf(mode).filter((_, index) => isOwn(index));
     test.for(seeds)('seed %i leaves the disks that Nova alone makes', { concurrent: false }, async (seed) => {
-      const steps = drawSteps(seed);
+      const steps = stepsOf(seed);
       const difference = await findDifference(withQuarry, steps, tallies[mode]);
       if (difference === undefined && seed % NOVA_ALONE_EVERY !== 0) return;
       // Nova alone gets no faults, because it would start the old disk that a failed unshelve has left.
@@ -138,6 +148,14 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       const repeat = `Repeat it: ${variables} npm test -- nova-oracle`;
       if (ofModel !== undefined) throw new Error(`The model differs from Nova alone in ${ofModel}\n${repeat}`);
       if (difference !== undefined) throw new Error(`Quarry differs from Nova alone in ${difference}\n${repeat}`);
+    });
+
+    if (seedsOf(mode) !== USUAL_SEEDS.whole) return;
+    test('an action that begins in any outage of the node ends as with Nova alone', { concurrent: false }, async () => {
+      const tally = newTally();
+      const calm = drawSteps(11).map((step) => ({ ...step, fault: undefined }));
+      expect(await findDifference(withQuarry, addOutages(calm, OUTAGES, createDraws(1)), tally)).toBeUndefined();
+      expect(new Set(Object.keys(tally.outages))).toEqual(new Set(OUTAGES));
     });
   };
   for (const mode of modes) describeMode(mode, () => playMode(mode));
@@ -167,7 +185,6 @@ describeWithOpenStack('random actions and faults', () => {
         if (seeds !== USUAL_SEEDS[mode] && seeds.length < MIN_FOR_TWO_SITES) return;
         expect(tally.faults).toBeGreaterThan(0);
         if (mode !== 'joined') expect(tally.operations).toBeGreaterThan(0);
-        expect(tally.outages).not.toEqual({});
         expect(tally.refused).toBeGreaterThan(0);
         expect(tally.prepared).toBeGreaterThan(tally.unshelves / 2);
         expect(tally[mode === 'lazy' ? 'lazy' : 'whole']).toBeGreaterThan(tally.needed / 2);

@@ -1,7 +1,7 @@
 // Puts the operator's actions between the steps of the users. They have draws of their own, and leave the model as it is.
 import type { Draws } from '../corpus/draws.ts';
-import { itemOf, OPERATIONS, OUTAGES } from './model.ts';
-import type { Step } from './model.ts';
+import { itemOf, OPERATIONS } from './model.ts';
+import type { Outage, Step } from './model.ts';
 
 /** One in this number of such steps gets an operation. Most new lazy files come from `create`. */
 const ONE_IN: Partial<Record<Step['do'], number>> = {
@@ -33,15 +33,15 @@ export function addOperations(steps: readonly Step[], draws: Draws): Step[] {
   return result;
 }
 
-/** Lets `count` actions of Nova begin while their node is down. They have no other fault. */
-export function addOutages(steps: readonly Step[], count: number, draws: Draws): Step[] {
+/** Lets one action of Nova begin in each outage, as far as there are actions without a fault. */
+export function addOutages(steps: readonly Step[], outages: readonly Outage[], draws: Draws): Step[] {
   const result = [...steps];
   const actions = [...steps.entries()].filter(
     ([, step]) => !step.fault && (step.do in ONE_IN || step.do === 'snapshot'),
   );
-  for (let left = Math.min(count, actions.length); left > 0; left -= 1) {
+  for (const outage of outages.slice(0, actions.length)) {
     const [index, step] = itemOf(actions.splice(draws.below(actions.length), 1), 0);
-    result[index] = { ...step, outage: itemOf(OUTAGES, draws.below(OUTAGES.length)) };
+    result[index] = { ...step, outage };
   }
   return result;
 }

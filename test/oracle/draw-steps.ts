@@ -1,7 +1,7 @@
 // Draws the sequence of a seed. It depends only on the seed and the model, never on what happens during a run.
 import { createDraws } from '../corpus/draws.ts';
 import type { Draws } from '../corpus/draws.ts';
-import { addOperations, addOutages } from './draw-operations.ts';
+import { addOperations } from './draw-operations.ts';
 import { applyStep, emptyModel, itemOf, MIB, REFUSED_FORMATS, USUAL_FORMATS } from './model.ts';
 import type { Claims, Content, Extent, Fault, HostIndex, Instance, Model, Project, Step } from './model.ts';
 
@@ -22,8 +22,7 @@ export function drawSteps(seed: number): readonly Step[] {
   sequence.create();
   while (sequence.steps.length < STEPS) sequence.act();
   sequence.unshelveAll();
-  if (WITHOUT_OPERATIONS.includes(seed)) return addOutages(sequence.steps, 1, createDraws(seed, 2));
-  return addOutages(addOperations(sequence.steps, createDraws(seed, 1)), 2, createDraws(seed, 2));
+  return WITHOUT_OPERATIONS.includes(seed) ? sequence.steps : addOperations(sequence.steps, createDraws(seed, 1));
 }
 
 class Sequence {

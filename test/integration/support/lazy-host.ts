@@ -1,4 +1,4 @@
-// What a node needs for lazy base files: a placer and `quarry files`. This process sends the requests of Nova.
+// A placer and `quarry files`, so that a node makes lazy base files. This process sends the requests of Nova.
 import { randomUUID } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { lstat, mkdir, readFile, readlink, rename } from 'node:fs/promises';

@@ -1,4 +1,4 @@
-/** What the standby remembers of the last node that has worked. It never reads the configuration itself. */
+/** Saves the settings of the last node that has worked. The standby never reads the configuration itself. */
 import { isDeepStrictEqual } from 'node:util';
 import { readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
