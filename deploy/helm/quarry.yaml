@@ -45,11 +45,10 @@ spec:
         - name: node
           image: *image
           args: [node, --standby, --unshelve-placer, /run/placer/placer.sock]
-          readinessProbe:
-            &status { exec: { command: [quarry, status, --metrics] }, periodSeconds: 20, timeoutSeconds: 20 }
-          # A frozen node keeps the port from the standby.
-          livenessProbe: *status
-          startupProbe: { exec: { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
+          startupProbe:
+            { exec: &ask { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
+          # A frozen node keeps the port from the standby, so it is killed without a wait for its transfers.
+          livenessProbe: { exec: *ask, periodSeconds: 20, timeoutSeconds: 20, terminationGracePeriodSeconds: 1 }
           securityContext:
             runAsUser: 44747
             runAsGroup: 44747

@@ -1,11 +1,14 @@
 // While Glance works, the gateway answers, whatever state the node is in. The oracle test does the same with Nova.
 import { randomUUID } from 'node:crypto';
-import { mkdir, readFile, utimes, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:https';
 import { join } from 'node:path';
+import { runToEnd } from '@quarry/storm';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { describeWith } from '../setup/describe-with.ts';
 import { originBytesOf } from './support/attacked-cluster.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
 import { newImage, startSmallGlance } from './support/small-glance.ts';
@@ -79,6 +82,25 @@ test('the standby follows a Glance that has really moved', async () => {
   await (await host.startNode(`http://127.0.0.1:${await findFreePort()}`)).kill('SIGTERM');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   await expectImage(host);
+});
+
+describeWith(['openssl'], 'the standby', () => {
+  test('reaches Glance over TLS after the file of its authority was moved', async () => {
+    const [key, cert] = [join(cluster.root, 'key.pem'), join(cluster.root, 'cert.pem')];
+    const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=glance -addext subjectAltName=IP:127.0.0.1';
+    await runToEnd(['openssl', ...request.split(' '), '-keyout', key, '-out', cert]);
+    await using server = createServer({ key: await readFile(key), cert: await readFile(cert) }, (_, answer) =>
+      answer.end(),
+    );
+    const port = await findFreePort();
+    server.listen(port, '127.0.0.1');
+    await using host = await createStandbyHost(cluster, 'tls');
+    const node = await host.startNode(`https://127.0.0.1:${port}`, ['--glance-ca-file', cert]);
+    await expect.poll(() => readdir(join(cluster.root, 'tls-standby'))).toContain('authorities.pem');
+    await rm(cert);
+    await node.kill();
+    expect((await query(host.url, '/v2/images', { headers })).status).toBe(200);
+  });
 });
 
 test('a frozen node loses new connections to the standby, and gets them again when it goes on', async () => {

@@ -178,11 +178,10 @@ describeWith(['glance-api', 'nginx-light', 'python3-nova'], 'a shelve', () => {
         node = await host.startNode(glance.url);
       }
     };
-    const keepShelving = async (format: 'qcow2' | 'raw'): Promise<void> => {
-      while (!restarted.signal.aborted) expect(await shelve(host.url, format)).toBe('whole');
+    const keepShelving = async (): Promise<void> => {
+      while (!restarted.signal.aborted) expect(await shelve(host.url, 'qcow2')).toBe('whole');
     };
-    await shelve(host.url, 'raw');
-    await Promise.all([...FORMATS.map(keepShelving), restartTwice().finally(() => restarted.abort())]);
+    await Promise.all([keepShelving(), restartTwice().finally(() => restarted.abort())]);
   });
 
   test('is whole or fails if its connection is reset', async () => {

@@ -72,10 +72,10 @@ if [ -d /run/systemd/system ]; then
     [ -z "$services" ] || echo "$services" >> ${REMOVED}
     systemctl disable --now quarry-files.service || true
     unmount_lazy_files || true
+    systemctl disable --now quarry-node.service quarry-seeder.service quarry-placer.socket || true
     # The socket refuses "systemctl stop".
     systemd-run -q --wait -p Conflicts=quarry-gateway.socket -p After=quarry-gateway.socket true || true
     systemctl disable --now quarry-standby.service || true
-    systemctl disable --now quarry-node.service quarry-seeder.service quarry-placer.socket || true
 fi`;
 
 /** Shell commands for when the daemons have stopped. They follow `beforeRemove`. */

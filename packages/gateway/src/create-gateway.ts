@@ -26,8 +26,8 @@ export type ListenAt = { readonly host: string; readonly port: number } | { read
 export interface Gateway {
   /** May be called for several addresses. @throws GatewayError GATEWAY_BAD_ADDRESS, GATEWAY_CLOSED */
   listen(at: ListenAt): Promise<{ readonly host: string; readonly port: number }>;
-  /** Call it when another process that served the same address has ended. See `UploadPermits.forgetConnections`. */
-  noteLostConnections(): void;
+  /** Sets whether another process may have connections of Nova. See `UploadPermits.setShared`. */
+  setShared(isShared: boolean): void;
   /** Waits up to `graceMs` for running requests, and then aborts them. */
   close(options: CloseOptions): Promise<void>;
 }
@@ -36,7 +36,7 @@ interface CloseOptions {
   readonly graceMs: number;
   /**
    * True: another process takes the new connections, so this gateway stops listening before `close` returns.
-   * False: it accepts new requests while the earlier ones run, because nothing else listens for Nova.
+   * False: it accepts new requests until none is running, because nothing else listens for Nova.
    */
   readonly hasSuccessor?: boolean;
 }
@@ -120,7 +120,7 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       const { address, port } = server.address() as AddressInfo;
       return { host: address, port };
     },
-    noteLostConnections: () => permits.forgetConnections(),
+    setShared: (isShared) => permits.setShared(isShared || isClosing),
     async close({ graceMs, hasSuccessor = false }) {
       isClosing = true;
       let isGraceOver = false;
@@ -130,7 +130,9 @@ export function createGateway(deps: GatewayDeps, options: GatewayOptions): Gatew
       };
       const cancel = clock.after(graceMs, abortAll);
       if (graceMs <= 0) abortAll();
-      if (!hasSuccessor) await Promise.allSettled(running.values());
+      if (hasSuccessor) permits.setShared(true);
+      const mustListen = (): boolean => !hasSuccessor && running.size > 0 && !isGraceOver;
+      while (mustListen()) await Promise.allSettled(running.values());
       const closed = Array.from(servers, stopListening);
       if (hasSuccessor) await handOver(() => isGraceOver);
       for (const server of servers) server.close();

@@ -50,6 +50,7 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
   };
   const server = createServer((request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://glance');
+    if (pathname === '/') return void response.writeHead(300).end('{"versions": [{"id": "v2.0"}]}');
     if (pathname === '/v2/images') return list(searchParams, response);
     const [, id = '', isFile] = /^\/v2\/images\/([^/]+)(\/file)?/.exec(pathname) ?? [];
     const entry = entries.get(id);

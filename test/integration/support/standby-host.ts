@@ -28,7 +28,7 @@ export async function createStandbyHost(cluster: Cluster, name: string, { hasSoc
   const descriptors = hasSocket ? [listenWithoutAccepting(port)] : [];
   const options = { env, descriptors, prefix: hasSocket ? AS_SYSTEMD : [] };
   const ask = async () => {
-    using connection = connectToStandby(systemClock, { path: standbyPaths(directory).socket });
+    using connection = connectToStandby(systemClock, standbyPaths(directory).socket);
     return await connection.send();
   };
   const start = async (): Promise<RunningProcess> => {

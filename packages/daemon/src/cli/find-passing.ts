@@ -25,12 +25,13 @@ const TEXTS: Readonly<Record<PassingReason, readonly [why: string, advice: strin
 /** Undefined if no standby passes requests on, or if the command means another daemon of this host. */
 export async function findPassing({ clock, config }: Pick<Session, 'clock' | 'config'>): Promise<Passing | undefined> {
   using connection = connectToStandby(clock);
-  const { reason, settings } = (await connection.send()) ?? {};
+  const { reason, settings, problem } = (await connection.send()) ?? {};
   if (!reason || !settings) return undefined;
+  const state = problem === undefined ? "only passes Nova's requests on to Glance" : `gets no images (${problem})`;
   const describe = (why: string, advice: string): Finding => ({
     check: 'gateway',
     level: 'error',
-    message: `${hostname()} only passes Nova's requests on to Glance, because ${why}`,
+    message: `${hostname()} ${state}, because ${why}`,
     advice,
   });
   try {

@@ -24,9 +24,9 @@ const MAX_PAUSE_MS = 5000;
 const WAITING = 'Quarry waits for its disk, so Nova gets its images from Glance';
 
 /**
- * Opens the gateway before the rest of the daemon is loaded: Nova gives up when nothing listens for three seconds.
+ * Opens the gateway before the rest of the daemon is loaded, because a node without a standby must listen at once.
  * A daemon must not join the cluster without its keys and bans. While the disk cannot read them, or a later
- * version has written them, the gateway passes requests on to Glance, and the start is repeated.
+ * version has written them, requests pass to Glance, and the start is repeated.
  */
 export async function startWithGateway(
   context: CliContext,
@@ -49,7 +49,7 @@ export async function startWithGateway(
     if (!isFirst) return;
     gateway.stopWaiting();
     logger.warn(WAITING, { reason });
-    void service.ready('waiting for the disk'); // otherwise systemd would end the gateway
+    void service.ready('waiting for the disk'); // otherwise systemd would end the daemon
     explainToCommands(config, () => problem ?? '', waiting).catch(() => {}); // the log has the reason too
   };
   const slow = `the start has taken more than ${SLOW_START_MS / 1000} s. Check ${config.node.dataDirectory}`;

@@ -9,6 +9,7 @@ export interface Address {
   readonly port: number;
 }
 
+const NOVA_SETTINGS = ['nova.conf', 'nova-compute.conf', 'nova.conf.d', 'nova-compute.conf.d'];
 const ANSWER_WITHIN_MS = 5000;
 /** A container copies nova.conf after its process has started. */
 const COPY_WITHIN_MS = 60_000;
@@ -22,12 +23,15 @@ export function glanceSettingsIn(texts: readonly string[]): (name: string) => st
   return (name) => (settings.get(`glance.${name}`) ?? '').replace(/^(["'])(.*)\1$/, '$2');
 }
 
-/** Whether nova.conf has changed since this process has read it. Nova reads its settings only when it starts. */
+/** Whether the settings have changed since this process has read them. Nova reads them only when it starts. */
 export async function hasNewerSettings(root: string, { directory, startTicks }: NovaProcess): Promise<boolean> {
   const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // a container can hide it
   const startedAtMs = 1000 * Number(/^btime (\d+)/m.exec(kernel)?.[1]) + TICK_MS * Number(startTicks);
-  const file = await stat(join(directory, 'root/etc/nova/nova.conf')).catch(() => undefined); // Nova may use others
-  return file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS;
+  // Nova has only some of these files.
+  const files = await Promise.all(
+    NOVA_SETTINGS.map((name) => stat(join(directory, 'root/etc/nova', name)).catch(() => undefined)),
+  );
+  return files.some((file) => file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS);
 }
 
 export function isAddressOf({ host, port }: Address, url: URL): boolean {

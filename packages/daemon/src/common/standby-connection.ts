@@ -25,12 +25,8 @@ export interface StandbyConnection extends Disposable {
   send(heartbeat?: Heartbeat): Promise<StandbyStatus | undefined>;
 }
 
-/** `onLost` is called when a connection that was open has ended. */
-export function connectToStandby(
-  clock: Clock,
-  { path = standbyPaths().socket, onLost = () => {} }: { readonly path?: string; readonly onLost?: () => void } = {},
-): StandbyConnection {
-  const socket = connect(path, () => socket.once('close', onLost));
+export function connectToStandby(clock: Clock, path = standbyPaths().socket): StandbyConnection {
+  const socket = connect(path);
   socket.on('error', () => {}); // `send` reports the end of the connection
   const lines = createInterface(socket)[Symbol.asyncIterator]();
   return {

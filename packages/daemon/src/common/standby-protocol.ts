@@ -36,6 +36,10 @@ export type PassingReason = (typeof passingReasons)[number];
 export const statusSchema = v.object({
   /** Why the standby takes Nova's connections. Undefined: it leaves them to the node. */
   reason: v.optional(v.picklist(passingReasons)),
+  /** Whether the standby neither listens nor has a connection of Nova. */
+  isIdle: v.boolean(),
+  /** Why the standby cannot take the connections although it should. */
+  problem: v.optional(v.string()),
   /** Undefined until a node has sent its settings. */
   settings: v.optional(settingsSchema),
 });

@@ -57,7 +57,7 @@ export function createServiceManager(deps: ServiceManagerDeps) {
       if (hasSystemd && everyMs > 0 && !isWatching) watch();
       isWatching = true;
     },
-    /** Asks for `drainMs` to finish transfers. The unit may allow less: a downgrade installs the older unit first. */
+    /** Asks for `drainMs` to finish transfers. The unit allows less, so that it ends a frozen daemon soon. */
     async stopping(drainMs = 0): Promise<void> {
       isStopping = true;
       const extension = drainMs > 0 ? [`EXTEND_TIMEOUT_USEC=${Math.ceil(drainMs + CLOSE_MS) * 1000}`] : [];

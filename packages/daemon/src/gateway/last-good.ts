@@ -1,10 +1,12 @@
 /** Saves the settings of the last node that has worked. The standby never reads the configuration itself. */
+import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
+import { readAuthorities, readSaved, replaceFile, type Lifecycle, type Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { standbyPaths } from '../common/standby-connection.ts';
 import { heartbeatSchema } from '../common/standby-protocol.ts';
+import { isReadable } from '../config/config-files.ts';
 import { findGatewaySocket } from './nova-listener.ts';
 
 const savedSchema = v.omit(heartbeatSchema, ['state']);
@@ -12,25 +14,35 @@ type Saved = v.InferOutput<typeof savedSchema>;
 
 export interface LastGood {
   current(): Saved;
+  /** Returns `caFile` of the settings, or the path of its copy if the operator has moved that file. */
+  findAuthorities(): string;
   /** Keeps the values that are undefined in `change`. Does not wait for the disk. */
   update(change: Saved): void;
 }
 
 export async function openLastGood(logger: Logger, lifecycle: Lifecycle): Promise<LastGood> {
   const path = standbyPaths().saved;
+  const authorities = join(dirname(path), 'authorities.pem');
   const onDamaged = (details: object): void => logger.error('the last good settings are damaged', { ...details });
   let saved = (await readSaved(path, fromJson(savedSchema), onDamaged)) ?? {};
   let writing = Promise.resolve();
   lifecycle.onClose('the last good settings', () => writing);
   return {
     current: () => saved,
+    findAuthorities() {
+      const caFile = saved.settings?.caFile ?? '';
+      return caFile === '' || isReadable(caFile) ? caFile : authorities;
+    },
     update({ settings = saved.settings, bytesPerSecond = saved.bytesPerSecond }) {
       if (!settings || isDeepStrictEqual(saved, { settings, bytesPerSecond })) return;
       saved = { settings, bytesPerSecond };
       // quarry-gateway.socket looks for `hasSocket`, so that it opens at the next boot whatever the settings are then.
       const text = JSON.stringify({ ...saved, hasSocket: findGatewaySocket() !== undefined });
       writing = writing
-        .then(() => replaceFile(path, `${text}\n`))
+        .then(async () => {
+          await replaceFile(path, `${text}\n`);
+          if (settings.caFile !== '') await replaceFile(authorities, readAuthorities(settings.caFile));
+        })
         .catch((error: unknown) => logger.error('cannot save the last good settings', { path, error }));
     },
   };

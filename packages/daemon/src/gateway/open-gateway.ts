@@ -95,9 +95,9 @@ export async function openGateway(
     { glance: { url: glance, caFile: settings.caFile || undefined }, stallMs },
   );
   const listenForNova = createNovaListener(gateway, { listen, fd }, logger);
-  const onLost = (): void => gateway.noteLostConnections();
+  const setShared = (isShared: boolean): void => gateway.setShared(isShared);
   const standby = hasStandby
-    ? startStandbyClient({ clock, warnings, listen: listenForNova, onLost }, settings)
+    ? startStandbyClient({ clock, warnings, listen: listenForNova, setShared }, settings)
     : undefined;
   if (!standby) await listenForNova();
   const close = async (graceMs: number): Promise<void> => {

@@ -1,3 +1,4 @@
+import { text } from 'node:stream/consumers';
 import { errorCode, messageOf, readAuthorities, requestOverHttp, within, type Clock } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { PassingSettings } from '../common/standby-protocol.ts';
@@ -13,12 +14,15 @@ export async function probeGlance(
   const describe = (why: string): string => `no Glance answers at ${glance} (${why})`;
   try {
     const tls = caFile === '' ? undefined : { ca: readAuthorities(caFile) };
-    const url = `${glance.replace(/\/+$/, '')}/v2/images?limit=1`;
-    const { status, body } = await within(clock, ANSWER_MS, signal, (options) =>
-      requestOverHttp(url, { tls, ...options }),
-    );
-    body.destroy();
-    return status === 401 || status === 200 ? undefined : describe(`HTTP ${status}`);
+    const get = (path: string) =>
+      within(clock, ANSWER_MS, signal, async (options) => {
+        const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { tls, ...options });
+        return { status, body: await text(body) };
+      });
+    const [versions, images] = await Promise.all([get('/'), get('/v2/images?limit=1')]);
+    if (images.status !== 401 && images.status !== 200) return describe(`HTTP ${images.status}`);
+    // Each service of OpenStack asks for a token. Nova lists its versions with status 200, and Cinder has no version 2.
+    return versions.status === 300 && versions.body.includes('"v2.') ? undefined : describe('it is another service');
   } catch (error) {
     return describe(errorCode(error) ?? messageOf(error));
   }

@@ -11,7 +11,8 @@ interface StandbyClientDeps {
   readonly warnings: Pick<Warnings, 'set'>;
   /** See `createNovaListener`. */
   readonly listen: () => Promise<void>;
-  readonly onLost: () => void;
+  /** See `Gateway.setShared`. */
+  readonly setShared: (isShared: boolean) => void;
 }
 
 export interface StandbyClient extends Disposable {
@@ -40,14 +41,16 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
   /** Whether the settings may replace those that the standby has. */
   let areGood = false;
 
+  const isStandbyAway = (): boolean => clock.now() - answeredAtMs >= SILENCE_MS;
   const send = async (): Promise<StandbyStatus | undefined> => {
-    connection ??= connectToStandby(clock, { onLost: deps.onLost });
+    connection ??= connectToStandby(clock);
     const share = findShare?.();
     const bytesPerSecond = share === Infinity ? null : share;
     const status = await connection.send({ state, settings: areGood ? settings : undefined, bytesPerSecond });
     if (status) answeredAtMs = clock.now();
     else disconnect();
-    warnings.set('standby', clock.now() - answeredAtMs >= SILENCE_MS ? NO_STANDBY : undefined);
+    deps.setShared(status ? !status.isIdle : !isStandbyAway());
+    warnings.set('standby', isStandbyAway() ? NO_STANDBY : undefined);
     return status;
   };
   const disconnect = (): void => {
@@ -71,7 +74,8 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
       status = await send();
     }
     if (state === 'starting' && findShare) {
-      if (status && !areGood) return;
+      // After a boot the standby may start later, and only it knows the last good settings.
+      if (!areGood && !isStandbyAway()) return;
       state = 'ready';
       status &&= await send();
     }

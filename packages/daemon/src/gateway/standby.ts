@@ -41,13 +41,15 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
 
   const describe = (): StandbyStatus => ({
     reason: decidePassing(history, clock.now()),
+    isIdle: gateways.isIdle(),
+    problem: gateways.findProblem(),
     settings: lastGood.current().settings,
   });
   const reconcile = (): Promise<StandbyStatus> =>
     changing.run(async () => {
       const status = describe();
       if (!lifecycle.signal.aborted) await gateways.follow(status.reason);
-      return status;
+      return { ...status, isIdle: gateways.isIdle() };
     });
   const serve = async (client: Socket): Promise<void> => {
     for await (const line of createInterface(client)) {
@@ -64,7 +66,6 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
     clients.delete(client);
     if (client !== ofNode) return;
     history = afterDisconnect(history, clock.now());
-    gateways.noteLostConnections();
     void reconcile();
   };
   const server = createServer((client) => {
@@ -103,9 +104,14 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warning
       const { settings, bytesPerSecond } = lastGood.current();
       if (!settings) throw new Error('no node has started with gateway.glance on this host yet');
       const { createPassingGateway } = await import('./passing-gateway.ts');
-      current = createPassingGateway(deps, settings, bytesPerSecond ?? Infinity);
+      current = createPassingGateway(
+        deps,
+        { ...settings, caFile: lastGood.findAuthorities() },
+        bytesPerSecond ?? Infinity,
+      );
       logger.warn(`the node is ${reason}, so the standby passes Nova's requests on`, { glance: settings.glance });
     }
+    current.setShared(reason === 'stopping' || reason === 'frozen' || leaving.size > 0);
     await current.listen();
   };
   const leave = (hasSuccessor: boolean): void => {
@@ -127,9 +133,7 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warning
         warnings.set('gateway', `the standby cannot serve Nova: ${messageOf(error)}`);
       }
     },
-    noteLostConnections(): void {
-      for (const gateway of [current, ...leaving.keys()]) gateway?.noteLostConnections();
-    },
+    findProblem: () => warnings.find('gateway'),
     isIdle: (): boolean => !current && leaving.size === 0,
     close: async (): Promise<void> => {
       leave(false);

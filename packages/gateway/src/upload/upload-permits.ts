@@ -31,10 +31,10 @@ export interface UploadPermits {
   /** Returns the permit for an upload, and marks it as used. */
   take(upload: Exchange): UploadHistory;
   /**
-   * From now on, no earlier permit counts as being on the same connection. Nova may have sent its first try to another
-   * process. If that has died, the second try can arrive on the connection that carried the record.
+   * Sets whether Nova may also have connections to another process. Its first try can get lost on one of those, and the
+   * second one arrive on the connection of the record. So that connection proves nothing for the permits of this time.
    */
-  forgetConnections(): void;
+  setShared(isShared: boolean): void;
 }
 
 /** Maximum number of permits. Downloads also read records; the oldest permit is dropped first. */
@@ -44,7 +44,7 @@ const MAX_KEY_LENGTH = 128;
 
 export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
   const permits = new Map<string, { readonly atMs: number; readonly socket: WeakRef<object> } | 'used'>();
-  let forgottenAtMs = -Infinity;
+  let aloneSinceMs = -Infinity;
   const keyOf = (exchange: Exchange): string =>
     (downloadKey(exchange) ?? `${exchange.route.image}`).slice(-MAX_KEY_LENGTH);
   return {
@@ -58,11 +58,11 @@ export function createUploadPermits(clock: Pick<Clock, 'now'>): UploadPermits {
       if (typeof permit === 'string') return permit;
       return {
         ageMs: upload.startedAtMs - permit.atMs,
-        isSameConnection: permit.atMs > forgottenAtMs && permit.socket.deref() === upload.request.socket,
+        isSameConnection: permit.atMs > aloneSinceMs && permit.socket.deref() === upload.request.socket,
       };
     },
-    forgetConnections() {
-      forgottenAtMs = clock.now();
+    setShared(isShared) {
+      aloneSinceMs = isShared ? Infinity : Math.min(aloneSinceMs, clock.now());
     },
   };
 }

@@ -92,13 +92,24 @@ describe.for(['python-glanceclient', 'openstacksdk/4.4.0 keystoneauth1/5.10.0', 
     expect(await call('PUT', `${id}/file`, NOVA, TAIL)).toBe(204);
   });
 
-  test('in raw format is rejected there too, if a process has died that may have had the first try', async () => {
-    const id = add('raw');
-    await show(id);
-    running.gateway.noteLostConnections();
-    nowMs += 1000;
-    expect([await call('PUT', `${id}/file`, NOVA, TAIL), uploadsInGlance()]).toEqual([502, 0]);
-  });
+  test.for([
+    ['shared record', 502],
+    ['record shared', 502],
+    ['shared record alone', 502],
+    ['record shared alone', 502],
+    ['shared alone record alone', 204],
+  ] as const)(
+    'in raw format is rejected there too if another process may have had the first try: %s',
+    async ([events, status]) => {
+      const id = add('raw');
+      for (const event of events.split(' ')) {
+        if (event === 'record') await show(id);
+        else running.gateway.setShared(event === 'shared');
+        nowMs += 1000;
+      }
+      expect(await call('PUT', `${id}/file`, NOVA, TAIL)).toBe(status);
+    },
+  );
 
   test('is whole if the gateway hands its address over between the record and the upload', async () => {
     const id = add('qcow2');

@@ -9,7 +9,7 @@ import { parseHostAndPort } from '../../config/value-kind.ts';
 
 /**
  * Resolves to a line for each reason why Nova on this host still needs the gateway. `root` is the root directory of the
- * host. A Nova that is stopped counts too, because it would use the gateway after its next start.
+ * host. A stopped Nova counts too, if its settings are in /etc/nova. Those of a stopped container cannot be found.
  */
 export async function findNovaUse(
   { config, clock, root }: { readonly config: Config; readonly clock: Clock; readonly root: string },
