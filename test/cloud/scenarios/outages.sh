@@ -80,6 +80,7 @@ moves_in_outage() {
   unshelve "${IDS[0]}" "$1"
   check_disk "${IDS[0]}"
   [ "$2" != stopped ] || ! on "$1" systemctl is-active quarry-node || fail "the stopped node runs again"
+  [ "$2" != frozen ] || wait_for_node "$1" # The watchdog restarts it.
   on "$1" systemctl stop 'scenario-*'
   with_settings "$1" ''
 }
