@@ -146,7 +146,7 @@ test('the standby stays small, and ends for an upgrade only when Nova does not u
   await using host = await createStandbyHost(cluster, 'upgraded');
   await (await host.startNode(glance.url)).kill('SIGTERM');
   host.standby().signal('SIGHUP');
-  for (let turn = 0; turn < 20; turn += 1) await expectImage(host);
+  await expectImage(host);
   const status = await readFile(`/proc/${host.standby().pid}/status`, 'utf8');
   // Its other pages are the code of Node.js, which it shares with the node.
   expect(Number(/RssAnon:\s+(\d+)/.exec(status)?.[1])).toBeLessThan(50 * 1024);

@@ -5,6 +5,7 @@ import { skipOutputCheck } from '../cli/standard-streams.ts';
 import { HEARTBEAT_MS } from '../common/standby-protocol.ts';
 import { createServiceManager } from '../common/systemd.ts';
 import { coreSettings } from '../config/settings.ts';
+import { CRASH_WINDOW_MS } from '../gateway/decide-passing.ts';
 
 export function addStandby({ program }: Cli, context: CliContext): void {
   program
@@ -14,7 +15,10 @@ export function addStandby({ program }: Cli, context: CliContext): void {
     .action(() => runStandby(context));
 }
 
-/** Runs until the signal aborts. After SIGHUP it ends as soon as it is idle, and systemd starts the installed version. */
+/**
+ * Runs until the signal aborts, or until an idle moment in which systemd should start a new process. After SIGHUP, that
+ * one has the installed version. After an outage of the node, it is small again.
+ */
 async function runStandby({ clock, signal, stopLater }: CliContext): Promise<void> {
   const logger = createLog({ level: 'info', format: 'auto' });
   skipOutputCheck();
@@ -28,7 +32,12 @@ async function runStandby({ clock, signal, stopLater }: CliContext): Promise<voi
   const service = createServiceManager({ clock, logger, environment: process.env, isAlive: async () => {} });
   void service.ready('ready');
   stopLater(coreSettings['gateway.drainMs'].default);
-  const mayEnd = (): boolean => signal.aborted || (isOutdated && standby.isIdle());
-  while (!mayEnd()) await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // `mayEnd` sees the abort
+  let busyAtMs = Infinity;
+  while (!signal.aborted) {
+    if (!standby.isIdle()) busyAtMs = clock.now();
+    // A new process does not know the crashes of the node, so those must be too old to count.
+    else if (isOutdated || clock.now() - busyAtMs > CRASH_WINDOW_MS) break;
+    await clock.sleep(HEARTBEAT_MS, { signal }).catch(() => {}); // the loop sees the abort
+  }
   await standby.close();
 }

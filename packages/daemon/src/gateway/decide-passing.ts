@@ -2,7 +2,7 @@
 import { SILENCE_MS, type NodeState, type PassingReason } from '../common/standby-protocol.ts';
 
 /** A node is unstable after two crashes within this time. */
-const CRASH_WINDOW_MS = 5 * 60_000;
+export const CRASH_WINDOW_MS: number = 5 * 60_000;
 /** An unstable node must run for this time before it gets requests. Each crash would fail those that it has. */
 const PROBATION_MS = 60_000;
 
