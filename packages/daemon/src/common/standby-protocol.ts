@@ -3,6 +3,8 @@
  *
  * The node stays connected to the unix socket of the standby, and sends a `Heartbeat` every second. The standby answers
  * each line with its `StandbyStatus`. A command sends an empty object, and gets the same answer. Each line is JSON.
+ *
+ * After an upgrade the new node meets the old standby, so each field that is added later must be optional.
  */
 import * as v from 'valibot';
 
