@@ -49,7 +49,7 @@ const program = createProgram({
 function commandsIn(text: string): readonly string[] {
   return [
     ...text.matchAll(/`quarry ([^`]+)`|<code[^>]*>quarry ([^<]+)<\/code>|^ *(?:\$ |npm run )?quarry (?:-- )?(.+)$/gm),
-  ].map(([, inline, code, alone = '']) => (inline ?? code ?? alone).replace(/ +[#;|].*$/, ''));
+  ].map(([, inline, code, alone = '']) => (inline ?? code ?? alone).replace(/ +[#;|&].*$/, ''));
 }
 
 /** The first error in the words after `quarry`, or undefined. */

@@ -27,9 +27,8 @@ export function glanceSettingsIn(texts: readonly string[]): (name: string) => st
 export async function hasNewerSettings(root: string, { directory, startTicks }: NovaProcess): Promise<boolean> {
   const kernel = await readFile(join(root, 'proc/stat'), 'utf8').catch(() => ''); // a container can hide it
   const startedAtMs = 1000 * Number(/^btime (\d+)/m.exec(kernel)?.[1]) + TICK_MS * Number(startTicks);
-  // Nova has only some of these files.
   const files = await Promise.all(
-    NOVA_SETTINGS.map((name) => stat(join(directory, 'root/etc/nova', name)).catch(() => undefined)),
+    NOVA_SETTINGS.map((name) => stat(join(directory, 'root/etc/nova', name)).catch(() => undefined)), // Nova has only some
   );
   return files.some((file) => file !== undefined && file.mtimeMs > startedAtMs + COPY_WITHIN_MS);
 }
