@@ -109,7 +109,7 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warning
         { ...settings, caFile: lastGood.findAuthorities() },
         bytesPerSecond ?? Infinity,
       );
-      logger.warn(`the node is ${reason}, so the standby passes Nova's requests on`, { glance: settings.glance });
+      logger.warn("the standby passes Nova's requests on in place of the node", { reason, glance: settings.glance });
     }
     current.setShared(reason === 'stopping' || reason === 'frozen' || leaving.size > 0);
     await current.listen();
