@@ -1,15 +1,18 @@
 // `quarry explain` among real daemons: it names what was planted.
+import { execFile } from 'node:child_process';
 import { mkdir, writeFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { createCluster, runQuarry } from './support/cluster.ts';
+import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 import { writeLiar, writeSlowDisk } from './support/planted-fault.ts';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { changeLimits } from '../../packages/daemon/src/control/control-api.ts';
+import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 
 const MIB = 2 ** 20;
 /** Each planted fault costs four seconds, far more than a busy machine needs for so few bytes. */
@@ -97,9 +100,9 @@ test('the reason of a download that the command could not write', async () => {
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
   const node = await start('full');
   await fetchTo(node, 'disk');
-  const outcome = await quarry(node, 'fetch', 'disk', '/dev/full', '--data', node.directory);
-  expect(outcome.err).toContain('ENOSPC');
+  const command = nodeCommand(daemonScript, 'fetch', 'disk', at('too-large'), '--data', node.directory);
+  await expect(promisify(execFile)('sh', ['-c', 'ulimit -f 8; "$@"', 'sh', ...command])).rejects.toThrow('too large');
   await expect.poll(async () => (await explain(node, 'disk')).error).toBe('IMAGE_DESTINATION_UNUSABLE');
-  expect((await explain(node, 'disk')).cause).toContain('no space left on device');
+  expect((await explain(node, 'disk')).cause).toContain('the file is too large');
   await node.kill();
 });
