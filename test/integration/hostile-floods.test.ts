@@ -1,16 +1,24 @@
-// A hostile host sends the tracker as much as it can. The seeder must keep its memory and its honest hosts.
+// A hostile host sends the tracker as much as it can. The seeder must keep its memory, its time and its honest hosts.
+import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PackId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
-import { boots, createAttackedCluster, learn, newImage, range } from './support/attacked-cluster.ts';
+import { boots, createAttackedCluster, learn, newImage, noUpdate, range } from './support/attacked-cluster.ts';
 import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
+import type { Member } from './support/cluster.ts';
 import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
 import type { HostileHost } from './support/hostile-host.ts';
 
 const image = newImage(4);
+
+/** Processor time of the main thread. Linux counts it in hundredths of a second. */
+async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
+  const fields = (await readFile(`/proc/${pid}/task/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? [];
+  return 10 * (Number(fields[11]) + Number(fields[12]));
+}
 
 describe('the tracker of a seeder', () => {
   test('bounds what hostile hosts make it remember', async ({ expect }) => {
@@ -27,6 +35,27 @@ describe('the tracker of a seeder', () => {
     }
     expect(await boots(node, image)).toBe(true);
     expect(most - before).toBeLessThan(400e6);
+    expect(await originBytesOf(node)).toBe(0);
+  });
+
+  test('spends little of its time on needs that come and go', async ({ expect }) => {
+    await using world = await createAttackedCluster([image]);
+    const { seeder } = world;
+    const node = await world.startNode('node');
+    const host = await world.hostile.join(seeder, { role: 'seeder' });
+    const [beganMs, cpuMs] = [performance.now(), await cpuMsOf(seeder)];
+    for (let round = 0; round < 30; round += 1) {
+      const pack = newId<PackId>();
+      const needs = range(2048).map((at) => largeNeedOf(pack, at % 2 === 0 ? undefined : [0]));
+      const ended = [{ pack, segment: 63, source: undefined, outcome: 'failed' as const }];
+      const first = { ...noUpdate, needs: [largeNeedOf(pack)] };
+      host.update(segmentChannel, first, ...range(4).map(() => ({ ...noUpdate, ended, needs })));
+      host.update(segmentChannel, { ...noUpdate, needs: [largeNeedOf(pack, [])] });
+      await sleep(200);
+    }
+    expect(await boots(node, image)).toBe(true);
+    const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
+    expect(spentMs).toBeLessThan(3000 + tookMs / 5);
     expect(await originBytesOf(node)).toBe(0);
   });
 

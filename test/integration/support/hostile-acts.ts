@@ -74,14 +74,6 @@ export const floods: Record<string, (host: HostileHost & Session) => void> = {
       segmentChannel,
       ...range(4).map(() => ({ ...noUpdate, needs: range(2048).map(() => largeNeedOf(newId())) })),
     ),
-  'needs that come and go'(host) {
-    const pack = newId<PackId>();
-    const needs = range(2048).map((at) => largeNeedOf(pack, at % 2 === 0 ? segments : [0]));
-    const ended = [{ pack, segment: 63, source: undefined, outcome: 'failed' as const }];
-    const first = { ...noUpdate, needs: [largeNeedOf(pack)] };
-    host.update(segmentChannel, first, ...range(4).map(() => ({ ...noUpdate, ended, needs })));
-    host.update(segmentChannel, { ...noUpdate, needs: [largeNeedOf(pack, [])] });
-  },
   holdings(host) {
     const holdings = () => range(2048).map(() => ({ pack: newId<PackId>(), whole: segments, partial: [] }));
     host.update(segmentChannel, ...range(5).map(() => ({ ...noUpdate, holdings: holdings() })));
