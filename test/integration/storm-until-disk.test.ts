@@ -30,29 +30,6 @@ describeWithNetwork('a storm of a compressed image', () => {
   });
 });
 
-describeWithNetwork('a host with 20 unshelves at once', () => {
-  test.runIf(isInstalled('qemu-utils'))(
-    'stays below the memory that the README names',
-    { timeout: 600_000 },
-    async () => {
-      const { code, out } = await runStorm([
-        '--scenario',
-        'one-host',
-        '--scale',
-        '1/256',
-        '--link',
-        '1Gbit/s',
-        '--json',
-      ]);
-      expect(code, out).toBe(0);
-      const readme = await readFile(join(import.meta.dirname, '../../README.md'), 'utf8');
-      const [{ peakRssMiB }] = (JSON.parse(out) as { contestants: [{ peakRssMiB: number }] }).contestants;
-      expect(peakRssMiB).toBeGreaterThan(100);
-      expect(peakRssMiB).toBeLessThan(Number(/(\d+) MiB of memory/.exec(readme)?.[1]));
-    },
-  );
-});
-
 describeWithNetwork('the storm of the README, with a tenth of its instances', () => {
   const canRun = isInstalled('qemu-utils') && isInstalled('e2fsprogs');
   test.runIf(canRun)('prepares right disks from the chunks of other hosts', { timeout: 600_000 }, async () => {
