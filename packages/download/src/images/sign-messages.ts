@@ -16,9 +16,9 @@ export interface SignRequest {
   /**
    * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
    * `follow`: a peer asks whether the seeder is still signing the image or making its guest view.
-   * `deleted`: the host has seen the image deleted.
+   * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
    */
-  readonly kind: 'await' | 'offer' | 'follow' | 'deleted';
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave';
   readonly key: ImageKey;
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
@@ -32,6 +32,12 @@ export interface SignAnswer {
   readonly reason: string;
   /** Bytes that the seeder has read or hashed since its start, of all images. Also grows while a read must wait. */
   readonly workedBytes: number;
+  /** With `working`: by how much `workedBytes` will grow until this image is signed. It is an estimate. */
+  readonly aheadBytes?: number | undefined;
+  /** With `working`: the bytes of this image that the seeder has read from the store. They are wasted if hosts leave. */
+  readonly storeBytes?: number | undefined;
+  /** With `working`: the seeder waits for an answer of the store, for this image or for one ahead of it. */
+  readonly awaitsStore?: boolean | undefined;
   /** The secret of the image, for a host that has offered the manifest which the seeder has signed. */
   readonly secret?: Uint8Array | undefined;
 }
@@ -51,7 +57,7 @@ export interface SecretRequest {
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
 const signRequest = pb.message<SignRequest>('SignRequest', {
-  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted'])],
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
@@ -66,6 +72,9 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   reason: [2, pb.text(4 * MAX_REASON_LENGTH)],
   workedBytes: [3, pb.uint()],
   secret: [4, pb.optional(pb.bytes(limits.digestBytes))],
+  aheadBytes: [5, pb.optional(pb.uint())],
+  storeBytes: [6, pb.optional(pb.uint())],
+  awaitsStore: [7, pb.optional(pb.bool)],
 });
 
 /** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */
