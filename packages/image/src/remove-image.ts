@@ -9,6 +9,9 @@ import type {
 } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
+/** Maximum number of packs in one question to the catalog. More would block the event loop for too long. */
+const BATCH_PACKS = 1024;
+
 export interface RemovedImage {
   /** Number of deleted records. */
   readonly records: number;
@@ -35,15 +38,12 @@ export async function removeImage(
 ): Promise<RemovedImage> {
   const { store, catalog } = deps;
   const { signal, which = () => true } = options;
-  const manifests = new Set<ManifestId>();
-  const goes = (record: ImageRecord): boolean => record.ref === ref && which(record);
-  for (const record of await catalog.findRecords(ref, { signal })) if (goes(record)) manifests.add(record.manifest);
-  for await (const record of catalog.listRecords({ signal })) if (!goes(record)) manifests.delete(record.manifest);
-  const unused = await packsUsedOnlyBy(catalog, manifests, { signal });
-  const { removedPacks, referencedPacks, pinnedPacks, bytes } = await store.discard(unused, {
-    images: manifests,
-    signal,
-  });
+  const going = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
+  const images: ManifestId[] = [];
+  for (const [id, naming] of Map.groupBy(going, ({ manifest }) => manifest))
+    if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
+  const unused = await packsUsedOnlyBy(catalog, going, { signal });
+  const { removedPacks, referencedPacks, pinnedPacks, bytes } = await store.discard(unused, { images, signal });
   const records = await catalog.removeRecords(ref, { signal, where: which });
   return { records, packs: [...removedPacks, ...referencedPacks], bytes, pinnedPacks };
 }
@@ -74,32 +74,32 @@ export async function removeUnnamedPacks(
   }
 }
 
-/** The packs of these manifests that no other published manifest uses. Ignores unknown manifests. */
+/** Returns the packs that these records of the catalog use, and no other record. Ignores unknown manifests. */
 export async function packsUsedOnlyBy(
-  catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
-  manifests: Iterable<ManifestId>,
+  catalog: Pick<ImageCatalog, 'findManifest' | 'countUses'>,
+  records: readonly Pick<ImageRecord, 'manifest'>[],
   options: AbortOptions = {},
 ): Promise<readonly PackId[]> {
-  const ids = new Set(manifests);
-  const packs = new Set<PackId>();
-  for (const id of ids) for (const pack of (await catalog.findManifest(id, options))?.packs ?? []) packs.add(pack);
-  return withoutThoseInUse(catalog, packs, { ...options, exceptManifests: ids });
+  const ownUses = new Map<PackId, number>();
+  for (const record of records) {
+    const manifest = await catalog.findManifest(record.manifest, options);
+    for (const pack of manifest?.packs ?? []) ownUses.set(pack, (ownUses.get(pack) ?? 0) + 1);
+  }
+  return await withoutThoseInUse(catalog, ownUses.keys(), { ...options, ignoredUses: ownUses });
 }
 
-/** Filters out the packs that a published manifest uses. Only one manifest is in memory at a time. */
+/** Filters out the packs that a published manifest uses. Reads one entry of the index for each pack. */
 export async function withoutThoseInUse(
-  catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords'>,
+  catalog: Pick<ImageCatalog, 'countUses'>,
   packs: Iterable<PackId>,
-  options: AbortOptions & { readonly exceptManifests?: ReadonlySet<ManifestId> } = {},
+  { signal, ignoredUses }: AbortOptions & { readonly ignoredUses?: ReadonlyMap<PackId, number> } = {},
 ): Promise<readonly PackId[]> {
-  const { signal } = options;
-  const unused = new Set(packs);
-  const seen = new Set(options.exceptManifests);
-  for await (const { manifest: id } of catalog.listRecords({ signal })) {
-    if (unused.size === 0) break;
-    if (seen.has(id)) continue;
-    seen.add(id);
-    for (const pack of (await catalog.findManifest(id, { signal }))?.packs ?? []) unused.delete(pack);
+  const all = [...new Set(packs)];
+  const unused: PackId[] = [];
+  for (let first = 0; first < all.length; first += BATCH_PACKS) {
+    const batch = all.slice(first, first + BATCH_PACKS);
+    const uses = await catalog.countUses(batch, { signal });
+    unused.push(...batch.filter((pack, i) => (uses[i] ?? 0) <= (ignoredUses?.get(pack) ?? 0)));
   }
-  return [...unused];
+  return unused;
 }

@@ -4,6 +4,7 @@ import type { Domain, ImageRef, ManifestId, PackId } from '@quarry/content';
 // Keys and values of the index. The first byte of a key is its kind:
 //   C  chunk         domain (4 bytes of its digest), digest (its first 24)  →  locations
 //   D  discarded     pack id, whose files are to be removed               →  nothing
+//   K  uses          pack id; or nothing, for the checksum (pack-uses.ts)   →  float64
 //   L  last use      pack id                                                →  float64
 //   M  manifest      manifest id                                            →  its canonical bytes
 //   N  named by      manifest id, ref, 0, publisher                         →  nothing
@@ -25,6 +26,8 @@ export const pinPrefix: Uint8Array = Uint8Array.of(kind('U'));
 export const recordPrefix: Uint8Array = Uint8Array.of(kind('R'));
 export const discardedPrefix: Uint8Array = Uint8Array.of(kind('D'));
 export const unindexedPrefix: Uint8Array = Uint8Array.of(kind('W'));
+export const usesPrefix: Uint8Array = Uint8Array.of(kind('K'));
+export const usesChecksumKey: Uint8Array = Uint8Array.of(kind('K'));
 
 /** Returns keys for many chunks of a domain. `digests` contains 32 bytes for each. */
 export function chunkKeys(domain: Domain, digests: Uint8Array): Uint8Array[] {
@@ -72,6 +75,10 @@ export function discardedKey(pack: PackId): Uint8Array {
 
 export function unindexedKey(pack: PackId): Uint8Array {
   return Buffer.concat([unindexedPrefix, idBytes(pack)]);
+}
+
+export function usesKey(pack: PackId): Uint8Array {
+  return Buffer.concat([usesPrefix, idBytes(pack)]);
 }
 
 export function pinKey(reason: string): Uint8Array {

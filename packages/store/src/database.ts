@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { errorCode } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { Level } from 'level';
-import { packPrefix } from './database-keys.ts';
+import { packPrefix, usesPrefix } from './database-keys.ts';
 import { closedError, ioError, isDiskFull } from './errors.ts';
 
 export interface DatabaseWrite {
@@ -61,7 +61,7 @@ const MAX_MENDS = 2;
 /**
  * Opens the index, or creates an empty one. A damaged index, for example after a power cut, is repaired, or replaced if
  * that fails. A repair can restore old pack records, which name chunks that do not exist any more. So it deletes all
- * pack records, and the store recovers the packs from their files.
+ * pack records, and the store recovers the packs from their files. The catalog counts the uses of packs again.
  * @throws the error of `level`
  */
 export async function openDatabase(
@@ -189,7 +189,7 @@ async function openRepaired(level: Index, location: string, logger: Logger): Pro
     await repair(location);
     await rm(join(location, 'lost'), { recursive: true, force: true }); // LevelDB has copied their readable entries
     await level.open();
-    await level.clear({ gte: packPrefix, lt: afterPrefix(packPrefix) });
+    for (const prefix of [packPrefix, usesPrefix]) await level.clear({ gte: prefix, lt: afterPrefix(prefix) });
     logger.warn('repaired the damaged index of the store', { location });
     return true;
   } catch (error) {

@@ -183,9 +183,11 @@ function optionalImages(slot: Slot, opened: () => DiskStore, { observe, limit }:
     },
     findRecords: async (...args) => (slot.store ? limit(images().findRecords(...args)) : []),
     findManifest: async (...args) => slot.store && limit(images().findManifest(...args)),
+    countRecords: async (...args) => (slot.store ? limit(images().countRecords(...args)) : 0),
     // These may sync, which takes long on a busy disk. An upload would be discarded if they gave up.
     putManifest: async (...args) => observe(images().putManifest(...args)),
     putRecord: async (...args) => observe(images().putRecord(...args)),
+    countUses: async (ids, options) => (slot.store ? observe(images().countUses(ids, options)) : ids.map(() => 0)),
     removeRecords: async (...args) => observe(images().removeRecords(...args)),
   };
 }

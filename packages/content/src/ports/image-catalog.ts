@@ -1,5 +1,5 @@
 import type { AbortOptions } from '@quarry/runtime';
-import type { ImageRef, ManifestId } from '../ids.ts';
+import type { ImageRef, ManifestId, PackId } from '../ids.ts';
 import type { ImageRecord } from '../image-record.ts';
 import type { Manifest } from '../manifest.ts';
 
@@ -17,7 +17,14 @@ export interface ImageCatalog {
   putRecord(record: ImageRecord, options?: PutOptions): Promise<boolean>;
   /** All records for a ref, latest first; usually one. */
   findRecords(ref: ImageRef, abortOptions?: AbortOptions): Promise<readonly ImageRecord[]>;
-  /** Sorted by ref. */
+  /**
+   * Returns for each pack, in the same order, the number of records whose manifest uses it. The cost does not depend on
+   * the number of images.
+   */
+  countUses(packs: readonly PackId[], abortOptions?: AbortOptions): Promise<readonly number[]>;
+  /** Returns the number of records that name this manifest. */
+  countRecords(id: ManifestId, abortOptions?: AbortOptions): Promise<number>;
+  /** Sorted by ref. Reads the whole catalog, so an operation on one image must not call it. */
   listRecords(abortOptions?: AbortOptions): AsyncIterable<ImageRecord>;
   /**
    * Calls the listener after each change of a ref's records, with all records that the ref has now. The change is

@@ -1,3 +1,4 @@
+import fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
 import { imageRef, manifestId } from '../../src/ids.ts';
@@ -34,6 +35,7 @@ export function imageCatalogSuite(name: string, harness: ImageCatalogHarness): v
 
     findingLaws(subject);
     removingLaws(subject);
+    countingLaws(subject);
     closingLaws(subject, harness.capabilities);
   });
 }
@@ -182,6 +184,30 @@ function removingLaws(subject: () => Promise<ImageCatalogSubject>): void {
     stop();
     await catalog.putRecord(sampleRecord({ ref: 'a', publishedAtMs: 3000 }));
     expect(heard).toHaveLength(3);
+  });
+}
+
+function countingLaws(subject: () => Promise<ImageCatalogSubject>): void {
+  test('the counts of records and uses fit the listed records after any changes', async () => {
+    const { catalog } = await subject();
+    const step = fc.record({
+      kind: fc.constantFrom('manifest', 'record', 'record', 'removal'),
+      ref: fc.constantFrom('a', 'b'),
+      publisher: fc.constantFrom(1, 2),
+      manifest: fc.constantFrom(1, 2),
+      publishedAtMs: fc.nat(5),
+    });
+    for (const { kind, ...fields } of fc.sample(step, { numRuns: 150, seed: 1 })) {
+      if (kind === 'manifest') await catalog.putManifest(sampleManifest(fields.manifest), { isDurable: false });
+      if (kind === 'record') await catalog.putRecord(sampleRecord(fields), { isDurable: false });
+      if (kind === 'removal') await catalog.removeRecords(imageRef(fields.ref));
+      const records = await collect(catalog.listRecords());
+      for (const { id, packs } of [sampleManifest(1), sampleManifest(2)]) {
+        const naming = records.filter(({ manifest }) => manifest === id).length;
+        expect(await catalog.countRecords(id)).toBe(naming);
+        expect(await catalog.countUses(packs)).toEqual([(await catalog.findManifest(id)) ? naming : 0]);
+      }
+    }
   });
 }
 

@@ -30,6 +30,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
     [...(records.get(ref)?.values() ?? [])].sort(
       (a, b) => b.publishedAtMs - a.publishedAtMs || Buffer.compare(a.publisher, b.publisher),
     );
+  const allRecords = (): ImageRecord[] => [...records.values()].flatMap((published) => [...published.values()]);
   const notify = (ref: ImageRef): void => {
     for (const listener of listeners) listener(ref, latestFirst(ref));
   };
@@ -57,6 +58,15 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
     async findRecords(ref, { signal } = {}) {
       enter(signal);
       return latestFirst(ref);
+    },
+    async countUses(packs, { signal } = {}) {
+      enter(signal);
+      const all = allRecords();
+      return packs.map((pack) => all.filter(({ manifest }) => manifests.get(manifest)?.packs.includes(pack)).length);
+    },
+    async countRecords(id, { signal } = {}) {
+      enter(signal);
+      return allRecords().filter(({ manifest }) => manifest === id).length;
     },
     async *listRecords({ signal } = {}) {
       enter(signal);

@@ -1,4 +1,4 @@
-import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes } from '@quarry/content';
+import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleViewRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { AbortOptions } from '@quarry/runtime';
@@ -22,8 +22,8 @@ export async function previewPurge(
   { signal }: AbortOptions,
 ): Promise<AffectedImages> {
   const records = await findRecords(deps.catalog, what, { signal });
-  const manifests = records.map(({ manifest }) => manifest);
-  const affected = await affectedImages(deps, await packsUsedOnlyBy(deps.catalog, manifests, { signal }), { signal });
+  const packs = await packsUsedOnlyBy(deps.catalog, records, { signal });
+  const affected = await affectedImages(deps, packs, { signal, among: records });
   const without = new Set(records.map(({ ref }) => ref)).difference(new Set(affected.images.map(({ image }) => image)));
   const empty = Array.from(without, (image) => ({ image, name: deps.labels.of(image).name, bytes: 0 }));
   return { ...affected, images: [...affected.images, ...empty] };
@@ -64,9 +64,15 @@ export async function purgeImages(
 
 /** The record of a guest view gets the reference of its image. */
 async function findRecords(catalog: ImageCatalog, what: string, { signal }: AbortOptions): Promise<ImageRecord[]> {
-  const fits = fitsOf(what);
   const records: ImageRecord[] = [];
-  for await (const record of catalog.listRecords({ signal })) if (fits(asImage(record))) records.push(asImage(record));
+  if (isGroup(what)) {
+    for await (const record of catalog.listRecords({ signal }))
+      if (what === 'all' || record.domain === what) records.push(asImage(record));
+  } else {
+    const ref = imageRef(what);
+    for (const each of [ref, possibleViewRef(ref)].filter((one) => one !== undefined))
+      records.push(...(await catalog.findRecords(each, { signal })).map(asImage).filter((one) => one.ref === ref));
+  }
   if (records.length > 0 || what === 'all') return records;
   throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this host has no image ${JSON.stringify(what)}`, {
     details: { what },
@@ -78,30 +84,23 @@ export function isGroup(what: string): boolean {
   return what === 'all' || what.startsWith('project:');
 }
 
-function fitsOf(what: string): (record: ImageRecord) => boolean {
-  if (what === 'all') return () => true;
-  if (what.startsWith('project:')) return ({ domain }) => domain === what;
-  const ref = imageRef(what);
-  return (record) => record.ref === ref;
-}
-
 export interface AffectedDeps {
   readonly store: Pick<PackStore, 'findPack' | 'present'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
   readonly labels: Pick<ImageLabels, 'of'>;
 }
 
-/** Lists the images that use some of these packs, the most affected one first. */
+/** Lists the images that use some of these packs, the most affected one first. `among` defaults to all records. */
 export async function affectedImages(
   { store, catalog, labels }: AffectedDeps,
   packs: Iterable<PackId>,
-  { signal }: AbortOptions,
+  { signal, among }: AbortOptions & { readonly among?: readonly ImageRecord[] },
 ): Promise<AffectedImages> {
   const bytesOf = new Map<PackId, number>();
   for (const pack of packs) bytesOf.set(pack, await presentPackBytes(store, pack));
   const sum = (some: Iterable<PackId>): number => Array.from(some, (pack) => bytesOf.get(pack) ?? 0).reduce(add, 0);
   const packsOf = new Map<ImageRef, Set<PackId>>();
-  for (const record of await Array.fromAsync(catalog.listRecords({ signal }), asImage)) {
+  for (const record of among ?? (await Array.fromAsync(catalog.listRecords({ signal }), asImage))) {
     const known = packsOf.get(record.ref) ?? new Set<PackId>();
     const manifest = await catalog.findManifest(record.manifest, { signal });
     for (const pack of manifest?.packs ?? []) if (bytesOf.has(pack)) known.add(pack);

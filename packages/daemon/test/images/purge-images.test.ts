@@ -94,12 +94,13 @@ test('an image that is published during a cleanup keeps its chunks', async () =>
   const { store, catalog, read } = node();
   await read(bytes);
   await catalog.removeRecords(ref); // its chunks belong to no image
-  // The new record is written after the cleanup has passed its place in the list.
+  // The new record is written after the cleanup has read the counts.
   const slow: typeof catalog = {
     ...catalog,
-    async *listRecords() {
+    async countUses(packs) {
+      const uses = await catalog.countUses(packs);
       await read(bytes);
-      yield* [];
+      return uses;
     },
   };
   await removeUnnamedPacks({ store, catalog: slow });

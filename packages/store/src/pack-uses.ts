@@ -1,0 +1,70 @@
+/**
+ * The number of image records whose manifest uses each pack. With these counts, deleting one image reads no other one.
+ *
+ * Damage of the index can take a record, a manifest or a count. So the index also has a checksum of the records that
+ * were counted. If that does not fit the records, all manifests are counted again.
+ */
+import type { ImageRecord, Manifest, ManifestId, PackId } from '@quarry/content';
+import { usesChecksumKey, usesKey, usesPrefix } from './database-keys.ts';
+import type { Database, DatabaseWrite } from './database.ts';
+
+export interface UseChange {
+  readonly manifest: Pick<Manifest, 'id' | 'packs'>;
+  /** Number of records that begin to name the manifest. Negative for records that are removed. */
+  readonly records: number;
+}
+
+const NUMBER_BYTES = 8;
+/** Hex digits of a manifest id that go into the checksum. The sum is exact for 2^25 records. */
+const CHECKSUM_DIGITS = 7;
+
+/** Returns one count for each pack, in the same order. */
+export async function readUses(database: Database, packs: readonly PackId[]): Promise<number[]> {
+  return (await database.findMany(packs.map(usesKey))).map(decodeNumber);
+}
+
+/** Returns the writes that apply the changes. The caller makes no other change until it has written them. */
+export async function changeUses(database: Database, changes: readonly UseChange[]): Promise<DatabaseWrite[]> {
+  const added = new Map<PackId, number>();
+  let checksum = decodeNumber(await database.find(usesChecksumKey));
+  for (const { manifest, records } of changes) {
+    checksum += records * checksumOf(manifest.id);
+    for (const pack of manifest.packs) added.set(pack, (added.get(pack) ?? 0) + records);
+  }
+  const before = await readUses(database, [...added.keys()]);
+  const counts = [...added].map(([pack, uses], i) => writeOf(usesKey(pack), (before[i] ?? 0) + uses));
+  return [...counts, writeOf(usesChecksumKey, checksum)];
+}
+
+/** Counts again unless the checksum fits `records`, which are all records. Has one manifest in memory at a time. */
+export async function repairUses(
+  database: Database,
+  records: readonly ImageRecord[],
+  findManifest: (id: ManifestId) => Promise<Manifest | undefined>,
+): Promise<void> {
+  const expected = records.reduce((sum, { manifest }) => sum + checksumOf(manifest), 0);
+  if (decodeNumber(await database.find(usesChecksumKey)) === expected) return;
+  const deletions = await Array.fromAsync(database.scan(usesPrefix), ({ key }) => writeOf(key, 0));
+  await database.write(deletions, { isDurable: false });
+  for (const [id, naming] of Map.groupBy(records, ({ manifest }) => manifest)) {
+    const manifest = await findManifest(id);
+    if (!manifest) continue;
+    await database.write(await changeUses(database, [{ manifest, records: naming.length }]), { isDurable: false });
+  }
+}
+
+function checksumOf(id: ManifestId): number {
+  return Number.parseInt(id.slice(0, CHECKSUM_DIGITS), 16);
+}
+
+/** Zero has no entry. */
+function writeOf(key: Uint8Array, number: number): DatabaseWrite {
+  if (number <= 0) return { key, value: undefined };
+  const value = Buffer.alloc(NUMBER_BYTES);
+  value.writeDoubleBE(number);
+  return { key, value };
+}
+
+function decodeNumber(value: Uint8Array | undefined): number {
+  return value?.length === NUMBER_BYTES ? Buffer.from(value).readDoubleBE() : 0;
+}
