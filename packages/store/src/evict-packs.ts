@@ -15,7 +15,8 @@ type SpaceCalls = Pick<PackStore, 'reference' | 'pin' | 'unpin' | 'pins' | 'evic
 type EvictionParts = Pick<
   PackStoreParts,
   'batcher' | 'directory' | 'files' | 'known' | 'lifecycle' | 'marks' | 'onAbsent' | 'protections' | 'sweeper'
->;
+> &
+  Pick<PackStoreParts, 'keepsDescriptors'>;
 
 /** The methods of the pack store that decide which packs stay. */
 export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCalls {
@@ -80,7 +81,8 @@ export async function evictPacks(
       if (only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
       const bytes = known.storedBytesOf(pack);
       const isLinked = known.isLinked(pack);
-      if (!(await (isLinked ? removeOwnFile(parts, pack) : lifecycle.remove(pack)))) continue;
+      const staysKnown = isLinked || (parts.keepsDescriptors && !only && !pack.presence.source);
+      if (!(await (staysKnown ? removeOwnFile(parts, pack) : lifecycle.remove(pack)))) continue;
       hasProgress = true;
       if (!isLinked) evictedPacks += 1;
       evictedBytes += bytes;
@@ -92,7 +94,7 @@ export async function evictPacks(
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), protectedBytes };
 }
 
-/** Evicts the chunks of a pack that its linked image file does not have. False: the pack is used or protected. */
+/** Evicts the chunks in the pack's own file, and keeps its descriptor. False: the pack is used or protected. */
 async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boolean> {
   const { presence } = pack;
   const descriptor = await parts.lifecycle.descriptorOf(pack);
@@ -120,7 +122,7 @@ async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boo
 
 /** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
 function findVictims(
-  { known, protections }: Pick<PackStoreParts, 'known' | 'protections'>,
+  { known, protections, keepsDescriptors }: Pick<PackStoreParts, 'known' | 'protections' | 'keepsDescriptors'>,
   maxBytes: number,
   only?: ReadonlySet<PackId>,
 ): readonly KnownPack[] {
@@ -128,13 +130,17 @@ function findVictims(
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
   const isExcluded = (id: PackId): boolean => only !== undefined && (!only.has(id) || protections.isWeaklyPinned(id));
-  const withCache = [...known.all()].filter((pack) => !known.isLinked(pack) || known.storedBytesOf(pack) > 0);
+  const staysKnown = (pack: KnownPack): boolean => known.isLinked(pack) || (keepsDescriptors && !only);
+  // A guest view can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
+  const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
+    protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
+  const withCache = [...known.all()].filter((pack) => !staysKnown(pack) || known.storedBytesOf(pack) > 0);
   const candidates = Array.from(Map.groupBy(withCache, groupOf).values(), (packs) => ({
     id: packs,
     bytes: packs.reduce((sum, pack) => sum + known.storedBytesOf(pack), 0),
     usedAt: Math.max(...packs.map(({ usedAt }) => usedAt)),
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
-    isWeaklyPinned: packs.some(({ id }) => protections.isWeaklyPinned(id)),
+    isWeaklyPinned: packs.some(goesLast),
   }));
   // Packs in files of other programs use no space here. They are evicted only if `only` names them.
   return planEviction(candidates, only ? -1 : maxBytes).victims.flat();

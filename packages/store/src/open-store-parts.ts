@@ -36,6 +36,7 @@ export interface PackStorePartsDeps {
 export async function openPackStoreParts(deps: PackStorePartsDeps, settings: StoreSettings): Promise<PackStoreParts> {
   const { clock, logger, database, directory, fileNames = createFileNames() } = deps;
   const { packs } = directory;
+  const { keepsDescriptors } = settings;
   const onPresent = createListeners<[PackId, number, number]>();
   const onAbsent = createListeners<[PackId]>();
   const onUnused = createListeners<[PackId]>();
@@ -53,7 +54,7 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
     async evict(bytes) {
       if (settings.reservePart === 0) return;
       const report = await evictPacks(
-        { ...opened, sweeper },
+        { ...opened, sweeper, keepsDescriptors },
         { maxBytes: Math.max(0, known.storedBytes() - bytes) },
         () => {},
       );
@@ -109,7 +110,7 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
     logger.warn('pack files became shorter. Their incomplete chunks were deleted', { chunks: report.badChunks.length });
   }
   await indexTheRest(opened, database);
-  return { ...opened, reader, writer, recency, sweeper, onPresent, onUnused, unknown };
+  return { ...opened, reader, writer, recency, sweeper, onPresent, onUnused, unknown, keepsDescriptors };
 }
 
 /** Adds chunks to the index that the last process did not add. */

@@ -23,6 +23,8 @@ export interface PackStoreParts {
   readonly directory: StoreDirectory;
   readonly directories: ImageDirectories;
   readonly fileNames: FileNames;
+  /** See `StoreOptions`. */
+  readonly keepsDescriptors: boolean;
   readonly known: PackTable;
   readonly protections: PinsAndReferences;
   readonly files: HandlePool;

@@ -4,6 +4,8 @@ export interface StoreOptions {
   readonly directory: string;
   /** Directory for the index, if it cannot be on the file system of the store. It may be lost at any restart. */
   readonly spareIndex?: string;
+  /** Whether an evicted pack stays known, without chunks. A seeder serves the descriptors of all signed images. */
+  readonly keepsDescriptors?: boolean;
   /** Data is synced after this number of bytes. */
   readonly syncBytes?: number;
   /** Data is synced after this time. After a crash, unsynced data is lost. */
@@ -32,6 +34,7 @@ export type StoreSettings = Required<StoreOptions>;
 
 export const storeDefaults: Readonly<Omit<StoreSettings, 'directory'>> = Object.freeze({
   spareIndex: '',
+  keepsDescriptors: false,
   syncBytes: 2 ** 30,
   syncDelayMs: 500,
   busyBytes: 32 * 2 ** 20,
@@ -50,7 +53,7 @@ export const storeDefaults: Readonly<Omit<StoreSettings, 'directory'>> = Object.
  * @throws TypeError for an unknown name or an invalid number
  */
 export function storeSettings(options: StoreOptions): StoreSettings {
-  const { directory, spareIndex: _, ...numbers } = options;
+  const { directory, spareIndex: _index, keepsDescriptors: _keeps, ...numbers } = options;
   if (typeof directory !== 'string' || directory === '') throw new TypeError('a store needs a directory');
   for (const [name, value] of Object.entries(numbers)) {
     if (!Object.hasOwn(storeDefaults, name)) throw new TypeError(`a store has no option ${name}`);

@@ -39,6 +39,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
     directory: storeDirectory,
     // The index has the lock, so each name of the directory must lead to the same index.
     spareIndex: sparePath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'store')),
+    keepsDescriptors: role === 'seeder',
     reservePart: config.store.minFree,
     // Idle files of the store must not take the descriptors that connections to Nova and Glance need.
     maxOpenFiles: Math.min(storeDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
