@@ -1,12 +1,12 @@
 /** The side of a download that has a manifest. The driver compares it with the origin. */
 import { totalOf, type DownloadProgress, type OriginImage, type PackId } from '@quarry/content';
-import { createDescriptorCache, imageSteps, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { createDescriptorCache, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './direct/limited-origin.ts';
-import { missingSteps, verifiedSteps } from './direct/verified-steps.ts';
 import { isDiscarded } from './file/file-packs.ts';
 import type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 import { openImageFile } from './file/image-file.ts';
+import { readDirectly } from './file/read-directly.ts';
 import type { DownloadNumbers } from './options.ts';
 import type { ClusterSource } from './resolver.ts';
 import type { FoundManifest } from './resolving/find-image.ts';
@@ -15,15 +15,13 @@ export interface ClusterReadOptions extends Abortable, Pick<FetchListener, 'onCo
   readonly image: OriginImage;
   readonly range: ImageRange;
   readonly origin: LimitedOrigin | undefined;
-  readonly numbers: Pick<DownloadNumbers, 'searchMs' | 'retryMs' | 'cutMs'>;
+  readonly numbers: Pick<DownloadNumbers, 'searchMs' | 'retryMs' | 'cutMs' | 'originStallMs'>;
   /** Called when the fill fails. */
   readonly onChange: () => void;
 }
 
 /** Unfinished bytes beyond this are no progress, so that a peer gains nothing by breaking off its segments. */
 const MAX_UNFINISHED_BYTES = 64 * 2 ** 20;
-/** Steps from the origin that wait for the disk. Further ones are not stored. */
-const MAX_WRITES = 16;
 const SKIPPED = new Error('the origin has sent these bytes');
 
 /** Fills a range of an `ImageFile`, again after each failure, and reads it meanwhile. */
@@ -31,12 +29,12 @@ export class ClusterRead implements ClusterSource {
   spreads = 0;
   waits = 0;
   failure: { readonly error: unknown } | undefined;
+  readonly origin: ClusterSource['origin'];
   readonly #file: ImageFile;
   readonly #deps: ImageFileDeps;
   readonly #options: ClusterReadOptions;
   readonly #closing = new AbortController();
   readonly #signal: AbortSignal;
-  readonly #writes = new Set<Promise<unknown>>();
   #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
   #filling: Promise<void> = Promise.resolve();
   #receivedBytes = 0;
@@ -45,7 +43,17 @@ export class ClusterRead implements ClusterSource {
 
   private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
     const { origin: reader, image, numbers } = options;
-    this.#file = openImageFile(deps, found, { origin: reader && { reader, image }, searchMs: numbers.searchMs });
+    const origin = reader && { reader, image, numbers };
+    this.#file = openImageFile(deps, found, { origin, searchMs: numbers.searchMs });
+    const { manifest, originPass: pass } = this.#file;
+    const descriptorOf = createDescriptorCache(deps, manifest);
+    this.origin = pass && {
+      pass,
+      read: (range, reading) => {
+        this.#hasReadOrigin = true;
+        return readDirectly({ store: deps.store, manifest, descriptorOf, pass }, range, reading);
+      },
+    };
     this.#deps = deps;
     this.#options = options;
     this.#signal = AbortSignal.any([options.signal, this.#closing.signal]);
@@ -66,12 +74,13 @@ export class ClusterRead implements ClusterSource {
   }
 
   async read(at: number): Promise<VerifiedStep> {
+    const { range } = this.#options;
+    if (this.origin && at > range.from) this.origin.pass.deliveredTo = at;
     const reading = this.#reading?.at === at ? this.#reading : this.#readFrom(at);
     const { value: bytes } = await reading.blocks.next();
     if (!bytes) throw new TypeError(`byte ${at} is not in the range that is read`);
     reading.at += bytes.length;
     // The fill reports its last counts a moment after the last chunk is present.
-    const { range } = this.#options;
     if (reading.at === range.to && !this.#hasReadOrigin && this.#file.has(range)) await this.#filling;
     return { offset: at, length: bytes.length, bytes };
   }
@@ -92,30 +101,9 @@ export class ClusterRead implements ClusterSource {
     return this.#file.progress();
   }
 
-  async *readMissing(
-    ...[range, mayEndEarly, open]: Parameters<ClusterSource['readMissing']>
-  ): AsyncGenerator<VerifiedStep, void, undefined> {
-    const { store, logger } = this.#deps;
-    const { manifest, record } = this.#file;
-    // A full disk must not stop the download.
-    const logFailure = (error: unknown) => logger.debug('cannot store chunks', { image: record.ref, error });
-    const steps = imageSteps(manifest, createDescriptorCache(this.#deps, manifest), range);
-    for await (const step of verifiedSteps(await missingSteps(store, steps, mayEndEarly), range, open)) {
-      this.#signal.throwIfAborted();
-      this.#hasReadOrigin = true;
-      const pieces = this.#writes.size < MAX_WRITES ? step.pieces : [];
-      const writing = Promise.all(pieces.map((piece) => store.writePiece(piece)))
-        .catch(logFailure)
-        .finally(() => this.#writes.delete(writing));
-      this.#writes.add(writing);
-      yield step;
-    }
-  }
-
   async close(): Promise<void> {
     this.#closing.abort(new Error('the download has ended'));
     this.#reading?.stop();
-    await Promise.all(this.#writes);
     await this.#file.close();
   }
 
@@ -159,18 +147,21 @@ export class ClusterRead implements ClusterSource {
 
   /** Never rejects: an error is saved in `failure`. */
   async #fillOnce(): Promise<void> {
-    const { range, onCounts } = this.#options;
+    const { range: whole, onCounts } = this.#options;
+    const pass = this.origin?.pass;
+    const range = { from: Math.max(whole.from, pass?.deliveredTo ?? 0), to: whole.to };
     this.failure = undefined;
     if (this.#file.has(range)) return;
-    const earlierBytes = this.#storedBytes;
+    const earlierBytes = this.#storedBytes + (pass?.storedBytes ?? 0);
     try {
       await this.#file.fill([range], {
         signal: this.#signal,
         onCounts: (counts) => {
-          this.#storedBytes = earlierBytes + totalOf(counts.bytesBySource);
+          const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (pass?.storedBytes ?? 0);
+          this.#storedBytes = Math.max(this.#storedBytes, swarmBytes);
           onCounts?.(counts);
         },
-        onBytes: (bytes) => void (this.#receivedBytes += bytes),
+        onBytes: (bytes, isOrigin) => void (this.#receivedBytes += isOrigin ? 0 : bytes),
         onSpread: () => void (this.spreads += 1),
         onQueued: () => void (this.waits += 1),
       });

@@ -129,21 +129,28 @@ export class Driver {
       this.#state = this.#state.name === 'direct' ? initialState : this.#state;
     }
     this.#sources.push(source);
+    source.origin?.pass.setDirect(this.#direct !== undefined);
   }
 
   #observe(waitedMs: number): Observations['source'] {
-    const { clock, numbers, originLimit } = this.#deps;
+    const { clock, numbers, origin, image, originLimit } = this.#deps;
     if (this.#state.lagMs >= numbers.stallMs) this.#resolver.hasMissed = true;
     const source = this.#resolver.offer();
-    const isQueued = this.#direct?.isQueued === true;
+    const pass = this.source?.origin?.pass;
+    const isQueued = this.#direct?.isQueued === true || pass?.cursor.isQueued === true;
     const seen = this.#meter.observe(this.#sources, { source, waitedMs, isQueued });
     // Without an origin there is nothing else to try, so it is no stall to wait behind other downloads of this host.
     const waits = this.source?.waits ?? 0;
-    if (!this.#deps.origin && waits > this.#waits) this.#meter.silentMs = 0;
+    if (!origin && waits > this.#waits) this.#meter.silentMs = 0;
     this.#waits = waits;
     const known = { remainingBytes: this.#range.to - this.#at, limitBytesPerSecond: originLimit?.() };
-    this.#state = nextState(this.#state, { ...seen, ...known }, clock.wallMs(), numbers);
-    if (this.#state.name !== 'direct') this.#closeDirect();
+    // While the fetch waits for the origin, a direct read would be no quicker.
+    const lateMs = pass?.isFilling ? 0 : waitedMs;
+    this.#state = nextState(this.#state, { ...seen, ...known, waitedMs: lateMs }, clock.wallMs(), numbers);
+    // Without ranges, a second request would begin at the first byte again.
+    const isLastRequest = this.#direct?.hasBytes === true && origin?.canRange(image) === false;
+    if (this.#state.name !== 'direct' && this.#direct && !isLastRequest) this.#closeDirect();
+    pass?.setDirect(this.#direct !== undefined);
     return source;
   }
 
@@ -185,8 +192,9 @@ export class Driver {
     if (!this.#direct && this.#state.isTrial) this.#deps.onTrouble?.('IMAGE_STALLED');
     if (this.#originFailure && clock.now() < this.#originFailure.retryAtMs) return;
     const onBytes = (bytes: number): void => void (this.#meter.originBytes += bytes);
-    const deps = { origin, image, source, onBytes, onChange: this.#onChange };
+    const deps = { origin, image, known: source?.origin, onBytes, onChange: this.#onChange };
     this.#direct ??= new DirectRead(deps, { from: at, to: this.#range.to });
+    source?.origin?.pass.setDirect(true);
     const step = this.#direct.take(at);
     if (step) this.#originFailure = undefined;
     return step;
@@ -262,7 +270,8 @@ export class Driver {
 
 function isOfStore(error: unknown): boolean {
   const code = errorCode(error) ?? '';
-  return code.startsWith('STORE_') || (error instanceof ImageError && code !== 'IMAGE_ORIGIN_DIFFERS');
+  const isOfOrigin = code === 'IMAGE_ORIGIN_DIFFERS' || code === 'IMAGE_STALLED';
+  return code.startsWith('STORE_') || (error instanceof ImageError && !isOfOrigin);
 }
 
 /** Errors of this host's store, and bytes that differ, are not the origin's to repair. */

@@ -6,7 +6,7 @@ const MOVE_BYTES = 16 * 1024;
 
 /** Counts what the sources of one download bring, and how long the download waits for them. */
 export class Meter {
-  /** Bytes delivered from the store, and bytes received by direct reads. */
+  /** Bytes delivered from the store, and bytes received from the origin without a manifest. */
   storeBytes = 0;
   originBytes = 0;
   /** Time waited without data from any source, without data from the origin, and for the limit. */
@@ -22,10 +22,13 @@ export class Meter {
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
   ): Omit<Observations, 'remainingBytes'> {
     const fetchedBytes = sources.reduce((sum, each) => sum + each.arrivedBytes(), 0);
-    this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes);
+    const passes = sources.flatMap(({ origin }) => origin?.pass ?? []);
+    const allOriginBytes = passes.reduce((sum, pass) => sum + pass.receivedBytes, this.originBytes);
+    const storedOriginBytes = passes.reduce((sum, pass) => sum + pass.storedBytes, 0);
+    this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes - storedOriginBytes);
     const before = this.#seen;
     const spreads = sources.at(-1)?.spreads ?? 0;
-    const now = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: this.originBytes, spreads };
+    const now = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: allOriginBytes, spreads };
     this.#seen = now;
     const swarmBytes = now.swarmBytes - before.swarmBytes;
     const originBytes = now.originBytes - before.originBytes;

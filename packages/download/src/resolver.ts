@@ -2,17 +2,19 @@ import type { ProgressSource } from '@quarry/content';
 import type { VerifiedStep } from '@quarry/image';
 import { unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
 import type { Observations } from './states.ts';
-import type { KnownImage } from './direct/direct-read.ts';
+import type { KnownOrigin } from './direct/direct-read.ts';
+import type { OriginPass } from './file/origin-pass.ts';
 
 /** An image whose manifest is known. Its missing chunks arrive while it is read. */
-export interface ClusterSource extends KnownImage, ProgressSource {
+export interface ClusterSource extends ProgressSource {
+  readonly origin?: (KnownOrigin & { readonly pass: OriginPass }) | undefined;
   /** Resolves to the block with byte `at` when it has arrived. `at` must not decrease. May reject if it is skipped. */
   read(at: number): Promise<VerifiedStep>;
   /** Whether byte `at` is known to be on this host. */
   has(at: number): boolean;
   /** See `ImageFile.recycle`. */
   recycle(bytes: Uint8Array): void;
-  /** Bytes that have arrived, in any order, or are about to be complete. */
+  /** Bytes that have arrived, in any order, or are about to be complete. Bytes from the origin do not count. */
   arrivedBytes(): number;
   /** How often other hosts have received parts of the image. */
   readonly spreads: number;

@@ -161,7 +161,7 @@ describe('where an image comes from', () => {
     expect(report).toMatchObject({
       bytesBySource: { local: 0, peer: 0, seeder: 0, origin: image.length },
     });
-    expect(origin.reads.map(({ length }) => length / 65536)).toEqual([4, 4, 4, 4, 4]);
+    expect(origin.reads.map(({ length }) => length / 65536)).toEqual([20]);
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
   });
 

@@ -80,9 +80,9 @@ const KEYSTONE_URI = /^Keystone uri=["']([^"']+)["']/i;
 const TOKENS = ['x-auth-token', 'x-service-token'];
 
 /**
- * Resolves shortly before Glance stops accepting the tokens of a request, or soon if that time cannot be found out.
- * Glance checks a token only when a request begins, so what still needs Glance after that time must ask now. Pending
- * for ever where Glance checks no tokens; rejects with the signal's reason.
+ * Resolves shortly before Glance stops accepting the tokens of a request. Glance checks a token only when a request
+ * begins, so what still needs Glance after that time must ask now. Pending for ever if Glance checks no tokens, or if
+ * their end is unknown. Rejects with the signal's reason.
  */
 export async function tokenExpires(
   deps: GlanceDeps,
@@ -118,7 +118,7 @@ async function knownEnd(
     known.get(key) ??
     findTokenLife(deps, tokens).then((lifeMs) => {
       if (lifeMs === undefined) known.delete(key);
-      return clock.now() + (lifeMs ?? 0);
+      return clock.now() + (lifeMs ?? Infinity);
     });
   known.set(key, end);
   for (const oldest of known.keys()) {

@@ -40,11 +40,8 @@ async function startCloud(lifeSeconds: number | undefined): Promise<Cloud> {
 const heldRequests = ({ glance }: Cloud): number => glance.requests.filter(isData).length;
 
 describe('a download that Glance allowed before the token expired', () => {
-  it.each([
-    ['is about to expire', 5],
-    ['expires at a time that nobody tells', undefined],
-  ])('goes on from Glance after Quarry has failed, where the token %s', async (_, lifeSeconds) => {
-    const cloud = await startCloud(lifeSeconds);
+  it('goes on from Glance after Quarry has failed, where the token is about to expire', async () => {
+    const cloud = await startCloud(5);
     const failing = Promise.withResolvers<never>();
     cloud.gateway.images.onOpen = async (_image, options) => openBroken(bytes, options, 131_072, () => failing.promise);
     const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
@@ -73,8 +70,11 @@ describe('a download that Glance allowed before the token expired', () => {
     expect(answer.body.equals(bytes)).toBe(true);
   });
 
-  it('costs Glance nothing while the token is good for longer', async () => {
-    const cloud = await startCloud(3600);
+  it.each([
+    ['is good for longer', 3600, '/v3/auth/tokens'],
+    ['expires at an unknown time', undefined, '/v2/images?limit'],
+  ])('costs Glance nothing if the token %s', async (_, lifeSeconds, lastQuestion) => {
+    const cloud = await startCloud(lifeSeconds);
     const ending = Promise.withResolvers<undefined>();
     cloud.gateway.images.onOpen = async (_image, options) => {
       const opened = openBroken(bytes, options, 131_072, () => ending.promise);
@@ -88,7 +88,8 @@ describe('a download that Glance allowed before the token expired', () => {
       };
     };
     const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
-    await until(() => cloud.glance.requests.some(({ target }) => target.startsWith('/v3/auth/tokens')));
+    await until(() => cloud.glance.requests.some(({ target }) => target.startsWith(lastQuestion)));
+    await query(cloud.gateway.url, '/versions'); // a spare download would reach Glance before this answer
     ending.resolve(undefined);
     expect((await answered).body.equals(bytes)).toBe(true);
     expect(heldRequests(cloud)).toBe(0);

@@ -63,8 +63,8 @@ describe('a fetch', () => {
   });
 
   test('reads a segment that no host has from the origin, once for the cluster', async () => {
-    const { nodes, settle, origin, originSource } = await startStorm(false);
-    const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { origin: originSource }));
+    const { nodes, settle, origin, originFor } = await startStorm(false);
+    const fetches = nodes.map(({ fetcher, store }) => fetcher.fetch(wholePack, { origin: originFor({ store }) }));
     expect(await settle(fetches, 10_000)).toEqual(nodes.map(() => complete));
     expect(origin.pieces).toBe(PIECES);
   });
@@ -72,9 +72,9 @@ describe('a fetch', () => {
   test('goes on when the seeder dies at any moment, and the origin sends little twice', async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
-        const { seeder, nodes, settle, origin, originSource, clock } = await startStorm();
+        const { seeder, nodes, settle, origin, originFor, clock } = await startStorm();
         clock.after(ms, () => seeder.kill());
-        const fetches = nodes.map(({ fetcher }) => fetcher.fetch(wholePack, { origin: originSource }));
+        const fetches = nodes.map(({ fetcher, store }) => fetcher.fetch(wholePack, { origin: originFor({ store }) }));
         expect(await settle(fetches, 20_000)).toEqual(nodes.map(() => complete));
         expect(seeder.sentPieces + origin.pieces).toBeLessThanOrEqual(1.3 * PIECES);
       }),
@@ -133,9 +133,9 @@ describe('a fetch', () => {
   });
 
   test('fails after the time limit if no host has the chunks, and at once if the origin refuses them', async () => {
-    const { nodes, first, settle, origin, originSource } = await startStorm(false);
+    const { nodes, first, settle, origin, originFor } = await startStorm(false);
     origin.error = new CodedError('ORIGIN_NOT_FOUND', 'deleted');
-    const fetches = [first.fetcher.fetch(wholePack, { origin: originSource }), nodes[1]?.fetcher.fetch(wholePack)];
+    const fetches = [first.fetcher.fetch(wholePack, { origin: originFor(first) }), nodes[1]?.fetcher.fetch(wholePack)];
     const noSource = { code: 'SWARM_NO_SOURCE' };
     expect(await settle(fetches as Promise<unknown>[], 5000)).toMatchObject([
       { ...noSource, cause: origin.error },

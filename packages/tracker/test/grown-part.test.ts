@@ -3,14 +3,14 @@ import { createFetchCluster, pack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
 test('a holder of a part is tried again when it has received more of the segment', async () => {
-  const { start, clock, originSource } = createFetchCluster();
+  const { start, clock, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const [holder, host] = [await start('a'), await start('b')];
   await holder.store.writePiece(pack.piece(0, 1));
   await clock.advance(4000);
   const fetch = watch(host.fetcher.fetch(chunksFrom(4, 2)));
   await clock.advance(4000);
-  watch(holder.fetcher.fetch(chunksFrom(4, 2), { origin: originSource }));
+  watch(holder.fetcher.fetch(chunksFrom(4, 2), { origin: originFor(holder) }));
   await clock.advance(5000);
   expect(fetch.state).toBe('done');
 });

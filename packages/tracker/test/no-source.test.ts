@@ -9,7 +9,7 @@ async function startFetch({ isSeeded = false, hasOrigin = false }) {
   await cluster.clock.advance(4000);
   const seen = { reports: 0 };
   const onNoSource = (): void => void (seen.reports += 1);
-  const origin = hasOrigin ? cluster.originSource : undefined;
+  const origin = hasOrigin ? cluster.originFor(node) : undefined;
   return { ...cluster, node, seen, fetch: watch(node.fetcher.fetch(wholePack, { origin, onNoSource })) };
 }
 

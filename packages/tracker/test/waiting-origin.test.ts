@@ -1,22 +1,16 @@
 import { packId } from '@quarry/content';
-import type { PackId, PeerId } from '@quarry/content';
+import type { OriginSource, PackId, PeerId } from '@quarry/content';
 import { expect, test } from 'vitest';
 import { createScheduler, segmentChannel } from '../src/decisions.ts';
 import { createFetchCluster, pack, wholePack } from './support/fetch-cluster.ts';
 import { chunksFrom, watch } from './support/watch-fetch.ts';
 
 test('a fetch from a seeder does not wait behind reads of the origin that wait for the limit', async () => {
-  const { start, clock, originSource } = createFetchCluster();
+  const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
   for (const piece of [30, 31]) await seeder.store.writePiece(pack.piece(piece, 15));
   await clock.advance(4000);
-  const origin: typeof originSource = {
-    ...originSource,
-    async *readPieces(id, wants, options) {
-      await clock.sleep(1e9, options);
-      yield* originSource.readPieces(id, wants, options);
-    },
-  };
+  const origin: OriginSource = { fill: (_pack, _chunks, options) => clock.sleep(1e9, options) };
   watch(host.fetcher.fetch(chunksFrom(0, 112), { origin }));
   await clock.advance(1000);
   const fetch = watch(host.fetcher.fetch(chunksFrom(120, 8)));
@@ -41,13 +35,13 @@ test('fetches that wait behind others of the same host do not give up; one witho
 });
 
 test('a fetch with an origin does not make the tracker ask that origin for the chunks of another fetch', async () => {
-  const { start, clock, networks, originSource } = createFetchCluster();
+  const { start, clock, networks, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
-  const { fetcher } = await start('a');
+  const { fetcher, store } = await start('a');
   await clock.advance(4000);
   let messages = 0;
   networks.onSend = (from) => void (messages += Number(from === 'a'));
-  watch(fetcher.fetch(chunksFrom(0, 120), { origin: originSource }));
+  watch(fetcher.fetch(chunksFrom(0, 120), { origin: originFor({ store }) }));
   watch(fetcher.fetch(chunksFrom(120, 8)));
   await clock.advance(5000);
   expect(messages).toBeLessThan(100);
@@ -79,7 +73,7 @@ test('a download is served at any place behind a large one that waits for a paus
 
 test('a fetch that replaces another one does not blame the holder, and reads nothing from the origin', async () => {
   for (let stopMs = 1; stopMs < 30; stopMs += 1) {
-    const { start, clock, origin, originSource } = createFetchCluster();
+    const { start, clock, origin, originFor } = createFetchCluster();
     const [, , host] = [await start('s', { role: 'seeder' }), await start('a', { isFull: true }), await start('b')];
     await clock.advance(4000);
     const first = new AbortController();
@@ -87,7 +81,7 @@ test('a fetch that replaces another one does not blame the holder, and reads not
     await clock.advance(130);
     host.stopMs = stopMs;
     first.abort(new Error('the image was found'));
-    const second = host.fetcher.fetch(wholePack, { origin: originSource });
+    const second = host.fetcher.fetch(wholePack, { origin: originFor(host) });
     await clock.advance(10_000);
     await second;
     expect(origin.pieces).toBe(0);

@@ -1,4 +1,4 @@
-import type { AbortOptions } from '@quarry/runtime';
+import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { Domain, ImageRef, ManifestId, PackId } from '../ids.ts';
 import type { ImageHash, ImageKey } from '../image-key.ts';
@@ -68,16 +68,16 @@ export interface Swarm {
        * callback, which may keep them. Each want must then have its descriptor.
        */
       readonly onUnstored?: ((piece: VerifiedPiece) => void) | undefined;
-      readonly origin?: PieceSource | undefined;
+      readonly origin?: OriginSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
-       * Called with the number of further bytes received. They may belong to incomplete segments: one can take
-       * seconds over a slow link.
+       * Called with the number of further bytes from other hosts. They may belong to incomplete segments: one can
+       * take seconds over a slow link.
        */
       readonly onBytes?: ((bytes: number) => void) | undefined;
       /** Called when another node has received more of the wanted packs, even if this node has received nothing yet. */
       readonly onSpread?: (() => void) | undefined;
-      /** Called four times a second while the fetch waits for its turn, and other fetches of this node receive data. */
+      /** Called four times a second while the fetch waits for the origin, or behind other fetches of this node. */
       readonly onQueued?: (() => void) | undefined;
       /** Called four times a second while a segment that no host had has no source yet. Not with an origin. */
       readonly onNoSource?: (() => void) | undefined;
@@ -146,25 +146,20 @@ export interface PieceWant {
   readonly mask: number;
 }
 
-/** Reads pieces from outside the swarm: from an origin, according to a manifest. */
-export interface PieceSource {
-  readonly kind: SourceKind;
+/** The origin of one fetch. It has all chunks that the fetch wants. */
+export interface OriginSource {
   /**
-   * Reads pieces of a pack in the given order. Neighbouring pieces come from one stream, so that the source gets as few
-   * requests as possible. Each piece is verified before it is yielded, and remains valid if a later one fails. Reading
-   * starts when the first piece is requested, and is at most one piece ahead of the caller. The stream ends if the
-   * caller stops early. Rejects with the source's errors, or the signal's reason.
+   * Resolves when these chunks are verified and in the store. Other chunks of the fetch may arrive on the way. Rejects
+   * with the origin's errors, also after a stall, or with the signal's reason.
    */
-  readPieces(
+  fill(
     pack: PackId,
-    wants: readonly PieceWant[],
-    options?: AbortOptions & {
-      /** Called with the size of each buffer that arrives, including unwanted bytes between two pieces. */
+    chunks: ChunkSet,
+    options: Abortable & {
+      /** Called with the size of each buffer that arrives, including unwanted bytes between two chunks. */
       readonly onBytes?: ((bytes: number) => void) | undefined;
     },
-  ): AsyncIterable<VerifiedPiece>;
-  /** Whether the source has these chunks. An origin has only the chunks of its image. */
-  covers(pack: PackId, piece: number, mask: number): boolean;
+  ): Promise<void>;
 }
 
 export interface FetchProgress {

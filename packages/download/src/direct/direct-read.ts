@@ -1,39 +1,34 @@
 import type { OriginImage } from '@quarry/content';
 import type { ImageRange, VerifiedStep } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
 import type { LimitedOrigin } from './limited-origin.ts';
 import { differs } from './verified-steps.ts';
 
-/** An image whose manifest is known. */
-export interface KnownImage {
-  /**
-   * Reads the start of `range` with `open`, checks it against the manifest, and stores it. With `mayEndEarly` it ends
-   * before a long run that the store has. @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
-   */
-  readMissing(
-    range: ImageRange,
-    mayEndEarly: boolean,
-    open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
-  ): AsyncGenerator<VerifiedStep, void, undefined>;
+/** The origin of an image whose manifest is known. The download shares its requests with the fetch. */
+export interface KnownOrigin {
+  /** See `readDirectly`. */
+  read(range: ImageRange, options: Abortable): Promise<VerifiedStep>;
 }
 
 export interface DirectReadDeps {
   readonly origin: LimitedOrigin;
   readonly image: OriginImage;
   /** Checks the bytes against its manifest, and stores them. Without it they are passed on as the origin sends them. */
-  readonly source: KnownImage | undefined;
-  /** Called with the number of further bytes received, including those that are skipped. */
+  readonly known: KnownOrigin | undefined;
+  /** Called with the number of further bytes received without `known`, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;
   /** Called when `take` has something new. */
   readonly onChange: () => void;
 }
 
-/** One request to the origin. It reads only while the download asks for a block, and ends at the first error. */
+/** Reads the origin while the download asks for a block, and ends at the first error. */
 export class DirectRead {
   readonly #deps: DirectReadDeps;
   readonly #closing = new AbortController();
   readonly #blocks: AsyncGenerator<VerifiedStep, void, undefined>;
   #block: VerifiedStep | undefined;
   #isReading = false;
+  #wantedAt = 0;
   /** The first byte that has not arrived. */
   position: number;
   hasBytes = false;
@@ -44,13 +39,13 @@ export class DirectRead {
   constructor(deps: DirectReadDeps, range: ImageRange) {
     this.#deps = deps;
     this.position = range.from;
-    const mayEndEarly = deps.origin.canRange(deps.image);
-    this.#blocks = deps.source?.readMissing(range, mayEndEarly, (part) => this.#open(part)) ?? this.#open(range);
+    this.#blocks = deps.known ? this.#readKnown(deps.known, range) : this.#open(range);
   }
 
   /** Returns the block with byte `at` if it has arrived. Otherwise it reads on, and drops the blocks before it. */
   take(at: number): VerifiedStep | undefined {
     if (this.position > at) return this.#block;
+    this.#wantedAt = at;
     if (!this.#isReading && !this.isEnded) void this.#readBlock();
     return undefined;
   }
@@ -79,6 +74,10 @@ export class DirectRead {
     }
     this.#isReading = false;
     this.#deps.onChange();
+  }
+
+  async *#readKnown(known: KnownOrigin, { to }: ImageRange): AsyncGenerator<VerifiedStep, void, undefined> {
+    for (;;) yield await known.read({ from: this.#wantedAt, to }, this.#closing);
   }
 
   /** Holds the last block back until the stream has ended: some origins report a changed image only then. */

@@ -1,4 +1,4 @@
-import type { ImageReads, Origin, OriginImage } from '@quarry/content';
+import type { ImageReads, Origin, OriginImage, OriginRead } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
 /** The part of an origin that a download uses. */
@@ -9,6 +9,8 @@ interface LimitOptions extends AbortOptions {
   readonly caller?: string | undefined;
   /** Called when the read begins to wait for the limit, and when it stops waiting. */
   readonly onQueued?: ((isQueued: boolean) => void) | undefined;
+  /** Called when the read has a slot. After `release` the stream stays open, and its next bytes wait for a new slot. */
+  readonly onSlot?: ((release: () => void) => void) | undefined;
 }
 
 export interface LimitedOrigin extends OriginReader {
@@ -36,24 +38,37 @@ export function limitedOrigin<Opened extends OriginReader>(
 /** Opens a stream from an origin when the limit allows one more read, and passes it on as fast as the limit allows. */
 export async function* limitedBytes(
   reads: Pick<ImageReads, 'openOriginRead'>,
-  { signal, onQueued, caller }: LimitOptions,
+  { signal, onQueued, onSlot, caller }: LimitOptions,
   open: (take: (bytes: number) => Promise<void>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const queued = <T>(waiting: () => Promise<T>): Promise<T> => {
     onQueued?.(true);
     return waiting().finally(() => onQueued?.(false));
   };
-  const read = await queued(() => reads.openOriginRead({ signal, caller }));
-  const take = (bytes: number): Promise<void> => queued(() => read.take(bytes, { signal }));
+  let read: OriginRead | undefined;
+  let isTaking = false;
+  const release = (): void => {
+    if (isTaking) return;
+    read?.release();
+    read = undefined;
+  };
+  const take = (bytes: number): Promise<void> =>
+    queued(async () => {
+      read ??= await reads.openOriginRead({ signal, caller });
+      isTaking = true;
+      await read.take(bytes, { signal }).finally(() => (isTaking = false));
+    });
+  read = await queued(() => reads.openOriginRead({ signal, caller }));
+  onSlot?.(release);
   try {
     signal?.throwIfAborted();
     for await (const bytes of open(take)) {
       await take(bytes.length);
-      const endWait = read.awaitConsumer?.(bytes.length);
+      const endWait = read?.awaitConsumer?.(bytes.length);
       yield bytes;
       endWait?.();
     }
   } finally {
-    read.release();
+    release();
   }
 }

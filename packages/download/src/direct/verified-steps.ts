@@ -1,50 +1,10 @@
-import { verifyPiece, type PackStore, type VerifiedPiece } from '@quarry/content';
-import { hasRun, ImageError } from '@quarry/image';
+import { verifyPiece, type VerifiedPiece } from '@quarry/content';
+import { ImageError } from '@quarry/image';
 import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
-
-/** A request ends before this many bytes that the store has. A new request costs Glance as much time as 4 MiB. */
-const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
-
-/** The steps that one request to the origin reads: all of them, or those before a long run that the store has. */
-export async function missingSteps(
-  store: Pick<PackStore, 'present'>,
-  steps: AsyncIterable<ImageStep>,
-  mayEndEarly: boolean,
-): Promise<ImageStep[]> {
-  const all: ImageStep[] = [];
-  let count = 0;
-  let presentBytes = 0;
-  for await (const step of steps) {
-    const isPresent = step.parts.every((part) =>
-      hasRun(store.present(part.descriptor.id), part.firstChunk, part.count),
-    );
-    all.push(step);
-    if (mayEndEarly && isPresent && count > 0) presentBytes += step.length;
-    else {
-      count = all.length;
-      presentBytes = 0;
-    }
-    if (presentBytes >= MIN_SKIPPED_BYTES) break;
-  }
-  return all.slice(0, count);
-}
-
-/**
- * Reads consecutive steps in one request, and checks each chunk against its digest.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
- */
-export async function* verifiedSteps(
-  steps: readonly ImageStep[],
-  range: ImageRange,
-  open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
-): AsyncGenerator<VerifiedStep & { readonly pieces: readonly VerifiedPiece[] }, void, undefined> {
-  for await (const { offset, length, parts, bytes } of gatheredSteps(steps, range, open))
-    yield { offset, length, bytes, pieces: bytes ? parts.flatMap((part) => piecesOf(part, bytes)) : [] };
-}
 
 /**
  * Yields each step with its bytes, in memory from `allocate`. Checks the runs of zeros, but not the chunks.
- * @throws as `verifiedSteps`
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
  */
 export async function* gatheredSteps(
   steps: readonly ImageStep[],

@@ -4,10 +4,11 @@ import type { FetchPriority, PackId } from '@quarry/content';
 import { rangeNeeds, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { FoundManifest } from '../resolving/find-image.ts';
+import { chunkRuns } from './chunk-runs.ts';
 import type { FilePacks } from './file-packs.ts';
-import type { FetchListener, ImageFileDeps, ImageFileOptions } from './file-port.ts';
+import type { FetchListener, ImageFileDeps } from './file-port.ts';
 import type { FileProgress } from './file-progress.ts';
-import { originPieceSource } from './origin-piece-source.ts';
+import type { OriginPass } from './origin-pass.ts';
 import { planFetch } from './plan-fetch.ts';
 import { missingBytesOf, runFetch, type ChunkCounts } from './run-fetch.ts';
 
@@ -24,29 +25,51 @@ export function createFileFetches(
   deps: ImageFileDeps,
   { record, manifest }: FoundManifest,
   { packs, progress }: { readonly packs: FilePacks; readonly progress: FileProgress },
-  { origin }: ImageFileOptions,
+  pass: OriginPass | undefined,
 ): FileFetches {
   const { store } = deps;
   // The file references its packs, so it need not fetch the chunks of those that were discarded.
   const planningStore = { ...store, present: (pack: PackId) => store.readable(pack) };
   return {
     async fetch(ranges, priority, { onCounts, ...options }) {
-      const descriptorOf = await packs.prepare(ranges, options);
+      const preparing = packs.prepare(ranges, options);
+      const failing = new AbortController();
+      // The fetch joins at once, so that the pass does not skip its chunks for those of a later call.
+      using origin = pass?.join({
+        findRuns: async () => await chunkRuns(manifest, await preparing, ranges),
+        onBytes: (bytes) => options.onBytes?.(bytes, true),
+        onStoreError: (error) => failing.abort(error),
+      });
+      const earlierBytes = pass?.storedBytes ?? 0;
+      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (pass?.storedBytes ?? 0) - earlierBytes);
+      const descriptorOf = await preparing;
       const needs = await rangeNeeds(manifest, descriptorOf, ranges);
       const plan = await planFetch({ store: planningStore }, needs, descriptorOf, options);
       const isLong = priority === 'normal' || priority === 'background';
       using counted = progress.begin();
-      return await runFetch(deps, plan, descriptorOf, {
+      const fetched = await runFetch(deps, plan, descriptorOf, {
         ...options,
+        signal: origin ? AbortSignal.any([options.signal, failing.signal]) : options.signal,
         priority,
         label: asImage(record).ref,
-        origin: origin && originPieceSource(origin.reader, origin.image, manifest, descriptorOf),
-        onNoSource: () => deps.swarm.reportNoSource(record),
+        origin,
+        onNoSource() {
+          // A seeder would read the bytes again that the origin has sent to this host.
+          if (!pass?.receivedBytes) deps.swarm.reportNoSource(record);
+        },
         onCounts(counts) {
           counted.update(counts.bytesBySource, isLong ? missingBytesOf(counts) : undefined);
-          onCounts?.(counts);
+          onCounts?.(corrected(counts));
         },
       });
+      return corrected(fetched);
     },
   };
+}
+
+/** The swarm counts a chunk as local if the origin has brought it without an assignment. */
+function withOriginBytes(counts: ChunkCounts, originBytes: number): ChunkCounts {
+  const { local, origin } = counts.bytesBySource;
+  const moved = Math.min(local, Math.max(0, originBytes - origin));
+  return { ...counts, bytesBySource: { ...counts.bytesBySource, local: local - moved, origin: origin + moved } };
 }

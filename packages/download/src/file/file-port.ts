@@ -3,7 +3,9 @@ import type { Swarm } from '@quarry/content';
 import type { BlockReaderDeps, ImageRange, StoreFileOptions } from '@quarry/image';
 import type { AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
+import type { DownloadNumbers } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
+import type { OriginPass } from './origin-pass.ts';
 import type { ChunkCounts } from './run-fetch.ts';
 
 /**
@@ -11,6 +13,7 @@ import type { ChunkCounts } from './run-fetch.ts';
  * - A read returns bytes of the signed manifest, or fails. It gets a verified chunk when the store announces it: within
  *   20 ms if the read is urgent, and otherwise within 500 ms.
  * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.
+ * - Calls in the order of the file read each byte of the origin at most once. Without ranges that is one request.
  * - Calls may overlap, also on several files of one image. They share the streams of this host.
  * - No pack of the file is evicted before `close`.
  * - If the image is deleted, the chunks that have arrived stay readable. Only pinned packs get further chunks.
@@ -20,6 +23,8 @@ import type { ChunkCounts } from './run-fetch.ts';
  * the signal's reason. The file can be used after an error.
  */
 export interface ImageFile extends FoundManifest {
+  /** Undefined if the file has no origin. */
+  readonly originPass?: OriginPass | undefined;
   /**
    * Yields the ranges in their order, in buffers of at most 1 MiB. If the store fails, an urgent read yields the rest
    * of a range in one buffer. The caller must not change the buffers.
@@ -58,9 +63,17 @@ export interface ImageFileDeps extends BlockReaderDeps, Pick<StoreFileOptions, '
   readonly random: Random;
 }
 
+interface FileOrigin {
+  readonly reader: LimitedOrigin;
+  /** The origin's description of the file. */
+  readonly image: OriginImage;
+  /** Default: `downloadDefaults`. */
+  readonly numbers?: Pick<DownloadNumbers, 'originStallMs' | 'cutMs'>;
+}
+
 export interface ImageFileOptions {
-  /** The tracker may assign chunks to this origin. `image` is the origin's description of the file. */
-  readonly origin?: { readonly reader: LimitedOrigin; readonly image: OriginImage } | undefined;
+  /** The source of chunks that no host has. */
+  readonly origin?: FileOrigin | undefined;
   /**
    * Arriving chunks are written into a file, for `link`. `directory` is absolute, on any file system. The store owns the
    * names `*.image` and `*.taken` in it. Default: a directory of the store.
@@ -72,10 +85,12 @@ export interface ImageFileOptions {
   readonly searchMs?: number | undefined;
 }
 
-type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onBytes' | 'onSpread' | 'onQueued'>;
+type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onSpread' | 'onQueued'>;
 
 /** No callback may throw. `Swarm.fetch` describes the others. */
 export interface FetchListener extends SwarmListener {
+  /** Called with the number of further bytes received. Those of the origin include bytes that it sends on the way. */
+  readonly onBytes?: ((bytes: number, isOrigin?: boolean) => void) | undefined;
   /** Called when the fetch begins, and when chunks were stored. */
   readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
 }

@@ -4,11 +4,13 @@ import { freeBytes } from '@quarry/content/chunk-bytes';
 import { imageDefaults, isAllPresent, linkStoreFile, openBlockReader } from '@quarry/image';
 import { packsIn, rangeOf, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
+import { downloadDefaults } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import { createFileFetches, type FileFetches } from './file-fetches.ts';
 import { createFilePacks, type FilePacks } from './file-packs.ts';
 import type { FillOptions, ImageFile, ImageFileDeps, ImageFileOptions, ReadOptions } from './file-port.ts';
 import { createFileProgress } from './file-progress.ts';
+import { OriginPass } from './origin-pass.ts';
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges } from './read-ranges.ts';
 import { readUnstored, untilLoss } from './read-unstored.ts';
@@ -27,6 +29,7 @@ export function openImageFile(deps: ImageFileDeps, found: FoundManifest, options
 class OpenFile implements ImageFile {
   readonly record: FoundManifest['record'];
   readonly manifest: FoundManifest['manifest'];
+  readonly originPass: OriginPass | undefined;
   readonly #deps: ImageFileDeps;
   readonly #options: ImageFileOptions;
   readonly #closing = new AbortController();
@@ -41,13 +44,14 @@ class OpenFile implements ImageFile {
   #readsAhead = 0;
 
   constructor(deps: ImageFileDeps, { record, manifest }: FoundManifest, options: ImageFileOptions) {
-    const { store } = deps;
+    const { store, clock } = deps;
     this.record = record;
     this.manifest = manifest;
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, options);
+    this.originPass = options.origin && new OriginPass({ store, clock, numbers: downloadDefaults, ...options.origin });
+    this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originPass);
     this.#reference = store.reference(manifest.packs);
     this.#buffers = createBuffers(deps);
   }
@@ -89,7 +93,7 @@ class OpenFile implements ImageFile {
   }
 
   progress() {
-    return this.#progress.progress();
+    return { ...this.#progress.progress(), origin: this.originPass?.receivedBytes ?? 0 };
   }
 
   recycle(bytes: Uint8Array): void {
@@ -98,7 +102,7 @@ class OpenFile implements ImageFile {
 
   async close(): Promise<void> {
     this.#closing.abort(new Error('the image file is closed'));
-    await Promise.allSettled(this.#calls);
+    await Promise.allSettled([...this.#calls, this.originPass?.close()]);
     this.#reference.release();
   }
 

@@ -52,8 +52,8 @@ export function createCallersOrigin(
     try {
       opened = await (isAsRequested && !exchange.response.headersSent
         ? requestFirst(requesting)
-        : requestRange(deps, requesting, allowed, range));
-      if (opened.answer.status === 206 || range.length === allowed.image.imageBytes) return opened;
+        : requestRange(deps, requesting, allowed, { ...range, isToEnd }));
+      if (opened && (opened.answer.status === 206 || range.length === allowed.image.imageBytes)) return opened;
     } catch (error) {
       if (!(error instanceof GatewayError) || error.details.status !== 401) throw error;
       opened = isToEnd ? await reserved.take(range) : undefined; // the token has expired
@@ -106,13 +106,16 @@ export function createCallersOrigin(
   };
 }
 
-/** Asks Glance first whether the image is still the same, since an id can be reused. */
+/**
+ * Asks Glance first whether the image is still the same, since an id can be reused. Resolves to undefined if the store
+ * has no ranges, and the range ends before the download does.
+ */
 async function requestRange(
   deps: HandlerDeps,
   { request, signal }: Exchange,
   allowed: AllowedRead,
-  { offset, length }: ByteRange,
-): Promise<Opened> {
+  { offset, length, isToEnd }: ByteRange & { readonly isToEnd: boolean },
+): Promise<Opened | undefined> {
   const { image } = allowed;
   const changed = (why: string): GatewayError => {
     const message = `cannot continue the download of image ${image.ref}: ${why}`;
@@ -133,6 +136,7 @@ async function requestRange(
   let answer = await query(isWhole ? [] : ['Range', `bytes=${span}`]);
   if (answer.status === 400 && !isWhole) {
     deps.upstream.discardAnswer(answer); // that is how Glance reports that its store has no ranges
+    if (!isToEnd) return undefined;
     answer = await query([]);
   }
   const isPart = answer.status === 206;

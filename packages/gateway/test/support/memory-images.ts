@@ -147,9 +147,6 @@ function sourceOf({ bytes, progress = () => 0 }: OpenedImage, from: number): Clu
     waits: 0,
     failure: undefined,
     progress: () => ({ peer: 0, seeder: 0, origin: 0, missingBytes: undefined }),
-    async *readMissing(range, _, open) {
-      yield* open(range);
-    },
     recycle() {},
     async close() {},
   };

@@ -1,15 +1,12 @@
-import { digestEquals, minus, pieceChunks, pieceMask, verifyPiece } from '@quarry/content';
+import { digestEquals, isEmpty, minus, pieceChunks, pieceMask, plainBytesOf, verifyPiece } from '@quarry/content';
 import type {
   ChunkSet,
   FetchReport,
   ImageCatalog,
   PackDescriptor,
-  PackId,
   PackStore,
-  PieceSource,
   SourceKind,
   Swarm,
-  VerifiedPiece,
 } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 
@@ -99,26 +96,22 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
               banned.add(peer);
             }
           }
-          if (left !== 0) await take('origin', await fallBack(origin, pack, piece, left, signal));
+          if (left !== 0 && (onUnstored || !origin))
+            throw new CodedError('SWARM_NO_SOURCE', `no peer has piece ${piece} of pack ${pack}`, {
+              details: { pack, piece },
+            });
         }
+        const missing = origin && minus(chunks, store.present(pack) ?? chunks);
+        if (!origin || !missing || isEmpty(missing)) continue;
+        await origin.fill(pack, missing, { signal: signal ?? new AbortController().signal });
+        bytesBySource.origin += plainBytesOf(descriptor, missing);
+        fetchedBytes += plainBytesOf(descriptor, missing);
+        onProgress?.(report());
       }
       wantedBytes = fetchedBytes;
       return report();
     },
   };
-}
-
-async function fallBack(
-  source: PieceSource | undefined,
-  pack: PackId,
-  piece: number,
-  mask: number,
-  signal: AbortSignal | undefined,
-): Promise<VerifiedPiece> {
-  if (source?.covers(pack, piece, mask)) {
-    for await (const read of source.readPieces(pack, [{ piece, mask }], { signal })) return read;
-  }
-  throw new CodedError('SWARM_NO_SOURCE', `nobody has piece ${piece} of pack ${pack}`, { details: { pack, piece } });
 }
 
 function missingMask(store: PackStore, descriptor: PackDescriptor, piece: number, chunks: ChunkSet): number {

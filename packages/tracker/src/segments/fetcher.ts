@@ -196,10 +196,13 @@ class SegmentFetcher {
     const lacksSource = this.#fetches.lacksSource(fetch);
     // A host has only a few streams. A fetch that has none, although its segments have sources, waits for its turn.
     const isQueued = hasReceived && !lacksSource && own.every(({ plan }) => plan.source === 'origin');
-    const mayWaitForLimit = own.some(({ plan }) => plan.source === 'origin');
+    // Streams from the origin may wait for the limit, and the tracker assigns only a few of them at a time.
+    const isTrusted = this.#deps.client.current()?.isTrusted === true;
+    const awaitsTurn = isTrusted && fetch.hasOrigin && !fetch.hasOriginFailed && own.length === 0;
+    const mayWaitForLimit = awaitsTurn || own.some(({ plan }) => plan.source === 'origin');
     if (isQueued || mayWaitForLimit || planner.isPaused(fetch)) fetch.movedAtMs = nowMs;
     if (planner.isPaused(fetch)) fetch.receivedAtMs = nowMs;
-    if (isQueued) fetch.options.onQueued?.();
+    if (isQueued || mayWaitForLimit) fetch.options.onQueued?.();
     if (lacksSource) fetch.options.onNoSource?.();
     if (nowMs - fetch.movedAtMs >= this.#giveUpMs) {
       this.#fetches.giveUp(fetch, `Gave up after ${this.#giveUpMs / 1000} s without progress`);

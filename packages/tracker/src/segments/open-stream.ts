@@ -37,6 +37,7 @@ export function createStreamOpener(
       const onError = (error: unknown): void => {
         const mayPass = !isCodedError(error) || error.canRetry;
         fetch.originFailure = { error, untilMs: mayPass ? clock.now() + ORIGIN_RETRY_MS : Infinity };
+        fetch.hasOriginFailed = true;
         logger.warn('cannot read a segment from the origin', { image: label, error });
         onOriginFailure(fetch);
       };

@@ -128,7 +128,7 @@ export class Receiving {
       fetch.receivedAtMs = nowMs;
       if (bytes === 0) continue;
       fetch.movedAtMs = nowMs;
-      fetch.options.onBytes?.(bytes);
+      if (stream.plan.source !== 'origin') fetch.options.onBytes?.(bytes);
     }
   }
 

@@ -43,6 +43,8 @@ export class RunningFetch {
   /** The missing chunks arrive in memory, and go to `onUnstored`. */
   readonly isUnstored: boolean;
   hasFailed = false;
+  /** Whether the origin has failed at any time. */
+  hasOriginFailed = false;
   readonly #bytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   readonly #wireBytes = { local: 0, peer: 0, seeder: 0, origin: 0 };
   #wantedBytes = 0;

@@ -1,6 +1,6 @@
 // Real trackers, schedulers, fetchers and stores in memory. Only the sockets of the transfer are a model.
 import { chunksOf, fullChunkSet, isEmpty, minus, pieceMask } from '@quarry/content';
-import type { PackStore, PeerId, PieceSource, SegmentResult, Transfer } from '@quarry/content';
+import type { OriginSource, PackStore, PeerId, SegmentResult, Transfer } from '@quarry/content';
 import { createMemoryPackStore } from '@quarry/content/memory';
 import { samplePack } from '@quarry/content/sample-pack';
 import { silentLogger } from '@quarry/runtime';
@@ -67,18 +67,18 @@ export function createFetchCluster() {
       return { receivedBytes: () => plainBytes, done };
     },
   });
-  const originSource: PieceSource = {
-    kind: 'origin',
-    covers: () => true,
-    async *readPieces(_, wants, { signal } = {}) {
-      for (const { piece, mask } of wants) {
+  const originFor = ({ store }: Pick<FetchHost, 'store'>): OriginSource => ({
+    async fill(_, chunks, { signal, onBytes }) {
+      for (const index of new Set([...chunksOf(chunks)].map((chunk) => chunk >> 2))) {
         await clock.sleep(PIECE_MS, { signal });
         if (origin.error) throw origin.error;
+        const piece = pack.piece(index, pieceMask(chunks, index, 4));
         origin.pieces += 1;
-        yield pack.piece(piece, mask);
+        onBytes?.(piece.plainBytes);
+        await store.writePiece(piece);
       }
     },
-  };
+  });
 
   async function start(name: string, options: HostOptions & { readonly isFull?: boolean } = {}): Promise<FetchHost> {
     const local = cluster.add(name, options);
@@ -111,5 +111,5 @@ export function createFetchCluster() {
   }
   const isComplete = ({ store }: FetchHost, chunks = fullChunkSet(128)): boolean =>
     isEmpty(minus(chunks, store.present(pack.descriptor.id) ?? chunks));
-  return { ...cluster, start, origin, originSource, isComplete };
+  return { ...cluster, start, origin, originFor, isComplete };
 }

@@ -1,0 +1,110 @@
+import { ImageError, type ImageRange } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import { nextReceived, rangeToRequest, shouldBeLast, shouldJump, type RequestHistory } from './decide-request.ts';
+import { OriginRequest, type OriginRequestDeps } from './origin-request.ts';
+
+/** Maximum number of answers in a row that break off. Without ranges, each of them sends the same bytes again. */
+const MAX_BROKEN_ANSWERS = 4;
+
+/** Reads ranges of an image from its origin, one at a time. Ranges in the order of the file share requests. */
+export class OriginCursor {
+  readonly #deps: OriginRequestDeps;
+  #request: OriginRequest | undefined;
+  /** The history without the current request. */
+  #earlier: RequestHistory = { hasRanges: undefined, waitedMs: 0, received: [] };
+  #brokenAnswers = 0;
+
+  constructor(deps: OriginRequestDeps) {
+    this.#deps = deps;
+  }
+
+  get canRange(): boolean {
+    return this.#deps.reader.canRange(this.#deps.image);
+  }
+
+  get isReading(): boolean {
+    return this.#request?.isReading === true;
+  }
+
+  /** Whether a read waits for the limit. */
+  get isQueued(): boolean {
+    return this.isReading && this.#request?.isQueued === true;
+  }
+
+  /** The bytes that can be read without a new request. */
+  get rest(): ImageRange | undefined {
+    const request = this.#request;
+    return request && !request.isClosed ? { from: request.position, to: request.range.to } : undefined;
+  }
+
+  /** The first byte that the origin would send for a read of this range. */
+  startFor(range: ImageRange): number {
+    return this.#requestFor(range)?.position ?? (shouldBeLast(this.#history(), range.from) ? 0 : range.from);
+  }
+
+  /** Where a read that begins at `from` must end, so that the origin sends no byte twice. */
+  endFor(from: number): number {
+    return this.#requestFor({ from, to: from + 1 })?.range.to ?? nextReceived(this.#history(), from);
+  }
+
+  /**
+   * `findEnd` is called for a new request. It returns the end of the bytes that the caller will read next.
+   * @throws as `OriginRequest.read`; ImageError IMAGE_STALLED; ORIGIN_NO_RANGE once, after which the caller tries again
+   */
+  async read(range: ImageRange, findEnd: () => number | Promise<number>, { signal }: Abortable): Promise<Uint8Array> {
+    const current = this.#requestFor(range);
+    const to = current ? range.to : await findEnd();
+    signal.throwIfAborted();
+    const request = current ?? this.#send(range, to);
+    try {
+      const bytes = await request.read(range, { signal });
+      this.#brokenAnswers = 0;
+      return bytes;
+    } catch (error) {
+      if (request.isClosed && request.answerMs !== undefined && !this.canRange) this.#brokenAnswers += 1;
+      throw error;
+    }
+  }
+
+  /** See `OriginRequest.pause`. */
+  pause(): void {
+    this.#request?.pause();
+  }
+
+  close(): void {
+    this.#request?.close();
+  }
+
+  #requestFor({ from, to }: ImageRange): OriginRequest | undefined {
+    const request = this.#request;
+    if (!request || request.isClosed || from < request.position || to > request.range.to) return undefined;
+    const isJump = from > request.receivedTo && shouldJump(this.#history(), request.receivedTo, from);
+    return isJump ? undefined : request;
+  }
+
+  #send(range: ImageRange, neededTo: number): OriginRequest {
+    const { ref, imageBytes } = this.#deps.image;
+    if (this.#brokenAnswers >= MAX_BROKEN_ANSWERS) {
+      const message = `the origin has broken off image ${ref} ${MAX_BROKEN_ANSWERS} times in a row. Check Glance's log`;
+      throw new ImageError('IMAGE_STALLED', message, { details: { offset: range.from } });
+    }
+    this.close();
+    this.#earlier = this.#history();
+    const { from, to } = rangeToRequest(this.#earlier, { from: range.from, to: neededTo }, imageBytes);
+    this.#request = new OriginRequest(this.#deps, { from, to: Math.max(to, range.to) });
+    return this.#request;
+  }
+
+  #history(): RequestHistory {
+    const { hasRanges, waitedMs, received } = this.#earlier;
+    const request = this.#request;
+    if (!this.canRange) return { ...this.#earlier, hasRanges: false };
+    if (request?.answerMs === undefined) return this.#earlier;
+    const { from, to } = request.range;
+    return {
+      hasRanges: to - from < this.#deps.image.imageBytes || hasRanges,
+      waitedMs: waitedMs + request.answerMs,
+      received: [...received, { from, to: request.receivedTo }],
+    };
+  }
+}

@@ -1,0 +1,160 @@
+import type { OriginImage } from '@quarry/content';
+import type { ImageRange } from '@quarry/image';
+import { CodedError, formatDuration, unlessAborted, type Abortable, type Clock } from '@quarry/runtime';
+import type { DownloadNumbers } from '../options.ts';
+import type { LimitedOrigin } from './limited-origin.ts';
+import { differs } from './verified-steps.ts';
+
+export interface OriginRequestDeps {
+  readonly reader: LimitedOrigin;
+  readonly image: OriginImage;
+  readonly clock: Clock;
+  readonly numbers: Pick<DownloadNumbers, 'originStallMs' | 'cutMs'>;
+  /** Called with the number of further bytes received, including those that are skipped. */
+  readonly onBytes: (bytes: number) => void;
+}
+
+/** One request to the origin. It receives only while a read waits, and stays open between reads. */
+export class OriginRequest {
+  readonly range: ImageRange;
+  /** The first byte that can still be read. */
+  position: number;
+  /** The first byte that has not arrived. */
+  receivedTo: number;
+  /** Time that the origin took to begin its answer, without the wait for the limit. Undefined before the answer. */
+  answerMs: number | undefined;
+  /** Whether the request waits for the limit. */
+  isQueued = false;
+  readonly #deps: OriginRequestDeps;
+  readonly #closing = new AbortController();
+  readonly #stream: AsyncIterator<Uint8Array>;
+  /** The bytes from `position` to `receivedTo`. */
+  readonly #buffers: Uint8Array[] = [];
+  #receiving: Promise<void> | undefined;
+  #sentAtMs: number | undefined;
+  #readers = 0;
+  #onReader = (): void => {};
+  #releaseSlot = (): void => {};
+  #cancelStall = (): void => {};
+
+  constructor(deps: OriginRequestDeps, range: ImageRange) {
+    this.#deps = deps;
+    this.range = range;
+    this.position = range.from;
+    this.receivedTo = range.from;
+    const stream = deps.reader.open(deps.image, {
+      offset: range.from,
+      length: range.to - range.from,
+      signal: this.#closing.signal,
+      onSkip: (bytes) => this.#noteSkipped(bytes),
+      onQueued: (isQueued) => this.#noteQueued(isQueued),
+      onSlot: (release) => (this.#releaseSlot = release),
+    });
+    this.#stream = stream[Symbol.asyncIterator]();
+  }
+
+  get isReading(): boolean {
+    return this.#readers > 0;
+  }
+
+  get isClosed(): boolean {
+    return this.#closing.signal.aborted;
+  }
+
+  /**
+   * Returns a copy of bytes at or after `position`, and drops those before them. An aborted read loses nothing. Any
+   * other error closes the request.
+   * @throws ImageError IMAGE_ORIGIN_DIFFERS; ORIGIN_STALLED; the origin's errors; the signal's reason
+   */
+  async read({ from, to }: ImageRange, { signal }: Abortable): Promise<Uint8Array> {
+    this.#readers += 1;
+    this.#onReader();
+    try {
+      for (this.#dropBefore(from); this.receivedTo < to; this.#dropBefore(from)) {
+        this.#receiving ??= this.#receive();
+        await unlessAborted(this.#receiving, { signal });
+        signal.throwIfAborted();
+      }
+    } finally {
+      this.#readers -= 1;
+    }
+    return Buffer.concat(this.#buffers, to - from);
+  }
+
+  /** Frees the request's slot in the limit until the next read. Closes a request that was not sent yet. */
+  pause(): void {
+    if (this.#sentAtMs === undefined) this.close();
+    else this.#releaseSlot();
+  }
+
+  close(reason: unknown = new Error('no more bytes are needed from the origin')): void {
+    this.#closing.abort(reason);
+    this.#cancelStall();
+    this.#onReader();
+    this.#stream.return?.().catch(() => {}); // no read waits for the stream any more
+  }
+
+  async #receive(): Promise<void> {
+    const { from, to } = this.range;
+    try {
+      const bytes = await this.#next();
+      const end = this.receivedTo + (bytes?.length ?? 0);
+      // The end of the stream frees the slot. Some origins report a changed image only then.
+      const isTooLong = end > to || (end === to && (await this.#next()) !== undefined);
+      if (!bytes || isTooLong)
+        throw differs({ ref: this.#deps.image.ref, offset: from, expected: to - from, actual: end - from });
+      this.#buffers.push(bytes);
+      this.receivedTo = end;
+      this.#receiving = undefined;
+    } catch (error) {
+      this.close(error);
+      throw error;
+    }
+  }
+
+  async #next(): Promise<Uint8Array | undefined> {
+    this.#watchStall();
+    const next = await unlessAborted(this.#stream.next(), this.#closing);
+    this.#cancelStall();
+    if (next.done) return undefined;
+    this.#deps.onBytes(next.value.length);
+    return next.value;
+  }
+
+  #dropBefore(offset: number): void {
+    for (let first = this.#buffers[0]; first && this.position < offset; first = this.#buffers[0]) {
+      const count = Math.min(first.length, offset - this.position);
+      this.position += count;
+      if (count === first.length) this.#buffers.shift();
+      else this.#buffers[0] = first.subarray(count);
+    }
+  }
+
+  async #noteSkipped(bytes: number): Promise<void> {
+    this.#deps.onBytes(bytes);
+    if (this.isReading || this.isClosed) return;
+    this.#cancelStall();
+    await new Promise<void>((resolve) => (this.#onReader = resolve));
+    this.#watchStall();
+  }
+
+  /** The limit is asked once before the request is sent, and then for each buffer that has arrived. */
+  #noteQueued(isQueued: boolean): void {
+    const nowMs = this.#deps.clock.now();
+    this.isQueued = isQueued;
+    if (!isQueued) this.#sentAtMs ??= nowMs;
+    else if (this.#sentAtMs !== undefined) this.answerMs ??= nowMs - this.#sentAtMs;
+    this.#watchStall();
+  }
+
+  #watchStall(): void {
+    const { clock, numbers, image } = this.#deps;
+    this.#cancelStall();
+    if (this.isQueued || this.isClosed) return;
+    const stallMs = this.answerMs === undefined ? numbers.cutMs : numbers.originStallMs;
+    this.#cancelStall = clock.after(stallMs, () => {
+      const message = `the origin has sent nothing of image ${image.ref} for ${formatDuration(stallMs)}`;
+      this.close(new CodedError('ORIGIN_STALLED', message, { canRetry: true }));
+    });
+  }
+}

@@ -1,0 +1,97 @@
+/** Finds where the missing chunks of a fetch lie in the file. */
+import { addChunk, chunkLength, createChunkSet, hasChunk } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import { imageSteps, type ImageRange } from '@quarry/image';
+
+/** Chunks of one piece that lie next to each other in the file. */
+export interface ChunkRun extends ImageRange {
+  readonly descriptor: PackDescriptor;
+  readonly firstChunk: number;
+  readonly count: number;
+}
+
+/**
+ * Maximum gap between two needed runs of one request. A separate request costs Glance 18 ms, in which a link of
+ * 1 Gbit/s carries 2 MiB. This is an eighth of that, because a storm runs short of that link first.
+ */
+const MAX_GAP_BYTES = 256 * 1024;
+
+/** The chunks of the ranges in the order of the file, each at its first place. @throws as `imageSteps` */
+export async function chunkRuns(
+  manifest: Manifest,
+  descriptorOf: (pack: PackId) => PackDescriptor,
+  ranges: readonly ImageRange[],
+): Promise<readonly ChunkRun[]> {
+  const runs: ChunkRun[] = [];
+  const seenByPack = new Map<PackId, ChunkSet>();
+  for (const range of ranges.filter(({ from, to }) => from < to).sort(byOffset))
+    for await (const { offset, parts } of imageSteps(manifest, descriptorOf, range))
+      for (const { descriptor, firstChunk, count, at, length } of parts) {
+        const seen = seenByPack.get(descriptor.id) ?? createChunkSet(descriptor.chunkCount);
+        seenByPack.set(descriptor.id, seen);
+        const part = { descriptor, firstChunk, count, from: offset + at, to: offset + at + length };
+        runs.push(...filterRun(part, (chunk) => !hasChunk(seen, chunk)));
+        for (let chunk = firstChunk; chunk < firstChunk + count; chunk += 1) addChunk(seen, chunk);
+      }
+  return runs;
+}
+
+/** The parts of a run whose chunks pass the test. `offset` is the place of the chunk in the file. */
+export function filterRun(run: ChunkRun, isKept: (chunk: number, offset: number) => boolean): ChunkRun[] {
+  const { descriptor, firstChunk, count } = run;
+  const kept: ChunkRun[] = [];
+  let to = run.from;
+  for (let chunk = firstChunk; chunk < firstChunk + count; chunk += 1) {
+    const from = to;
+    to += chunkLength(descriptor, chunk);
+    if (!isKept(chunk, from)) continue;
+    const last = kept.at(-1);
+    if (last?.to === from && chunk % descriptor.chunksPerPiece !== 0)
+      kept[kept.length - 1] = { ...last, to, count: last.count + 1 };
+    else kept.push({ descriptor, firstChunk: chunk, count: 1, from, to });
+  }
+  return kept;
+}
+
+/** The first chunks of any list that the store lacks, and that begin at or after `from`. Each list is in file order. */
+export function firstMissing(
+  store: Pick<PackStore, 'readable'>,
+  lists: readonly (readonly ChunkRun[])[],
+  from: number,
+): ChunkRun | undefined {
+  const findIn = (runs: readonly ChunkRun[]): ChunkRun[] => {
+    for (let index = countBefore(runs, from); index < runs.length; index += 1) {
+      const run = runs[index] as ChunkRun;
+      const stored = store.readable(run.descriptor.id);
+      const missing = filterRun(run, (chunk, offset) => offset >= from && !(stored && hasChunk(stored, chunk)));
+      if (missing.length > 0) return missing;
+    }
+    return [];
+  };
+  return lists.flatMap(findIn).sort(byOffset)[0];
+}
+
+/** The end of the missing chunks that follow byte `from` with only small gaps. */
+export function endOfNeighbours(...[store, lists, from]: Parameters<typeof firstMissing>): number {
+  for (let end = from; ; ) {
+    const next = firstMissing(store, lists, end);
+    if (!next || next.from - end > MAX_GAP_BYTES) return end;
+    end = next.to;
+  }
+}
+
+/** The number of runs that end at or before the offset. */
+function countBefore(runs: readonly ChunkRun[], offset: number): number {
+  let low = 0;
+  let high = runs.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if ((runs[middle] as ChunkRun).to <= offset) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function byOffset(a: ImageRange, b: ImageRange): number {
+  return a.from - b.from;
+}

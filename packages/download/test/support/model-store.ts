@@ -1,0 +1,42 @@
+import { CodedError, type Clock } from '@quarry/runtime';
+import type { OriginReader } from '../../src/direct/limited-origin.ts';
+
+export interface StoreModel {
+  readonly hasRanges: boolean;
+  /** Time before the first byte of each answer. */
+  readonly answerMs: number;
+  /** Time for each block. */
+  readonly blockMs?: number;
+  /** Each answer breaks off at the next of these offsets. */
+  readonly breaksAt?: readonly number[];
+}
+
+const BLOCK_BYTES = 100_000;
+
+/** Glance as the gateway reads it. It reveals that its store has no ranges only at the first request for one. */
+export function createModelStore(clock: Clock, bytes: Uint8Array, model: StoreModel) {
+  const counts = { requests: 0, sentBytes: 0 };
+  let canRange = true;
+  const origin: OriginReader = {
+    kind: 'glance',
+    canRange: () => canRange,
+    async *open(_, { offset = 0, length = bytes.length - offset, signal, onSkip } = {}) {
+      const end = offset + length;
+      if (length < bytes.length) canRange = model.hasRanges;
+      if (!canRange && end < bytes.length) throw new CodedError('ORIGIN_NO_RANGE', 'the store has no ranges');
+      const breaksAt = model.breaksAt?.[counts.requests] ?? Infinity;
+      counts.requests += 1;
+      await clock.sleep(model.answerMs, { signal });
+      for (let at = canRange ? offset : 0; at < end; ) {
+        if (at >= breaksAt) throw new CodedError('ORIGIN_TRUNCATED', 'connection reset', { canRetry: true });
+        await clock.sleep(model.blockMs ?? 1, { signal });
+        const block = bytes.subarray(at, Math.min(at + BLOCK_BYTES, at < offset ? offset : end));
+        counts.sentBytes += block.length;
+        if (at < offset) await onSkip?.(block.length);
+        else yield block;
+        at += block.length;
+      }
+    },
+  };
+  return { origin, counts };
+}
