@@ -54,7 +54,7 @@ export interface GatewayDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly observer: GatewayObserver;
-  /** Holds the data of a passing image until it is stored. Without it, an image that comes too fast is not stored. */
+  /** Holds the data of an upload until it is cut. Without it, an upload is only as fast as the cutting. */
   readonly overflow?: Spool | undefined;
   readonly preparedDisks?: PreparedDisks | undefined;
 }

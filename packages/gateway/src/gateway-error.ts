@@ -13,13 +13,13 @@ export type GatewayErrorCode =
   | 'GATEWAY_CONTENT_MISMATCH'
   /** The client closed the connection. */
   | 'GATEWAY_CLIENT_GONE'
-  /** The store could not keep up with an upload, so the image was not stored. */
+  /** The cutting of an upload stalled. The upload went on, but this host does not keep the image. */
   | 'GATEWAY_TEE_DROPPED'
   /** Glance refused an upload, or reports another image than the uploaded one. */
   | 'GATEWAY_NOT_TAKEN'
   /** A snapshot was rejected, because Nova may have sent only the rest of its file. Repeat the action. */
   | 'GATEWAY_UPLOAD_CUT'
-  /** No space is left for an image that waits to be stored, or the directory for it cannot be used. */
+  /** A temporary file of an upload cannot be created or written. */
   | 'GATEWAY_NO_SPOOL'
   /** The listen address or the URL of Glance cannot be used. */
   | 'GATEWAY_BAD_ADDRESS'

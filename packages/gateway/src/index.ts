@@ -7,8 +7,8 @@
  *   ranges/             the HTTP handler for a file with ranges. Start at `serve-ranges.ts`
  *   upload/             handles uploads. Start at `upload-handler.ts`
  *   glance/             the HTTP client for Glance, and the metadata of an image
- *   tee                 gives one stream to two readers, so that storing chunks never delays Nova or Glance
- *   spool               temporary files for data that the store has not taken yet
+ *   tee                 gives one stream to two readers, so that an upload can run ahead of its cutting
+ *   backlog, spool      the data that is not cut yet, and its temporary files
  *   token-expiry        sends a request to Glance before the token of a long transfer expires
  */
 export { createGateway, type Gateway, type GatewayOptions, type ListenAt } from './create-gateway.ts';

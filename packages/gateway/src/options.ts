@@ -1,6 +1,9 @@
 /** The default numbers of the gateway. Times are in milliseconds, sizes in bytes. */
 export const gatewayDefaults = {
-  /** How long Glance may send nothing of a small answer, or not accept a connection. */
+  /**
+   * How long Glance may send nothing of a small answer, or not accept a connection. An upload pauses for at most this
+   * time for its ingest, and then goes on without it.
+   */
   stallMs: 30_000,
   /**
    * How long Glance may send nothing of an answer that is passed on, before the gateway aborts it. Default: ten times
@@ -29,12 +32,10 @@ export const gatewayDefaults = {
   /** Smaller images pass through: the two questions that authorise a read cost Glance more than their data. */
   minImageBytes: 1_048_576,
   /**
-   * Bytes in memory that an upload or a download may be ahead of the ingest that it feeds. The rest goes through a
-   * file. Streams at the same time share this amount.
+   * Bytes in memory that an upload may be ahead of its ingest. The rest goes through temporary files. Uploads at the
+   * same time share this amount.
    */
   teeBytes: 16_777_216,
-  /** How long an upload waits for the writes to that file. Then it continues, and is not stored on this host. */
-  diskWaitMs: 5_000,
   /** How long an upload or a deletion waits for the metadata of its image. Then it continues without. */
   showMs: 10_000,
   /**

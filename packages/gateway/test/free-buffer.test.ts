@@ -1,3 +1,4 @@
+import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
 import { freeBuffer, Tee } from '../src/tee.ts';
 
@@ -17,14 +18,15 @@ describe('a buffer that is freed', () => {
 });
 
 describe('a tee', () => {
+  const clock = createVirtualClock();
   const source = async function* (count: number): AsyncGenerator<Uint8Array, void, undefined> {
     for (let i = 0; i < count; i += 1) yield Uint8Array.of(i);
   };
   const start = (count: number) => {
     const freed: number[] = [];
-    const options = { maxAheadBytes: 1 << 20 };
+    const options = { maxAheadBytes: 1 << 20, stallMs: 1000 };
     const onDone = ([number = -1]: Uint8Array): void => void freed.push(number);
-    return { freed, tee: new Tee(source(count), {}, { ...options, onDone }) };
+    return { freed, tee: new Tee(source(count), { clock }, { ...options, onDone }) };
   };
 
   it('is done with a buffer when both readers are, whoever is first', async () => {
@@ -47,7 +49,7 @@ describe('a tee', () => {
     const blocks = async function* (): AsyncGenerator<Uint8Array> {
       for (let i = 0; i < 20; i += 1) yield new Uint8Array(10_000);
     };
-    const tee = new Tee(blocks(), {}, { maxAheadBytes: 50_000, onDone: freeBuffer });
+    const tee = new Tee(blocks(), { clock }, { stallMs: 1000, maxAheadBytes: 50_000, onDone: freeBuffer });
     const second = tee.second[Symbol.asyncIterator]();
     for await (const bytes of tee.first) {
       tee.done(bytes);

@@ -4,22 +4,48 @@ import { join } from 'node:path';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { openSpool, type SpoolFile } from '../src/spool.ts';
+import { openSpool, type Spool } from '../src/spool.ts';
 import { Tee } from '../src/tee.ts';
 
-const OPTIONS = { maxAheadBytes: 10_000 };
+const OPTIONS = { maxAheadBytes: 10_000, stallMs: 5000 };
+const FILE_BYTES = 8000;
 const MIB = 2 ** 20;
+let clock: ReturnType<typeof createVirtualClock>;
 let directory: string;
 let spool: Awaited<ReturnType<typeof openSpool>>;
 
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'quarry-tee-'));
-  spool = await openSpool({ logger: silentLogger }, { directory, maxBytes: 64 * MIB, reserveBytes: 0 });
+  await useSpool(64 * MIB);
+  clock = createVirtualClock();
 });
 
 afterEach(() => rm(directory, { recursive: true, force: true }));
 
-const withFile = { openFile: () => spool.create() };
+async function useSpool(maxBytes: number, fileBytes = FILE_BYTES): Promise<void> {
+  spool = await openSpool({ logger: silentLogger }, { directory, fileBytes, maxBytes, minFree: 0, reserveBytes: 0 });
+}
+
+/** The spool, with a step before each write. */
+function beforeWrites(step: (buffers: readonly Uint8Array[]) => Promise<unknown>): Spool {
+  return {
+    async create() {
+      const file = await spool.create();
+      return file && { ...file, append: (buffers) => step(buffers).then(() => file.append(buffers)) };
+    },
+  };
+}
+
+/** Lets the time pass until the promise is settled. */
+async function outwait<T>(promise: Promise<T>): Promise<T> {
+  let isSettled = false;
+  const settled = promise.finally(() => (isSettled = true));
+  while (!isSettled) {
+    await turn();
+    await clock.advance(OPTIONS.stallMs);
+  }
+  return await settled;
+}
 
 async function* chunksOf(count: number, bytes = 1000): AsyncGenerator<Uint8Array> {
   for (let i = 0; i < count; i += 1) yield Buffer.alloc(bytes, i);
@@ -35,7 +61,7 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 
 describe('a tee', () => {
   test('gives both readers everything', async () => {
-    const { first, second } = new Tee(chunksOf(50), {}, OPTIONS);
+    const { first, second } = new Tee(chunksOf(50), { clock }, OPTIONS);
     const [one, two] = await Promise.all([drain(first), drain(second)]);
     expect(one).toEqual(await drain(chunksOf(50)));
     expect(two).toEqual(one);
@@ -47,7 +73,7 @@ describe('a tee', () => {
       requested += 1;
       yield Buffer.alloc(1);
     })();
-    const tee = new Tee(source, {}, OPTIONS);
+    const tee = new Tee(source, { clock }, OPTIONS);
     const second = drain(tee.second);
     await turn();
     expect(requested).toBe(0);
@@ -56,33 +82,27 @@ describe('a tee', () => {
   });
 
   test('keeps in a file what a second reader takes only when the first has everything', async () => {
-    const tee = new Tee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
+    const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     expect((await drain(tee.first)).length).toBe(100_000);
     while (spool.usedBytes === 0) await turn();
     expect(await drain(tee.second)).toEqual(await drain(chunksOf(100)));
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('saves a source that never waits in writes of medium size, without falling behind', async () => {
-    const writes: number[] = [];
-    const openFile = async (): Promise<SpoolFile> => ({
-      async append(buffers) {
-        writes.push(buffers.length);
-        await turn();
-      },
-      end() {},
-      fail() {},
-      async *read() {},
-      async release() {},
-    });
-    const tee = new Tee(chunksOf(75, MIB / 8), { openFile }, { maxAheadBytes: MIB });
+  test('saves in writes of medium size', async () => {
+    await useSpool(64 * MIB, 64 * MIB);
+    const writes = new Set<number>();
+    const counting = beforeWrites(async ({ length }) => writes.add(length));
+    const tee = new Tee(chunksOf(30, MIB / 8), { clock, spool: counting }, { ...OPTIONS, maxAheadBytes: 2 * MIB });
     await drain(tee.first);
-    await expect(drain(tee.second)).resolves.toBeDefined();
-    expect(new Set(writes.slice(0, -1))).toEqual(new Set([3]));
+    while (writes.size === 0) await turn();
+    tee.close();
+    expect(writes).toEqual(new Set([3]));
+    while (spool.usedBytes > 0) await turn();
   });
 
   test('reads its file into buffers that the second reader has released, and into no others', async () => {
-    const tee = new Tee(chunksOf(3, MIB), withFile, { maxAheadBytes: MIB });
+    const tee = new Tee(chunksOf(3, MIB), { clock, spool }, OPTIONS);
     await drain(tee.first);
     const blocks: Uint8Array[] = [];
     for await (const bytes of tee.second) {
@@ -94,7 +114,7 @@ describe('a tee', () => {
 
   test('on a busy host gives the second reader nothing before the first has ended', async () => {
     const load = { isBusy: async () => true };
-    const tee = new Tee(chunksOf(3), { ...withFile, load }, OPTIONS);
+    const tee = new Tee(chunksOf(3), { clock, spool, load }, OPTIONS);
     let seen = 0;
     const second = (async () => {
       for await (const _ of tee.second) seen += 1;
@@ -107,52 +127,91 @@ describe('a tee', () => {
     expect(seen).toBe(3);
   });
 
-  test.for([
-    [1, true],
-    [50, true],
-    [2000, true],
-    [60_000, false],
-  ] as const)('with writes of %d ms, a busy host stores all of a fast upload: %s', async ([writeMs, isStored]) => {
-    const clock = createVirtualClock();
-    const saved: Uint8Array[] = [];
-    const ended = Promise.withResolvers<void>();
-    const openFile = async (): Promise<SpoolFile> => ({
-      append: (buffers) => clock.sleep(writeMs).then(() => void saved.push(...buffers)),
-      end: ended.resolve,
-      fail() {},
-      async *read() {
-        yield* await ended.promise.then(() => saved);
-      },
-      async release() {},
-    });
-    const tee = new Tee(chunksOf(100), { openFile, clock }, { ...OPTIONS, diskWaitMs: 5000 });
-    let isDone = false;
-    const reading = (async () => [await drain(tee.first), await drain(tee.second).catch(() => undefined)])();
-    void reading.finally(() => (isDone = true));
-    while (!isDone) {
-      for (let i = 0; i < 120; i += 1) await turn();
-      await clock.advance(Math.min(writeMs, 1000));
+  test('frees the files that the second reader has read, and then needs no more', async () => {
+    const tee = new Tee(chunksOf(400), { clock, spool }, OPTIONS);
+    const first = tee.first[Symbol.asyncIterator]();
+    for (let i = 0; i < 200; i += 1) await first.next();
+    expect(spool.usedBytes).toBeGreaterThan(150_000);
+    let readBytes = 0;
+    for await (const { length } of tee.second) {
+      readBytes += length;
+      expect(spool.usedBytes).toBeLessThanOrEqual(Math.max(0, 200_000 - readBytes) + 2 * FILE_BYTES);
+      if (readBytes >= 200_000) await first.next();
     }
-    const all = await drain(chunksOf(100));
-    expect(await reading).toEqual([all, isStored ? all : undefined]);
-    expect(clock.now()).toBeLessThan(isStored ? 50 * writeMs : 10_000);
+    expect(readBytes).toBe(400_000);
   });
 
-  test('without a file leaves a second reader behind that does not read', async () => {
-    const tee = new Tee(chunksOf(100), {}, OPTIONS);
-    expect((await drain(tee.first)).length).toBe(100_000);
-    await expect(drain(tee.second)).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
+  test.for([
+    { files: 0, isBusy: false },
+    { files: 0, isBusy: true },
+    { files: 1, isBusy: true },
+    { files: 5, isBusy: false },
+    { files: 5, isBusy: true },
+  ])('slows down streams that are larger than the spool, and loses none: %o', async ({ files, isBusy }) => {
+    await useSpool(files * FILE_BYTES);
+    const pass = async (): Promise<Buffer> => {
+      const tee = new Tee(chunksOf(250), { clock, spool, load: { isBusy: async () => isBusy } }, OPTIONS);
+      let aheadBytes = 0;
+      const sending = (async () => {
+        for await (const { length } of tee.first) aheadBytes += length;
+      })();
+      const blocks: Uint8Array[] = [];
+      for await (const bytes of tee.second) {
+        blocks.push(bytes);
+        aheadBytes -= bytes.length;
+        expect(aheadBytes).toBeLessThan(files * FILE_BYTES + 3 * OPTIONS.maxAheadBytes);
+        await turn();
+      }
+      await sending;
+      return Buffer.concat(blocks);
+    };
+    const all = await drain(chunksOf(250));
+    for (const seen of await Promise.all([pass(), pass(), pass()])) expect(seen.equals(all)).toBe(true);
   });
 
-  test('leaves the second reader behind if there is no room for the file', async () => {
-    const full = await openSpool({ logger: silentLogger }, { directory, maxBytes: 0, reserveBytes: 0 });
-    const tee = new Tee(chunksOf(100), { openFile: () => full.create() }, OPTIONS);
+  test('waits for a slow second reader for any time, if that makes progress', async () => {
+    const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
+    const sending = drain(tee.first);
+    for await (const _ of tee.second) {
+      for (let i = 0; i < 5; i += 1) await turn();
+      await clock.advance(OPTIONS.stallMs - 1);
+    }
+    expect((await sending).length).toBe(100_000);
+  });
+
+  test('waits for slow writes', async () => {
+    const slow = beforeWrites(() => clock.advance(OPTIONS.stallMs / 3));
+    const tee = new Tee(chunksOf(100), { clock, spool: slow }, OPTIONS);
+    const sent = await drain(tee.first);
+    expect(sent.equals(await drain(tee.second))).toBe(true);
+  });
+
+  test.for(['the second reader', 'the disk'])('goes on alone and frees its files if %s stalls', async (part) => {
+    await useSpool(2 * FILE_BYTES);
+    const writing = Promise.withResolvers<void>();
+    const watched = beforeWrites(async () => {
+      writing.resolve();
+      if (part === 'the disk') await new Promise(() => {});
+    });
+    const tee = new Tee(chunksOf(100), { clock, spool: watched }, OPTIONS);
+    const stalled = new Promise((resolve) => (tee.onStall = resolve));
+    const sending = drain(tee.first);
+    await writing.promise;
+    expect((await outwait(sending)).length).toBe(100_000);
+    expect(await stalled).toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
+    await expect(drain(tee.second)).rejects.toBe(await stalled);
+    while (spool.usedBytes > 0) await turn();
+  });
+
+  test('goes on alone at once if a write fails', async () => {
+    const failing = beforeWrites(() => Promise.reject(new Error('the disk is broken')));
+    const tee = new Tee(chunksOf(100), { clock, spool: failing }, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
-    await expect(drain(tee.second)).rejects.toThrow();
+    await expect(drain(tee.second)).rejects.toThrow('the disk is broken');
   });
 
   test('goes on alone where the second reader fails', async () => {
-    const tee = new Tee(chunksOf(100), withFile, { maxAheadBytes: 60_000 });
+    const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     const failing = (async () => {
       for await (const _ of tee.second) throw new Error('the disk is full');
     })();
@@ -163,7 +222,7 @@ describe('a tee', () => {
   });
 
   test('does not end well for the second where the first leaves in the middle', async () => {
-    const tee = new Tee(chunksOf(5), {}, OPTIONS);
+    const tee = new Tee(chunksOf(5), { clock }, OPTIONS);
     const second = drain(tee.second);
     const refused = expect(second).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
     let seen = 0;
@@ -172,17 +231,17 @@ describe('a tee', () => {
   });
 
   test('tells the second reader why it was dropped, but not when the first has everything', async () => {
-    const early = new Tee(chunksOf(5), {}, OPTIONS);
+    const early = new Tee(chunksOf(5), { clock }, OPTIONS);
     early.drop(new Error('Glance said no'));
     await expect(drain(early.second)).rejects.toThrow('Glance said no');
-    const late = new Tee(chunksOf(3), {}, OPTIONS);
+    const late = new Tee(chunksOf(3), { clock }, OPTIONS);
     await drain(late.first);
     late.drop(new Error('Glance said no'));
     expect((await drain(late.second)).length).toBe(3000);
   });
 
   test('removes the file of a second reader that never began', async () => {
-    const tee = new Tee(chunksOf(100, 200), withFile, OPTIONS);
+    const tee = new Tee(chunksOf(100, 200), { clock, spool }, OPTIONS);
     await drain(tee.first);
     tee.close();
     while (spool.usedBytes > 0) await turn();
@@ -196,11 +255,14 @@ describe('a tee', () => {
         fc.record({
           sizes: fc.array(fc.integer({ min: 1, max: 4000 }), { maxLength: 40 }),
           speeds: fc.tuple(speed, speed, speed),
+          files: fc.nat(8),
           sourceFailsAt: index,
           firstLeavesAt: index,
           secondFailsAt: index,
         }),
-        async ({ sizes, speeds: [atSource, atFirst, atSecond], sourceFailsAt, firstLeavesAt, secondFailsAt }) => {
+        async ({ sizes, speeds, files, sourceFailsAt, firstLeavesAt, secondFailsAt }) => {
+          const [atSource, atFirst, atSecond] = speeds;
+          await useSpool(files * FILE_BYTES);
           const pause = async (turns: readonly number[], i: number): Promise<void> => {
             for (let left = turns[i % turns.length] ?? 0; left > 0; left -= 1) await turn();
           };
@@ -212,7 +274,7 @@ describe('a tee', () => {
               yield chunk;
             }
           })();
-          const tee = new Tee(source, withFile, OPTIONS);
+          const tee = new Tee(source, { clock, spool }, OPTIONS);
           const read = async (
             bytes: AsyncIterable<Uint8Array>,
             turns: readonly number[],
@@ -242,6 +304,7 @@ describe('a tee', () => {
           }
           const isWhole = (sourceFailsAt ?? Infinity) >= sizes.length && (firstLeavesAt ?? Infinity) >= sizes.length;
           expect(first.how === 'whole').toBe(isWhole);
+          if (isWhole) expect(second.how).not.toBe('failed');
           if (second.how === 'whole') expect(first.how).toBe('whole');
           while (spool.usedBytes > 0) await turn();
         },

@@ -64,6 +64,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       let reference: PackReference | undefined;
       let cancelTick = (): void => {};
       const tick = (): void => {
+        if (signal.aborted) return; // seeders must not wait for the offer of an ingest that hangs
         deps.growHeap();
         deps.reportUpload(image.ref);
         cancelTick = deps.clock.after(INGEST_TICK_MS, tick);

@@ -39,10 +39,8 @@ interface OpenGatewayDeps {
   readonly warnings: Warnings;
 }
 
-/** Maximum disk space for images that a busy host has not stored yet. */
-const SPOOL_MAX_BYTES = 50 * 2 ** 30;
-/** Disk space that these images leave free for the host. */
-const SPOOL_RESERVE_BYTES = 2 ** 30;
+/** Limits of the temporary files of uploads. A larger backlog slows the uploads down. */
+const SPOOL_LIMITS = { fileBytes: 16 * 2 ** 20, maxBytes: 50 * 2 ** 30, reserveBytes: 2 ** 30 };
 /** Time after the start of the gateway for which downloads wait for the node. */
 const START_MS = 10_000;
 
@@ -90,7 +88,7 @@ export async function openGateway(
       logger,
       ...laterParts(findParts),
       observer: laterObserver((notify) => (observer ? notify(observer) : void earlyEvents?.push(notify))),
-      overflow: createLazySpool({ clock, logger }, config.node.dataDirectory),
+      overflow: createLazySpool({ clock, logger }, config.node.dataDirectory, config.store.minFree),
     },
     { glance: { url: glance, caFile: settings.caFile || undefined }, stallMs },
   );
@@ -152,12 +150,12 @@ function laterParts(findParts: (options: AbortOptions) => Promise<PassingParts>)
 }
 
 /** Opens the spool with its first use, and again after a failure: the gateway must listen whatever the disk does. */
-function createLazySpool(deps: Omit<OpenGatewayDeps, 'warnings'>, dataDirectory: string): Spool {
+function createLazySpool(deps: Omit<OpenGatewayDeps, 'warnings'>, dataDirectory: string, minFree: number): Spool {
   const directory = join(dataDirectory, 'spool');
   let opening: Promise<Spool> | undefined;
   return {
     async create() {
-      opening ??= openSpool(deps, { directory, maxBytes: SPOOL_MAX_BYTES, reserveBytes: SPOOL_RESERVE_BYTES });
+      opening ??= openSpool(deps, { directory, minFree, ...SPOOL_LIMITS });
       opening.catch(() => (opening = undefined));
       return await (await opening).create();
     },

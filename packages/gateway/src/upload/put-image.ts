@@ -24,10 +24,13 @@ interface Upload {
 export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
   const { overflow, load, clock, numbers } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
-  const openFile = overflow && (() => overflow.create());
-  const teeOptions = { maxAheadBytes: numbers.teeBytes, diskWaitMs: numbers.diskWaitMs, onDone: freeBuffer };
-  const tee = record && new Tee(client.read(), { openFile, load, clock }, teeOptions);
-  if (tee && record) void seed(record, tee.second, tee.done).ended.then(() => tee.close());
+  const teeOptions = { maxAheadBytes: numbers.teeBytes, stallMs: numbers.stallMs, onDone: freeBuffer };
+  const tee = record && new Tee(client.read(), { spool: overflow, load, clock }, teeOptions);
+  if (tee && record) {
+    const seeding = seed(record, tee.second, tee.done);
+    tee.onStall = (reason) => seeding.refuse(reason);
+    void seeding.ended.then(() => tee.close());
+  }
   try {
     return await putImage(deps, exchange, {
       read: () => tee?.first ?? client.read(),

@@ -1,7 +1,7 @@
 /**
  * `PUT /v2/images/{id}/file`: a shelve. The data goes to Glance and also into the chunks of this host, so that a later
- * unshelve needs nothing from the store. Glance decides the answer. If the ingest fails or is too slow, the client does
- * not notice.
+ * unshelve needs nothing from the store. Glance decides the answer. If the ingest fails or stalls, the upload goes on
+ * without it.
  */
 import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';

@@ -325,7 +325,7 @@ describe('the ingest of an upload', () => {
   });
 
   test('that hangs is left behind', async () => {
-    const { glance, images, uploaded, put } = await open({ teeBytes: MIB, publishMs: 50 });
+    const { glance, images, uploaded, put } = await open({ teeBytes: MIB, stallMs: 2000, publishMs: 50 });
     const { id } = glance.add();
     let resume = (): void => {};
     const hanging = new Promise<void>((resolve) => {
