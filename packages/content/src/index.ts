@@ -54,3 +54,4 @@ export { isOfImage, isOwnRecord } from './image-record.ts';
 export { deriveImageSecret, isImageProof, makeImageProof } from './image-secret.ts';
 export { authorityOf } from './signature.ts';
 export type { Signer } from './signature.ts';
+export { usedChunks, type UsedChunks } from './used-chunks.ts';

@@ -1,7 +1,7 @@
 import { ContentError, limits } from './limits.ts';
 import type { CutterSpec } from './cutter.ts';
 import { digestOf } from './digest.ts';
-import { isShort, ZEROS } from './extents.ts';
+import { extentProblem, isShort, ZEROS } from './extents.ts';
 import { manifestIdFrom, publicDomain } from './ids.ts';
 import type { Domain, PackId } from './ids.ts';
 import type { ImageHash } from './image-key.ts';
@@ -22,6 +22,11 @@ export interface ManifestBuilder {
   addZeros(length: number): void;
   /** Adds chunk number `chunk` of `pack`, which has `length` bytes. */
   addChunk(pack: PackId, chunk: number, length: number): void;
+  /** Adds consecutive chunks of `pack`, which have `length` bytes together. */
+  addChunks(
+    pack: PackId,
+    run: { readonly firstChunk: number; readonly chunkCount: number; readonly length: number },
+  ): void;
   /**
    * Sets the secret of a private pack, before or after its chunks are added. Ignored if no chunk of the pack is added.
    */
@@ -53,8 +58,21 @@ export function createManifestBuilder(options: {
     if (hasEnded) throw new TypeError(`the chunk before byte ${imageBytes} is too short to be followed by another`);
     if (imageBytes + length > limits.maxImageBytes) throw tooLarge('bytes', imageBytes + length, limits.maxImageBytes);
   };
-  const advance = (length: number, isZeros: boolean): void => {
-    hasEnded = isShort(cutter, length, isZeros);
+  const addChunks: ManifestBuilder['addChunks'] = (pack, { firstChunk, chunkCount, length }) => {
+    const areIntegers = Number.isInteger(firstChunk) && Number.isInteger(chunkCount) && Number.isInteger(length);
+    if (!areIntegers || chunkCount < 1)
+      throw new TypeError(`not a run: ${chunkCount} chunks from ${firstChunk}, ${length} bytes`);
+    const problem = extentProblem(cutter, { firstChunk, chunkCount, length, isLast: true });
+    if (problem !== undefined) throw new TypeError(`a run of ${cutter.name} ${problem}`);
+    checkRoom(length);
+    const index = packIndex.get(pack) ?? packs.length;
+    if (index >= limits.maxManifestPacks) throw tooLarge('packs', index + 1, limits.maxManifestPacks);
+    columns.append(imageBytes, index, firstChunk, chunkCount);
+    if (index === packs.length) {
+      packs.push(pack);
+      packIndex.set(pack, index);
+    }
+    hasEnded = isShort(cutter, length / chunkCount, false);
     imageBytes += length;
   };
 
@@ -62,26 +80,12 @@ export function createManifestBuilder(options: {
     addZeros(length) {
       if (!Number.isSafeInteger(length) || length < 1) throw new TypeError(`not a run of zeros: ${length} bytes`);
       checkRoom(length);
-      columns.append(imageBytes, ZEROS, 0);
-      advance(length, true);
+      columns.append(imageBytes, ZEROS, 0, 0);
+      hasEnded = isShort(cutter, length, true);
+      imageBytes += length;
     },
-    addChunk(pack, chunk, length) {
-      if (!Number.isInteger(length) || length < 1 || length > cutter.maxBytes) {
-        throw new TypeError(`a chunk of ${cutter.name} has 1 to ${cutter.maxBytes} bytes, not ${length}`);
-      }
-      if (!Number.isInteger(chunk) || chunk < 0 || chunk >= limits.maxChunksPerPack) {
-        throw new TypeError(`a pack has no chunk ${chunk}`);
-      }
-      checkRoom(length);
-      const index = packIndex.get(pack) ?? packs.length;
-      if (index >= limits.maxManifestPacks) throw tooLarge('packs', index + 1, limits.maxManifestPacks);
-      columns.append(imageBytes, index, chunk);
-      if (index === packs.length) {
-        packs.push(pack);
-        packIndex.set(pack, index);
-      }
-      advance(length, false);
-    },
+    addChunk: (pack, firstChunk, length) => addChunks(pack, { firstChunk, chunkCount: 1, length }),
+    addChunks,
     addSecret(pack, secret) {
       if (options.domain === publicDomain)
         throw new TypeError('a public image is made of public packs, without secrets');
@@ -105,8 +109,8 @@ export function createManifestBuilder(options: {
 }
 
 interface Columns {
-  /** Adds one chunk or one run of zeros at `offset`, and merges it into the last extent if it continues that extent. */
-  append(offset: number, pack: number, chunk: number): void;
+  /** Adds a run of chunks or of zeros at `offset`, and merges it into the last extent if it continues that extent. */
+  append(offset: number, pack: number, chunk: number, chunkCount: number): void;
   table(imageBytes: number): ExtentTable;
 }
 
@@ -124,12 +128,12 @@ function createColumns(): Columns {
     chunkCounts = copyInto(new Uint16Array(capacity), chunkCounts);
   };
   return {
-    append(offset, pack, chunk) {
+    append(offset, pack, chunk, chunkCount) {
       const last = count - 1;
       if (count > 0 && packs[last] === pack) {
         if (pack === ZEROS) return;
         if ((firstChunks[last] ?? 0) + (chunkCounts[last] ?? 0) === chunk) {
-          chunkCounts[last] = (chunkCounts[last] ?? 0) + 1;
+          chunkCounts[last] = (chunkCounts[last] ?? 0) + chunkCount;
           return;
         }
       }
@@ -138,7 +142,7 @@ function createColumns(): Columns {
       offsets[count] = offset;
       packs[count] = pack;
       firstChunks[count] = chunk;
-      chunkCounts[count] = pack === ZEROS ? 0 : 1;
+      chunkCounts[count] = chunkCount;
       count += 1;
     },
     table(imageBytes) {

@@ -66,10 +66,14 @@ export async function fillFromManifest(
   const needs = chunkNeeds(image.manifest, descriptorOf);
   const reference = deps.store.reference(source.packs);
   try {
-    const plan = await planFetch(deps, needs, descriptorOf, { signal, sameImage: new Set(source.packs) });
     await addPacks(deps, image.descriptors.values(), { signal });
-    for (const copies of plan.copies)
-      await copyLocal(deps, descriptorOf(copies.pack), copies, { signal, onCopied() {} });
+    const sameImage = new Set(source.packs);
+    // Plans one pack at a time, because a plan has two objects for each chunk.
+    for (const need of needs) {
+      const plan = await planFetch(deps, new Map([need]), descriptorOf, { signal, sameImage });
+      for (const copies of plan.copies)
+        await copyLocal(deps, descriptorOf(copies.pack), copies, { signal, onCopied() {} });
+    }
   } finally {
     reference.release();
   }

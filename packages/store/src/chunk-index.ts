@@ -5,7 +5,7 @@ import type { Logger } from '@quarry/runtime';
 import { crc32 } from 'node:zlib';
 import { chunkKeys, unindexedKey } from './database-keys.ts';
 import type { Database } from './database.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 
 /**
  * Finds the packs of a chunk by domain and digest. Entries can be damaged or belong to a removed pack, whose number was

@@ -9,7 +9,7 @@ import { readFully, writeFully } from './handle-pool.ts';
 import { findDamaged, readChecked } from './pack-reader.ts';
 import { bytesBetween, bytesOfRun, placesOf, splitAtPieces } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';

@@ -27,6 +27,9 @@ export function createDescriptorFiles(options: {
   const cache = new Map<PackId, PackDescriptor>();
   /** Descriptors that callers still have. Without this, each step of a large download would load a copy of its own. */
   const inUse = new Map<PackId, WeakRef<PackDescriptor>>();
+  const collected = new FinalizationRegistry<PackId>((id) => {
+    if (!inUse.get(id)?.deref()) inUse.delete(id);
+  });
   const loading = new Map<PackId, Promise<PackDescriptor>>();
   let cachedBytes = 0;
 
@@ -40,6 +43,7 @@ export function createDescriptorFiles(options: {
     forget(descriptor.id);
     cache.set(descriptor.id, descriptor);
     inUse.set(descriptor.id, new WeakRef(descriptor));
+    collected.register(descriptor, descriptor.id);
     cachedBytes += memoryBytes(descriptor);
     for (const id of cache.keys()) {
       if (cachedBytes <= cacheBytes) return;
@@ -87,9 +91,9 @@ export function createDescriptorFiles(options: {
   };
 }
 
-/** Includes about 100 bytes for the object itself. */
+/** Includes the objects around the arrays, which are most of a small descriptor. */
 function memoryBytes(descriptor: PackDescriptor): number {
-  return descriptor.digests.byteLength + descriptor.offsets.byteLength + 200;
+  return descriptor.digests.byteLength + descriptor.offsets.byteLength + 1024;
 }
 
 /** Whether this error of `load` shows that the descriptor is missing or damaged. Otherwise it may be intact. */

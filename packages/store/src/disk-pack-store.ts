@@ -14,8 +14,9 @@ import { openPackStoreParts } from './open-store-parts.ts';
 import type { PackStorePartsDeps } from './open-store-parts.ts';
 import { createPackStages } from './pack-stage.ts';
 import type { PackStoreParts } from './store-parts.ts';
-import { recallHandles, unknownPackError } from './pack-table.ts';
-import type { KnownPack } from './pack-table.ts';
+import { recallHandles } from './known-pack.ts';
+import { unknownPackError } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { startUpkeep } from './recover-packs.ts';
 import { bytesOfRun, packSource } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
@@ -70,9 +71,9 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
         await dropIfChanged(parts, pack); // otherwise a plan could contain missing chunks
         return await lifecycle.descriptorOf(pack);
       }),
-    inventory() {
+    inventory({ skipsEmpty = false } = {}) {
       calls.check();
-      return inventoryOf(known.all());
+      return inventoryOf(known.all(), skipsEmpty);
     },
     present(id) {
       calls.check();
@@ -154,8 +155,9 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
 }
 
 /** Creates one copy at a time. All copies together would need 2 MiB for each TiB of packs, twice a minute. */
-function* inventoryOf(packs: Iterable<KnownPack>): Generator<PackInventory> {
-  for (const { id, presence } of packs) yield { pack: id, present: copyChunkSet(presence.present) };
+function* inventoryOf(packs: Iterable<KnownPack>, skipsEmpty: boolean): Generator<PackInventory> {
+  for (const { id, presence } of packs)
+    if (!skipsEmpty || presence.presentBytes > 0) yield { pack: id, present: copyChunkSet(presence.present) };
 }
 
 async function readChunks(

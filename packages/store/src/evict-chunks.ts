@@ -1,7 +1,7 @@
 import { chunkOffset, chunksOf, intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, PackDescriptor } from '@quarry/content';
 import { punchHole } from '@quarry/runtime/linux';
-import { stopWriters, type KnownPack } from './pack-table.ts';
+import { stopWriters, type KnownPack } from './known-pack.ts';
 import { chunksInOwnFile } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';

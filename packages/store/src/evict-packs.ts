@@ -4,8 +4,8 @@ import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/c
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { loseSource, moveToOwnFile } from './leave-source.ts';
-import { stopWriters } from './pack-table.ts';
-import type { KnownPack } from './pack-table.ts';
+import { stopWriters } from './known-pack.ts';
+import type { KnownPack } from './known-pack.ts';
 import { chunksInOwnFile, dropPresent, storedBytesOf } from './present-chunks.ts';
 import { imageFilePrefix, packFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
@@ -47,8 +47,7 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
     usage() {
       calls.check();
       let pinnedPacks = 0;
-      for (const { id } of known.all())
-        if (protections.isPinned(id) || protections.isWeaklyPinned(id)) pinnedPacks += 1;
+      for (const id of protections.pinnedPacks()) if (known.find(id)) pinnedPacks += 1;
       return {
         packs: known.size,
         presentBytes: known.presentBytes(),
@@ -90,7 +89,7 @@ export async function evictPacks(
   }
   await sweeper.sweep();
   let protectedBytes = 0;
-  for (const pack of known.all()) if (protections.isProtected(pack.id)) protectedBytes += known.storedBytesOf(pack);
+  for (const pack of known.stored()) if (protections.isProtected(pack.id)) protectedBytes += known.storedBytesOf(pack);
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), protectedBytes };
 }
 
@@ -126,19 +125,22 @@ function findVictims(
   maxBytes: number,
   only?: ReadonlySet<PackId>,
 ): readonly KnownPack[] {
+  if (!only && known.storedBytes() <= maxBytes) return [];
   // Packs in the same file are evicted together, because only the last one frees its space.
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
-  const isExcluded = (id: PackId): boolean => only !== undefined && (!only.has(id) || protections.isWeaklyPinned(id));
+  const isExcluded = (id: PackId): boolean => only !== undefined && protections.isWeaklyPinned(id);
   const staysKnown = (pack: KnownPack): boolean => known.isLinked(pack) || (keepsDescriptors && !only);
   // A guest view can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
   const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
-  const withCache = [...known.all()].filter((pack) => !staysKnown(pack) || known.storedBytesOf(pack) > 0);
+  const evictable = keepsDescriptors ? known.stored() : known.all();
+  const named = only && [...only].flatMap((id) => known.find(id) ?? []);
+  const withCache = [...(named ?? evictable)].filter((pack) => !staysKnown(pack) || known.storedBytesOf(pack) > 0);
   const candidates = Array.from(Map.groupBy(withCache, groupOf).values(), (packs) => ({
     id: packs,
     bytes: packs.reduce((sum, pack) => sum + known.storedBytesOf(pack), 0),
-    usedAt: Math.max(...packs.map(({ usedAt }) => usedAt)),
+    usedAt: packs.reduce((latest, { usedAt }) => Math.max(latest, usedAt), 0),
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
     isWeaklyPinned: packs.some(goesLast),
   }));

@@ -17,7 +17,7 @@ import { dropIfChanged, moveToOwnFile } from './leave-source.ts';
 import { removeStagedFile } from './staged-file.ts';
 import type { StagedFile } from './staged-file.ts';
 import type { PackStoreParts } from './store-parts.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { absentMask, addPresent, addSource } from './present-chunks.ts';
 import { bytesBetween, bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { PackSource } from './pack-source.ts';

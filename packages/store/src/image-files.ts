@@ -12,9 +12,10 @@ import type { ImageJob } from './complete-image.ts';
 import { ioError, isDiskFull, StoreError } from './errors.ts';
 import { loseSource } from './leave-source.ts';
 import { bytesOfRun, chunksOfRun, finishedState, imageSource, isFilling } from './pack-source.ts';
-import { stopWriters } from './pack-table.ts';
-import type { KnownPack } from './pack-table.ts';
+import { stopWriters } from './known-pack.ts';
+import type { KnownPack } from './known-pack.ts';
 import { BLOCK_BYTES, imageFile, imageFilePrefix, TAKEN } from './store-directory.ts';
+import { setContent } from './present-chunks.ts';
 import type { PackStoreParts } from './store-parts.ts';
 
 /** A file with packs of the store, which has the size of its image. */
@@ -189,7 +190,7 @@ function absentPlaces({ pack: { presence }, positions }: PlacedPack): number[] |
 async function assignFile(placed: PlacedPack, path: string): Promise<void> {
   const resume = await stopWriters(placed.pack);
   const places = absentPlaces(placed);
-  if (places) placed.pack.presence.source = imageSource(path, placed.descriptor, places);
+  if (places) setContent(placed.pack.presence, { source: imageSource(path, placed.descriptor, places) });
   resume();
 }
 
@@ -219,7 +220,8 @@ async function finishFile(
     await file.sync();
     const state = finishedState(fileState(await file.stat({ bigint: true })), packs.length);
     if (countLosses() !== lossesBefore) throw lostChunksError(job);
-    for (const { presence } of packs) presence.source &&= { ...presence.source, state };
+    for (const { presence } of packs)
+      setContent(presence, { source: presence.source && { ...presence.source, state } });
     files.forget(path);
   } finally {
     for (const resume of resumes) resume();

@@ -5,7 +5,7 @@ import type { Clock } from '@quarry/runtime';
 import { createKeyedLock } from './calls.ts';
 import { dropIfChanged, loseSource } from './leave-source.ts';
 import { isFilling, isFinished } from './pack-source.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { BLOCK_BYTES, prefixOfImageFile, TAKEN } from './store-directory.ts';
 import type { ImageSweeper, PackStoreParts } from './store-parts.ts';
 

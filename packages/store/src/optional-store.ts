@@ -108,7 +108,8 @@ function attach(slot: Slot, store: DiskStore, records: readonly ImageRecord[]): 
   store.packs.onPresent(notify(onPresent));
   store.packs.onAbsent(notify(onAbsent));
   store.images.onChange(notify(onChange));
-  if (onPresent.size > 0) for (const { pack } of store.packs.inventory()) notify(onPresent)(pack, 0, 0);
+  if (onPresent.size > 0)
+    for (const { pack } of store.packs.inventory({ skipsEmpty: true })) notify(onPresent)(pack, 0, 0);
   for (const [ref, all] of Map.groupBy(records, (record) => record.ref)) notify(onChange)(ref, all);
 }
 
@@ -132,7 +133,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
         },
       };
     },
-    inventory: () => slot.store?.packs.inventory() ?? [],
+    inventory: (options) => slot.store?.packs.inventory(options) ?? [],
     present: (pack) => slot.store?.packs.present(pack),
     readable: (pack) => slot.store?.packs.readable(pack),
     access: (pack) => slot.store?.packs.access(pack),

@@ -7,7 +7,7 @@ import type { DescriptorFiles } from './descriptor-files.ts';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { encodePackRecord } from './pack-record.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
 import type { PresenceMark } from './present-chunks.ts';
 import type { PackSource } from './pack-source.ts';

@@ -6,7 +6,7 @@ import type { Logger } from '@quarry/runtime';
 import { StoreError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
 import type { PackMarks } from './pack-marks.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
 import { bytesBetween, chunksOfRun, isInSource } from './pack-source.ts';
 import type { ChunkRun } from './pack-source.ts';

@@ -13,6 +13,8 @@ export interface PinsAndReferences {
   isPinned(id: PackId): boolean;
   isReferenced(id: PackId): boolean;
   isProtected(id: PackId): boolean;
+  /** The packs with a pin, also a weak one. */
+  pinnedPacks(): ReadonlySet<PackId>;
   reference(ids: ReadonlySet<PackId>): PackReference;
   pin(packs: Iterable<PackId>, reason: string, isWeak: boolean): Promise<void>;
   unpin(reason: string): Promise<void>;
@@ -51,6 +53,7 @@ export async function openPinsAndReferences(deps: {
     isPinned: (id) => pinCounts.has(id),
     isReferenced: (id) => references.has(id),
     isProtected: (id) => pinCounts.has(id) || references.has(id),
+    pinnedPacks: () => new Set([...pinCounts.keys(), ...weakPinCounts.keys()]),
     reference(ids) {
       for (const id of ids) count(references, id, 1);
       let isReleased = false;

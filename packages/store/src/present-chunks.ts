@@ -18,19 +18,20 @@ import type { ChunkSet, PackDescriptor } from '@quarry/content';
 import type { PackRecord } from './pack-record.ts';
 import { isFilling, isInSource } from './pack-source.ts';
 import type { ChunkRun, PackSource } from './pack-source.ts';
+import { isShared, sharedSet } from './shared-sets.ts';
 
 /**
  * The chunks of a pack that are present, and those that its record on disk names. The functions here only calculate:
  * the caller writes the data.
  *   written → present → (sync of the file) → marked → (write of the record) → durable
  * `present` contains all of `durable`. The record names only chunks in `durable`, except while `isRecordAhead` is true.
- * To save memory, equal sets are the same object, and all complete packs share one set. Therefore a set must be copied
+ * To save memory, equal sets are the same object, also among packs. Therefore a set must be copied
  * before a change, and must not be stored elsewhere.
  */
 export interface PresentChunks {
   present: ChunkSet;
   durable: ChunkSet;
-  presentBytes: number;
+  readonly presentBytes: number;
   durableBytes: number;
   /** End of the last chunk in the pack's own file. */
   dataEnd: number;
@@ -38,7 +39,7 @@ export interface PresentChunks {
    * Set if chunks have their places in another file. In an image file that the store still writes, some may be absent.
    * In other files all that have a place are present, and are dropped together.
    */
-  source: PackSource | undefined;
+  readonly source: PackSource | undefined;
   /** Number of times at which chunks were dropped. A read during a drop may return a hole, or a partial write. */
   lossCount: number;
   /**
@@ -46,7 +47,11 @@ export interface PresentChunks {
    * crash, incomplete data would count as present.
    */
   isRecordAhead: boolean;
+  /** Called after each `setContent`. */
+  onContent: ((before: PackContent) => void) | undefined;
 }
+
+export type PackContent = Pick<PresentChunks, 'presentBytes' | 'source'>;
 
 /** Content of a record after the next sync of the file. */
 export type PresenceMark = Pick<PackRecord, 'bits' | 'presentBytes' | 'dataEnd' | 'source'>;
@@ -72,34 +77,33 @@ function presenceOf(durable: ChunkSet, mark: Omit<PresenceMark, 'bits'>): Presen
     source,
     lossCount: 0,
     isRecordAhead: false,
+    onContent: undefined,
   };
 }
 
-const wholeSets = new Map<number, ChunkSet>();
-
-/** Returns the common set if all chunks are present. */
-function sharedSet(set: ChunkSet): ChunkSet {
-  const whole = wholeSets.get(set.chunkCount) ?? fullChunkSet(set.chunkCount);
-  wholeSets.set(set.chunkCount, whole);
-  return Buffer.compare(set.bits, whole.bits) === 0 ? whole : set;
+/** The only way to change these fields, because the totals of the store depend on them. */
+export function setContent(presence: PresentChunks, content: Partial<PackContent>): void {
+  const { presentBytes, source } = presence;
+  Object.assign(presence, content);
+  presence.onContent?.({ presentBytes, source });
 }
 
 /** Size of the present chunks in the files of the store. A file of another program has all chunks of its packs. */
-export function storedBytesOf({ presentBytes, source }: PresentChunks): number {
+export function storedBytesOf({ presentBytes, source }: PackContent): number {
   return source?.placedBytes === 0 ? 0 : presentBytes;
 }
 
 /** Returns a set of present chunks that can be changed. */
 function ownPresent(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
-  if (present === durable || present === wholeSets.get(present.chunkCount)) presence.present = copyChunkSet(present);
+  if (present === durable || isShared(present)) presence.present = copyChunkSet(present);
   return presence.present;
 }
 
 /** Returns a set of durable chunks that can be changed. */
 function ownDurable(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
-  if (durable === present || durable === wholeSets.get(durable.chunkCount)) presence.durable = copyChunkSet(durable);
+  if (durable === present || isShared(durable)) presence.durable = copyChunkSet(durable);
   return presence.durable;
 }
 
@@ -114,7 +118,7 @@ export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, 
   if (added === 0) return 0;
   const bytes = maskedBytes(descriptor, piece, added);
   addPieceMask(ownPresent(presence), piece, descriptor.chunksPerPiece, added);
-  presence.presentBytes += bytes;
+  setContent(presence, { presentBytes: presence.presentBytes + bytes });
   const { first, count } = pieceChunks(descriptor, piece);
   for (let i = 0; i < count; i += 1) {
     const isInOwnFile = ((added >> i) & 1) === 1 && !isInSource(presence.source, first + i);
@@ -127,8 +131,7 @@ export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, 
 export function addSource(presence: PresentChunks, descriptor: PackDescriptor, source: PackSource): void {
   if (!isEmpty(presence.present)) throw new TypeError('chunks of the pack are in its own file');
   presence.present = sharedSet(fullChunkSet(descriptor.chunkCount));
-  presence.presentBytes = packBytes(descriptor);
-  presence.source = source;
+  setContent(presence, { presentBytes: packBytes(descriptor), source });
 }
 
 /** Called when the present chunks of the source are durable in the pack's own file. */
@@ -136,7 +139,7 @@ export function forgetSource(presence: PresentChunks, descriptor: PackDescriptor
   for (const chunk of chunksOf(presence.present))
     if (isInSource(presence.source, chunk))
       presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, chunk + 1));
-  presence.source = undefined;
+  setContent(presence, { source: undefined });
   presence.lossCount += 1; // a read of the source may fail from now on, which must drop nothing
   presence.isRecordAhead = true;
 }
@@ -186,18 +189,17 @@ export function durableMark(presence: PresentChunks): PresenceMark {
 export function rollBack(presence: PresentChunks): boolean {
   const hasLost = presence.presentBytes !== presence.durableBytes;
   presence.present = presence.durable;
-  if (isEmpty(presence.durable)) presence.source = undefined;
-  presence.presentBytes = presence.durableBytes;
+  const source = isEmpty(presence.durable) ? undefined : presence.source;
+  setContent(presence, { presentBytes: presence.durableBytes, source });
   presence.lossCount += 1;
   return hasLost;
 }
 
 /** Called when the file with the chunks was deleted. */
 export function loseAll(presence: PresentChunks): void {
-  presence.present = createChunkSet(presence.present.chunkCount);
+  presence.present = sharedSet(createChunkSet(presence.present.chunkCount));
   presence.durable = presence.present;
-  presence.source = undefined;
-  presence.presentBytes = 0;
+  setContent(presence, { presentBytes: 0, source: undefined });
   presence.durableBytes = 0;
   presence.lossCount += 1;
   presence.isRecordAhead = true;
@@ -222,7 +224,7 @@ export function dropPresent(presence: PresentChunks, descriptor: PackDescriptor,
 
 function drop(presence: PresentChunks, chunk: number, bytes: number): void {
   removeChunk(ownPresent(presence), chunk);
-  presence.presentBytes -= bytes;
+  setContent(presence, { presentBytes: presence.presentBytes - bytes });
   if (!hasChunk(presence.durable, chunk)) return;
   removeChunk(ownDurable(presence), chunk);
   presence.durableBytes -= bytes;

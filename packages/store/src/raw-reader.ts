@@ -3,7 +3,7 @@ import { errorCode } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import type { HandlePool } from './handle-pool.ts';
 import { readFully } from './handle-pool.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import type { ChunkRun, Place } from './pack-source.ts';
 import { bytesOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { SourceFiles } from './source-files.ts';

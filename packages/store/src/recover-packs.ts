@@ -11,7 +11,8 @@ import { isDescriptorLost } from './descriptor-files.ts';
 import { decodePackRecord } from './pack-record.ts';
 import type { PackRecord } from './pack-record.ts';
 import type { PackStoreParts } from './store-parts.ts';
-import type { KnownPack, PackTable } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
+import type { PackTable } from './pack-table.ts';
 import { chunksInOwnFile, loseAll, recordedPresentChunks } from './present-chunks.ts';
 import { fileBytes, descriptorFile, listPackFiles, packFile } from './store-directory.ts';
 import type { StoreDirectory } from './store-directory.ts';
@@ -41,7 +42,9 @@ export async function recoverPacks(deps: {
   const cut: KnownPack[] = [];
 
   const restore = (id: PackId, record: PackRecord): void => {
-    const source = record.source && { ...record.source, path: resolve(directory.path, record.source.path) };
+    // The record of an empty pack is not replaced when the pack leaves a file, which may be finished by now.
+    const recorded = record.presentBytes > 0 ? record.source : undefined;
+    const source = recorded && { ...recorded, path: resolve(directory.path, recorded.path) };
     const pack = known.reserve(id, record, recordedPresentChunks({ ...record, source }));
     pack.isAnchored = record.dataEnd > 0;
     pack.hasFile = names.packs.has(id);
@@ -49,8 +52,6 @@ export async function recoverPacks(deps: {
   };
   const checkFile = async (pack: KnownPack): Promise<void> => {
     const { presence } = pack;
-    // The record of an empty pack is not replaced when the pack leaves a file, which may be finished by now.
-    if (isEmpty(presence.present)) presence.source = undefined;
     // The other files are checked by the sweep, or when they are read.
     if (isEmpty(presence.source ? chunksInOwnFile(presence) : presence.present)) return;
     const bytes = await fileBytes(packFile(packs, pack.id));
@@ -73,7 +74,7 @@ export async function recoverPacks(deps: {
       forgotten.push({ key: packKey(id), value: undefined });
     }
   }
-  await Promise.all(Array.from(known.all(), checkFile));
+  await Promise.all(Array.from(known.stored(), checkFile));
   for await (const { key, value } of database.scan(lastUsePrefix)) {
     const pack = known.find(packOfKey(key));
     if (pack) known.restoreUse(pack, Buffer.from(value).readDoubleBE());
@@ -87,7 +88,8 @@ export async function recoverPacks(deps: {
       files: names.others.length,
       examples: names.others.slice(0, 10),
     });
-  return { cut, unknown: [...names.packs.union(names.descriptors)].filter((id) => !known.find(id)) };
+  const unknown = [...names.packs, ...names.descriptors].filter((id) => !known.find(id));
+  return { cut, unknown: [...new Set(unknown)] };
 }
 
 /** Finishes interrupted removals. If a pack has a record, it was added again later. */

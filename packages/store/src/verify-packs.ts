@@ -21,7 +21,7 @@ import { codesOf } from '@quarry/runtime';
 import type { PackLifecycle } from './pack-lifecycle.ts';
 import type { PackMarks } from './pack-marks.ts';
 import type { PackReader } from './pack-reader.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { maskRuns } from './present-chunks.ts';
 import type { ChunkRun } from './pack-source.ts';
 import { descriptorFile, listPackFiles, packFile, fileBytes, namesIn } from './store-directory.ts';

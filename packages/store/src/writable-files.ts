@@ -2,7 +2,7 @@ import type { FileHandle } from 'node:fs/promises';
 import type { HandlePool } from './handle-pool.ts';
 import { isFilling } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
-import type { KnownPack } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
 import { packFile } from './store-directory.ts';
 
 /** The open files of some places of a pack. */

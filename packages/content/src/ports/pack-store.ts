@@ -34,8 +34,8 @@ export interface ForeignFile {
 export interface PackStore {
   addPack(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   findPack(pack: PackId, abortOptions?: AbortOptions): Promise<PackDescriptor | undefined>;
-  /** Known packs and their present chunks, from memory, in no particular order. */
-  inventory(): Iterable<PackInventory>;
+  /** Known packs and their present chunks, from memory, in no particular order. Most packs of a seeder are empty. */
+  inventory(options?: { readonly skipsEmpty?: boolean }): Iterable<PackInventory>;
   /** A copy of the set of present chunks; undefined for an unknown pack. From memory. */
   present(pack: PackId): ChunkSet | undefined;
   /** Like `present`, but also for a discarded pack that is still referenced. Only for the holder of a reference. */

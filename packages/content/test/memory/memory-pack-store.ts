@@ -27,9 +27,10 @@ function findCalls(
       state.enter(signal);
       return (state.packs.get(pack) ?? state.hidden.get(pack))?.descriptor;
     },
-    inventory() {
+    inventory({ skipsEmpty = false } = {}) {
       state.enter();
-      return [...state.packs].map(([pack, { present }]) => ({ pack, present: copyChunkSet(present) }));
+      const listed = [...state.packs].filter(([, { present }]) => !skipsEmpty || present.bits.some(Boolean));
+      return listed.map(([pack, { present }]) => ({ pack, present: copyChunkSet(present) }));
     },
     present(pack) {
       state.enter();

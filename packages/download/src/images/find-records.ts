@@ -13,6 +13,8 @@ import type { Secrets } from './secrets.ts';
 
 /** Timeouts in milliseconds of the whole search, of the seeders, and of the last other peer. */
 const TIMEOUTS = { search: 10_000, seeder: 5000, peer: 2000 } as const;
+/** Maximum number of pages in the list of a node. The list of a seeder has no limit. */
+const MAX_NODE_PAGES = 64;
 const RECORD_BYTES = limits.maxImageRecordBytes + 4;
 
 export function createRecordFinder(context: ImagesContext, secrets: Secrets): Swarm['findRecords'] {
@@ -122,7 +124,7 @@ export async function listRecords(context: ImagesContext, options: AbortOptions)
   await limited(TIMEOUTS.search, options, (signal) => context.channel.lookUp(lookup, { signal }));
   const all: ImageRecord[] = [];
   const list = async (peer: PeerId, signal: AbortSignal): Promise<void> => {
-    for (let topic: string | undefined, pages = 0; pages < 64; pages += 1) {
+    for (let topic: string | undefined, pages = 0; pages < MAX_NODE_PAGES || tracker.isSeeder(peer); pages += 1) {
       const call = { name: 'list', request: { topic }, maxBytes: 2 * MAX_LISTED * RECORD_BYTES, signal } as const;
       const page = (await context.requestFromPeer(peer, call, (bytes) => openRecords(bytes, () => true))) ?? [];
       all.push(...page.filter((record) => isPublic(record) && !context.tombstones.covers(record)));

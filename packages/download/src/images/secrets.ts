@@ -2,12 +2,13 @@
  * How a host gets the secret of a private image: from its own records, or from a seeder. A seeder sends it if Glance
  * lets the host's caller download the image, or if the host proves that it knows all its chunks already.
  */
-import { asImage, deriveImageSecret, digestOf, imageLocator, limits } from '@quarry/content';
+import { asImage, deriveImageSecret, imageLocator, limits } from '@quarry/content';
 import { possibleViewKey } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, Manifest, PackStore, PeerId } from '@quarry/content';
-import { createExpiringMap, createSemaphore } from '@quarry/runtime';
+import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
+import { createExpiringMap, createSemaphore, createSingleFlight } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { ImagesContext } from './context.ts';
+import { digestOfContent } from './digest-of-content.ts';
 import type { LocalImages } from './local-images.ts';
 import { createWaves } from './peer-requests.ts';
 import type { GlanceTokens, SecretRequest } from './sign-messages.ts';
@@ -43,7 +44,6 @@ const RETRY_MS = 500;
  * would delay its other calls, and run into their timeouts.
  */
 export const MAX_TOKEN_CHECKS = 8;
-const CONTENT_CONTEXT = Buffer.from('quarry content secret v1\0', 'latin1');
 
 export function createSecrets(
   context: Pick<
@@ -58,6 +58,8 @@ export function createSecrets(
   const known = createExpiringMap<string, Uint8Array>(clock, MEMORY);
   const callers = createExpiringMap<ImageRef, GlanceTokens>(clock, MEMORY);
   const ofContents = createExpiringMap<string, Uint8Array>(clock, MEMORY);
+  // The digest of a large image takes longer than the pause between two requests of its host.
+  const digesting = createSingleFlight<Uint8Array | undefined>();
   const asking = createSemaphore(MAX_TOKEN_CHECKS);
   for (const map of [known, callers, ofContents]) closing.addEventListener('abort', map.clear);
 
@@ -90,6 +92,11 @@ export function createSecrets(
     await waves.sendQuery(seedersFor(key.ref), ask, () => HEAD_START_MS);
     await waves.linger(TIMEOUT_MS);
   };
+  const digestManifest = async (id: ManifestId): Promise<Uint8Array | undefined> => {
+    const manifest = await context.catalog.findManifest(id);
+    const digest = manifest && (await digestOfContent(context.store, manifest));
+    return digest && !closing.aborted ? ofContents.set(id, digest) : undefined;
+  };
 
   return {
     async find(key, options) {
@@ -104,32 +111,7 @@ export function createSecrets(
     noteCaller: (ref, tokens) => {
       if (!closing.aborted) callers.set(ref, tokens);
     },
-    async ofContent({ manifest: id }) {
-      const cached = ofContents.get(id);
-      const manifest = cached ? undefined : await context.catalog.findManifest(id);
-      const digest = manifest && (await digestOfContent(context.store, manifest));
-      return digest && !closing.aborted ? ofContents.set(id, digest) : cached;
-    },
+    ofContent: async ({ manifest: id }) =>
+      ofContents.get(id) ?? (await digesting.run(id, () => digestManifest(id), {})),
   };
-}
-
-/** Covers the digests of all chunks in order. It is equal for two manifests that put the chunks into other packs. */
-async function digestOfContent(
-  store: Pick<PackStore, 'findPack'>,
-  { packs, extents }: Manifest,
-): Promise<Uint8Array | undefined> {
-  const digests: Uint8Array[] = [];
-  for (const pack of packs) {
-    const descriptor = await store.findPack(pack);
-    if (!descriptor) return undefined;
-    digests.push(descriptor.digests);
-  }
-  const parts: Uint8Array[] = [CONTENT_CONTEXT];
-  for (let at = 0; at < extents.count; at += 1) {
-    const first = extents.firstChunks[at] ?? 0;
-    const end = first + (extents.chunkCounts[at] ?? 0);
-    const part = digests[extents.packs[at] ?? -1]?.subarray(first * limits.digestBytes, end * limits.digestBytes);
-    if (part) parts.push(part);
-  }
-  return digestOf(Buffer.concat(parts));
 }

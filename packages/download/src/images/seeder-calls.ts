@@ -32,7 +32,7 @@ const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
 const NOTHING = new Uint8Array();
 /** Minimum time between two reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
-/** Maximum size of a manifest that a seeder requests from one host. That is more than a million extents. */
+/** Maximum size of a manifest that a seeder requests from one host. An extent usually takes 3 to 5 bytes. */
 const MAX_HOST_MANIFEST_BYTES = 16 * 2 ** 20;
 
 export function createSeederCalls(

@@ -8,6 +8,7 @@ import type { IngestReport } from './ingest-port.ts';
 import { shareOf } from './ingest-share.ts';
 import { createKnownChunks, type FoundChunks, type KnownChunks } from './known-chunks.ts';
 import { PackWriter, type OwnLocation, type PackWriterOptions } from './pack-writer.ts';
+import { PlacementLog } from './placement-log.ts';
 
 interface Batch {
   readonly chunks: readonly Uint8Array[];
@@ -227,47 +228,4 @@ function withoutZeros(digests: Buffer): Uint8Array {
     length += digests.copy(kept, length, at, at + limits.digestBytes);
   }
   return kept.subarray(0, length);
-}
-
-const ZEROS = -1;
-
-/**
- * The place of each chunk in image order. The manifest has to wait, because a new pack has no id until it is full.
- * Takes 24 bytes per chunk (8 MB for 20 GB of data); a run of zeros is one entry.
- */
-class PlacementLog {
-  /** Numbers the packs. A key that is a number stands for a new pack. */
-  readonly #indexes = new Map<PackId | number, number>();
-  /** Three values for each entry: index of the pack or ZEROS, chunk, and length. */
-  #entries = new Float64Array(3 * 1024);
-  #end = 0;
-
-  addZeros(length: number): void {
-    if (this.#entries[this.#end - 3] !== ZEROS) this.#append(ZEROS, 0, length);
-    else this.#entries[this.#end - 1] = (this.#entries[this.#end - 1] ?? 0) + length;
-  }
-
-  addChunk(pack: PackId | number, chunk: number, length: number): void {
-    const index = this.#indexes.get(pack) ?? this.#indexes.size;
-    this.#indexes.set(pack, index);
-    this.#append(index, chunk, length);
-  }
-
-  /** Adds all entries to a manifest, and returns the packs that they use. */
-  replay(builder: ManifestBuilder, newPacks: readonly PackId[]): readonly PackId[] {
-    const packs = [...this.#indexes.keys()].map((key) => (typeof key === 'number' ? (newPacks[key] as PackId) : key));
-    for (let at = 0; at < this.#end; at += 3) {
-      const [index = ZEROS, chunk = 0, length = 0] = this.#entries.subarray(at, at + 3);
-      if (index === ZEROS) builder.addZeros(length);
-      else builder.addChunk(packs[index] as PackId, chunk, length);
-    }
-    return packs;
-  }
-
-  #append(...entry: [index: number, chunk: number, length: number]): void {
-    if (this.#end === this.#entries.length)
-      this.#entries = new Float64Array(this.#entries.buffer.transfer(2 * this.#entries.byteLength));
-    this.#entries.set(entry, this.#end);
-    this.#end += 3;
-  }
 }

@@ -133,7 +133,9 @@ async function findSoleImages(
   options: Abortable,
 ): Promise<{ readonly sole: ChunksByPack; readonly found: readonly FoundManifest[] }> {
   const { store, catalog, swarm } = deps;
-  const own = [...store.inventory()].filter(({ pack }) => deps.isSeeder || store.access(pack)?.kind !== 'open');
+  const own = [...store.inventory({ skipsEmpty: true })].filter(
+    ({ pack }) => deps.isSeeder || store.access(pack)?.kind !== 'open',
+  );
   const chunks = new Map(own.map(({ pack, present }) => [pack, present]));
   const hosts = deps.isTrackerTrusted() ? deps.seeders() : [];
   const sole = new Map(await findUncopied(swarm.holdings, { chunks, hosts }, options));

@@ -1,15 +1,12 @@
 /** Decides whether a host has space for one more weak pin. Pure. */
 import { addPackSets, addRun, chunksOf, chunksPerSegment, countChunks, createChunkSet } from '@quarry/content';
 import { minusPackSets, segmentChunks } from '@quarry/content';
-import type { ChunkSet, PackId } from '@quarry/content';
+import type { ChunkSet, PackId, UsedChunks } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { PinProgress } from '../pin.ts';
 
 /** The chunks that a pin wants. It keeps their mean size, because the descriptors of a large image take megabytes. */
-export interface PinNeeds {
-  readonly chunks: ReadonlyMap<PackId, ChunkSet>;
-  readonly meanChunkBytes: ReadonlyMap<PackId, number>;
-}
+export type PinNeeds = UsedChunks;
 
 export interface Reservation {
   readonly needs: PinNeeds;

@@ -2,6 +2,7 @@ import type { ImageCatalog, Manifest, PackDescriptor, PackId } from '@quarry/con
 import { findImage, getDescriptors } from '@quarry/download';
 import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
 import { refusal } from '../pin-error.ts';
+import { unionOf } from './decide-space.ts';
 import type { PinNeeds } from './decide-space.ts';
 import { findListed, needsOf } from './pin-work.ts';
 import type { PinJob } from './pin-work.ts';
@@ -16,21 +17,35 @@ export interface DescribedPin {
 
 /** Maximum time for which peers are asked for a manifest or a descriptor. */
 const SEARCH_MS = 5000;
+/** Maximum number of descriptors that `findPinNeeds` has in memory. Each takes up to 144 KiB. */
+const BATCH_PACKS = 64;
 
 /**
- * Finds the manifest of a pin and the descriptors of the chosen packs, here or on other hosts. Stores nothing.
+ * Finds the manifest of a pin and the descriptors of its packs, here or on other hosts. Stores nothing.
  * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the signal's reason
  */
-export async function describePinned(
+export async function describePinned(deps: DescribeDeps, job: PinJob): Promise<DescribedPin> {
+  const found = await findManifest(deps, job);
+  const descriptors = await getDescriptors(deps, found.manifest, { searchMs: SEARCH_MS, signal: job.signal });
+  return { found, descriptors, needs: await needsOf(found.manifest, descriptors) };
+}
+
+/** Like `describePinned`, for the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB. */
+export async function findPinNeeds(
   deps: DescribeDeps,
   job: PinJob,
   choosePacks: (manifest: Manifest) => readonly PackId[],
-): Promise<DescribedPin> {
+): Promise<Omit<DescribedPin, 'descriptors'>> {
   const found = await findManifest(deps, job);
   const { manifest } = found;
-  const options = { searchMs: SEARCH_MS, signal: job.signal };
-  const descriptors = await getDescriptors(deps, { ...manifest, packs: choosePacks(manifest) }, options);
-  return { found, descriptors, needs: await needsOf(manifest, descriptors) };
+  const chosen = choosePacks(manifest);
+  const parts: { readonly needs: PinNeeds }[] = [];
+  for (let first = 0; first < chosen.length; first += BATCH_PACKS) {
+    const packs = chosen.slice(first, first + BATCH_PACKS);
+    const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: SEARCH_MS, signal: job.signal });
+    parts.push({ needs: await needsOf(manifest, descriptors) });
+  }
+  return { found, needs: unionOf(parts) };
 }
 
 async function findManifest(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {

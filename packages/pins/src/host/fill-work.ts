@@ -7,7 +7,7 @@ import type { ImageRange } from '@quarry/image';
 import { createSemaphore, createTokenBucket } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
-import { describePinned } from './describe-pinned.ts';
+import { findPinNeeds } from './describe-pinned.ts';
 import type { DescribeDeps } from './describe-pinned.ts';
 import { bytesInRanges, rangesInPacks } from './pin-work.ts';
 import type { PinWork } from './pin-work.ts';
@@ -22,7 +22,7 @@ interface FillPolicy {
   readonly fill: (file: ImageFile, packs: ReadonlySet<PackId>, options: Abortable) => Promise<unknown>;
 }
 
-/** Maximum number of images whose descriptors are in memory at once. After a start, all pins are checked again. */
+/** Maximum number of images whose descriptors are read at once. After a start, all pins are checked again. */
 const MAX_DESCRIBED = 4;
 /** The speed at which a host copies shelved snapshots. That is an eighth of a link of 1 Gbit/s. */
 const SLOW_BYTES_PER_SECOND = 16 * 2 ** 20;
@@ -61,7 +61,7 @@ function createFillWork(deps: FillDeps, { choosePacks, maxDownloads, fill }: Fil
   return {
     async complete(job) {
       const { signal } = job;
-      const { found, needs } = await describing.run(() => describePinned(deps, job, choosePacks), { signal });
+      const { found, needs } = await describing.run(() => findPinNeeds(deps, job, choosePacks), { signal });
       job.showProgress(() => progressOf(needs, present));
       await job.reserve(needs);
       await listImage(deps, found, { signal });

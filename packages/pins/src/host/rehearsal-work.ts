@@ -73,7 +73,7 @@ export function createRehearsalWork(deps: RehearsalDeps, closing: Abortable): Pi
       members.add(memberOf(job));
       running ??= { brought: new Set(), unstored: new Map(), requested: new Set(deps.runningImages()) };
       const rehearsal = running;
-      const described = await describePinned(deps, job, ({ packs }) => packs);
+      const described = await describePinned(deps, job);
       const { found, needs } = described;
       const { stored, unstored } = await dividePacks(deps, rehearsal, job, described);
       job.showProgress(() => progressOf(needs, present));

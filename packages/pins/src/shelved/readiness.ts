@@ -1,12 +1,13 @@
 /** Finds out what a mass unshelve would read from the store now. */
-import { addPackSets, chunkNeeds, intersect, isEmpty, plainBytesOf, possibleViewRef } from '@quarry/content';
-import type { ChunkSet, ImageCatalog, ImageRef, ManifestId, PackDescriptor, PackId } from '@quarry/content';
+import { addPackSets, intersect, isEmpty, minusPackSets, possibleViewRef, usedChunks } from '@quarry/content';
+import type { ChunkSet, ImageCatalog, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import type { PackStore, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { findUncopied } from '../cluster/find-uncopied.ts';
-import type { ChunksByPack, Holdings } from '../cluster/find-uncopied.ts';
+import type { Holdings } from '../cluster/find-uncopied.ts';
+import { totalBytesOf, unionOf } from '../host/decide-space.ts';
 import { findSigned } from './snapshots.ts';
 
 export interface Readiness {
@@ -23,7 +24,7 @@ export interface Readiness {
 export type SnapshotForm = 'file' | 'view';
 
 export interface ReadinessDeps {
-  readonly store: Pick<PackStore, 'findPack'>;
+  readonly store: Pick<PackStore, 'present' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>;
   readonly trust: Trust;
   readonly holdings: Holdings;
@@ -43,8 +44,8 @@ export interface ReadinessDeps {
 interface KnownSnapshot {
   readonly imageBytes: number;
   /** Each is undefined if this seeder lacks its signed manifest. Without a view, all hosts read the file. */
-  readonly file: ChunksByPack | undefined;
-  readonly view: ChunksByPack | undefined;
+  readonly file: UsedChunks | undefined;
+  readonly view: UsedChunks | undefined;
   readonly isMakingView: boolean;
 }
 
@@ -55,11 +56,12 @@ const COUNT_TIMEOUT_MS = 600_000;
 const REST_FACTOR = 20;
 /** Between two lists, a seeder does not learn of the snapshots that hosts offer to another seeder. */
 const MAX_LIST_AGE_MS = 300_000;
+/** Snapshots are counted in groups of about this many packs, because the chunks of all would fill the memory. */
+const GROUP_PACKS = 4096;
 
 /** Returns the function that counts. It resolves to undefined until the first count has succeeded, and never rejects. */
 export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => Promise<Readiness | undefined> {
   const { clock, logger } = deps;
-  let needsByManifest = new Map<ManifestId, ChunksByPack>();
   let last: Readiness | undefined;
   let validUntilMs = -Infinity;
   let counting: Promise<void> | undefined;
@@ -68,34 +70,29 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const listedAtMs = deps.listedAtMs();
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
-    const used = new Map<ManifestId, ChunksByPack>();
-    const findNeeds = async (ref: ImageRef): Promise<ChunksByPack | undefined> => {
-      const [record] = await findSigned(deps, ref);
-      const needs = record && (needsByManifest.get(record.manifest) ?? (await readNeeds(deps, record.manifest)));
-      if (record && needs) used.set(record.manifest, needs);
-      return needs;
-    };
-    const known: KnownSnapshot[] = [];
-    for (const { ref, imageBytes } of snapshots) {
-      options.signal.throwIfAborted();
-      const viewRef = possibleViewRef(ref);
-      const isMakingView = deps.isMakingView(ref);
-      known.push({ imageBytes, isMakingView, file: await findNeeds(ref), view: viewRef && (await findNeeds(viewRef)) });
+    const sums = { readySnapshots: 0, storeBytes: 0 };
+    const counted = new Map<PackId, ChunkSet>();
+    let forms: ReadonlySet<SnapshotForm> | undefined;
+    let unreadSnapshots = 0;
+    let workMs = 0;
+    let beganMs = clock.now();
+    for await (const group of readGroups(deps, snapshots, options)) {
+      if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
+      const read: UsedChunks[] = [];
+      for (const snapshot of group) {
+        const needs = needsIn(forms ?? new Set(), snapshot);
+        if (needs) read.push(needs);
+        else sums.storeBytes += snapshot.imageBytes;
+      }
+      const { readySnapshots, storeBytes } = await countReady(deps, read, counted, options);
+      sums.readySnapshots += readySnapshots;
+      sums.storeBytes += storeBytes;
+      unreadSnapshots += group.length - read.length;
+      workMs += Math.min(WAIT_MS, clock.now() - beganMs); // a longer time is a wait for a silent host
+      beganMs = clock.now();
     }
-    needsByManifest = used;
-    const beganMs = clock.now();
-    const forms = known.some(dependsOnForm) ? await deps.requestForms(options) : new Set<SnapshotForm>();
-    const needs = known.map((snapshot) => needsIn(forms, snapshot));
-    const unread = known.filter((_, index) => !needs[index]);
-    const read = needs.filter((chunks) => chunks !== undefined);
-    const { readySnapshots, storeBytes } = await countReady(deps, read, options);
-    last = {
-      snapshots: snapshots.length,
-      readySnapshots,
-      storeBytes: unread.reduce((sum, { imageBytes }) => sum + imageBytes, storeBytes),
-      caveat: caveatOf(isListed, unread.length),
-    };
-    validUntilMs = clock.now() + REST_FACTOR * Math.min(WAIT_MS, clock.now() - beganMs);
+    last = { snapshots: snapshots.length, ...sums, caveat: caveatOf(isListed, unreadSnapshots) };
+    validUntilMs = clock.now() + REST_FACTOR * workMs;
   };
 
   return async () => {
@@ -117,18 +114,15 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
 /** The view of an uncompressed snapshot has the packs of its file. That of a compressed one has other packs. */
 function dependsOnForm({ file, view, isMakingView }: KnownSnapshot): boolean {
   if (!file) return false;
-  return view ? view.keys().some((pack) => !file.has(pack)) : isMakingView;
+  return view ? view.chunks.keys().some((pack) => !file.chunks.has(pack)) : isMakingView;
 }
 
 /** The chunks that an unshelve on any of the hosts reads. Undefined: this seeder does not know them yet. */
-function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): ChunksByPack | undefined {
+function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): UsedChunks | undefined {
   const { file, view } = snapshot;
   if (!file || !forms.has('view') || !dependsOnForm(snapshot)) return file;
   if (!view || !forms.has('file')) return view;
-  const both = new Map<PackId, ChunkSet>();
-  addPackSets(both, file);
-  addPackSets(both, view);
-  return both;
+  return unionOf([{ needs: file }, { needs: view }]);
 }
 
 function caveatOf(isListed: boolean, unreadSnapshots: number): string | undefined {
@@ -139,34 +133,50 @@ function caveatOf(isListed: boolean, unreadSnapshots: number): string | undefine
   return sentences.length > 0 ? sentences.join('. ') : undefined;
 }
 
-async function countReady(deps: ReadinessDeps, snapshots: readonly ChunksByPack[], options: Abortable) {
-  const chunks = new Map<PackId, ChunkSet>();
-  for (const needs of snapshots) addPackSets(chunks, needs);
+/** `counted` has the missing public chunks of earlier groups, and gets those of this one. Private ones are not shared. */
+async function countReady(
+  deps: ReadinessDeps,
+  snapshots: readonly UsedChunks[],
+  counted: Map<PackId, ChunkSet>,
+  options: Abortable,
+) {
+  const { chunks, meanChunkBytes } = unionOf(snapshots.map((needs) => ({ needs })));
   const uncopied = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
   const isCopied = ([pack, needed]: readonly [PackId, ChunkSet]): boolean => {
     const missing = uncopied.get(pack);
     return !missing || isEmpty(intersect(needed, missing));
   };
-  let storeBytes = 0;
-  for (const [pack, missing] of uncopied) {
-    const descriptor = await deps.store.findPack(pack, options);
-    if (descriptor) storeBytes += plainBytesOf(descriptor, missing);
-  }
-  return { readySnapshots: snapshots.filter((needs) => needs.entries().every(isCopied)).length, storeBytes };
+  const storeBytes = totalBytesOf({ chunks: minusPackSets(uncopied, counted), meanChunkBytes });
+  addPackSets(counted, new Map(uncopied.entries().filter(([pack]) => deps.store.access(pack)?.kind === 'open')));
+  return { readySnapshots: snapshots.filter((needs) => needs.chunks.entries().every(isCopied)).length, storeBytes };
 }
 
-/** The chunks of a manifest. Undefined if this host lacks the manifest or one of its descriptors. */
-export async function readNeeds(
-  { store, catalog }: Pick<ReadinessDeps, 'store' | 'catalog'>,
-  id: ManifestId,
-): Promise<ChunksByPack | undefined> {
-  const manifest = await catalog.findManifest(id);
-  if (!manifest) return undefined;
-  const descriptors = new Map<PackId, PackDescriptor>();
-  for (const pack of manifest.packs) {
-    const descriptor = await store.findPack(pack);
-    if (!descriptor) return undefined;
-    descriptors.set(pack, descriptor);
+async function* readGroups(
+  deps: ReadinessDeps,
+  snapshots: ReturnType<ReadinessDeps['snapshots']>,
+  { signal }: Abortable,
+): AsyncGenerator<readonly KnownSnapshot[]> {
+  let group: KnownSnapshot[] = [];
+  let packs = 0;
+  for (const { ref, imageBytes } of snapshots) {
+    signal.throwIfAborted();
+    const viewRef = possibleViewRef(ref);
+    const isMakingView = deps.isMakingView(ref);
+    const file = await readNeeds(deps, ref);
+    const view = file && viewRef && (await readNeeds(deps, viewRef));
+    group.push({ imageBytes, isMakingView, file, view });
+    packs += (file?.chunks.size ?? 0) + (view?.chunks.size ?? 0);
+    if (packs < GROUP_PACKS) continue;
+    yield group;
+    group = [];
+    packs = 0;
   }
-  return chunkNeeds(manifest, (pack) => descriptors.get(pack) as PackDescriptor);
+  yield group;
+}
+
+/** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
+async function readNeeds(deps: ReadinessDeps, ref: ImageRef): Promise<UsedChunks | undefined> {
+  const [record] = await findSigned(deps, ref);
+  const manifest = record && (await deps.catalog.findManifest(record.manifest));
+  return manifest && usedChunks(manifest, (pack) => deps.store.present(pack)?.chunkCount);
 }

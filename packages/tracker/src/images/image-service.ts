@@ -6,8 +6,8 @@ import { createRequesterTrees, createTombstoneTable } from './image-tables.ts';
 import { imageChannel, MAX_ANSWERED } from './image-messages.ts';
 import type { Announcement, ImageNotice, ImageUpdate, Lookup, LookupAnswer } from './image-messages.ts';
 
-/** Every host may announce `guaranteed` topics. More than that needs room within `total`, or a seeder. */
-const TOPICS = { guaranteed: 1024, perHost: 65_536, total: 2 ** 19 } as const;
+/** A node may announce `guaranteed` topics. More need room within `total`. Topics of seeders have no limit. */
+const TOPICS = { guaranteed: 1024, perNode: 65_536, total: 2 ** 19 } as const;
 /** Number of holders in the answer to a lookup of `few`. */
 const FEW = 4;
 
@@ -29,14 +29,15 @@ function createImageService(context: TrackerContext<ImageNotice>): TrackerServic
     if (all.length > 0) context.send(peer, { tombstones: relayed, answer: undefined });
   };
   const announce = ({ peer, role }: Session, topics: Set<string>, { topic, hasRecord }: Announcement): void => {
-    if (topics.delete(topic)) total -= 1;
+    const isCounted = role !== 'seeder';
+    if (topics.delete(topic) && isCounted) total -= 1;
     if (holders.get(topic)?.delete(peer) && holders.get(topic)?.size === 0) holders.delete(topic);
     if (!hasRecord) return;
     notify(peer, topic, tombstones.find(topic));
-    const most = role === 'seeder' || total < TOPICS.total ? TOPICS.perHost : TOPICS.guaranteed;
-    if (topics.size >= most) return;
+    const most = total < TOPICS.total ? TOPICS.perNode : TOPICS.guaranteed;
+    if (isCounted && topics.size >= most) return;
     topics.add(topic);
-    total += 1;
+    if (isCounted) total += 1;
     holders.set(topic, (holders.get(topic) ?? new Set<PeerId>()).add(peer));
   };
   const answer = (requester: Session, { id, topic, wants }: Lookup, isAllowed: boolean): LookupAnswer => {

@@ -5,8 +5,8 @@ import type { Session } from '../service.ts';
 import { MAX_ANSWERED } from './image-messages.ts';
 import type { RelayedTombstone } from './image-messages.ts';
 
-/** A sender that exceeds one of its limits loses its own oldest tombstone. `total` does not limit seeders. */
-const TOMBSTONES = { perImage: 4, perNode: 2048, perSeeder: 65_536, total: 2 ** 18 } as const;
+/** A sender that exceeds one of its limits loses its own oldest tombstone. Only `perImage` limits seeders. */
+const TOMBSTONES = { perImage: 4, perNode: 2048, total: 2 ** 18 } as const;
 
 interface TombstoneTable {
   /** Returns whether the tombstone is new. */
@@ -37,7 +37,7 @@ export function createTombstoneTable(): TombstoneTable {
       if (own.some((entry) => entry.hex === hex)) return false;
       if (own.length >= TOMBSTONES.perImage) drop(own[0]);
       const sent = bySender.get(sender) ?? new Set();
-      if (sent.size >= (isTrusted ? TOMBSTONES.perSeeder : TOMBSTONES.perNode)) drop(sent.values().next().value);
+      if (!isTrusted && sent.size >= TOMBSTONES.perNode) drop(sent.values().next().value);
       if (!isTrusted && entries.size >= TOMBSTONES.total) return true;
       const entry = { locator, sender, isTrusted, hex, untilMs: nowMs + TOMBSTONE_MS };
       entries.add(entry);

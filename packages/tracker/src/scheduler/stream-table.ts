@@ -6,8 +6,11 @@ import { setMembership } from '../set-membership.ts';
 import { Host, Need, PARTIAL, SEEN, Segment, Stream, WHOLE, bitOf, holds, isFree, isUrgentPart } from './model.ts';
 import type { Pack, Pool } from './model.ts';
 
-/** Maximum number of packs that one host can hold, and that it can need. A full pack has 256 MiB. */
-export const MAX_PACKS = 8192;
+/**
+ * Limits on the packs of a node; a seeder has none. A full pack has 256 MiB. A node may hold `guaranteed` packs, and up
+ * to `max` while all nodes together hold fewer than `total`. Its backlog has at most `needed`.
+ */
+export const NODE_PACKS = { guaranteed: 8192, max: 65_536, total: 1_048_576, needed: 8192 } as const;
 /** Packs stay in the backlog while the host has this many needs. */
 export const MAX_ACTIVE_NEEDS = 1024;
 /** A pack with an urgent need does not wait in the backlog, unless the host has this many needs. */
@@ -44,6 +47,7 @@ export class StreamTable {
    */
   readonly idleSegments: Set<Segment> = new Set();
   #nextRank = 0;
+  #holdingsOfNodes = 0;
 
   remove(host: Host): void {
     this.hosts.delete(host.peer);
@@ -59,7 +63,8 @@ export class StreamTable {
     const counts = this.packCounts.get(id) ?? { id, nodes: 0, seeders: 0 };
     const role = host.isRoot ? 'seeders' : 'nodes';
     const isHeld = mask !== 0n;
-    if (isHeld !== host.holdings.has(id)) counts[role] += isHeld ? 1 : -1;
+    const added = Number(isHeld) - Number(host.holdings.has(id));
+    counts[role] += added;
     if (counts.nodes + counts.seeders === 0) this.packCounts.delete(id);
     else this.packCounts.set(counts.id, counts);
     if (mask === 0n) host.holdings.delete(id);
@@ -73,7 +78,15 @@ export class StreamTable {
       this.refresh(host, segment);
       if (need !== undefined && holds(host, id, segment.index)) this.removeNeed(need);
     }
-    if (host.holdings.size > MAX_PACKS) for (const old of host.holdings.keys().take(1)) this.setHolding(host, old, 0n);
+    if (!host.isRoot) this.#limitHoldings(host, added);
+  }
+
+  /** A new holding beyond the node's limit replaces its oldest one. */
+  #limitHoldings(host: Host, added: number): void {
+    this.#holdingsOfNodes += added;
+    const maxPacks = this.#holdingsOfNodes <= NODE_PACKS.total ? NODE_PACKS.max : NODE_PACKS.guaranteed;
+    if (added > 0 && host.holdings.size > maxPacks)
+      for (const old of host.holdings.keys().take(1)) this.setHolding(host, old, 0n);
   }
 
   /** Replaces what the host needs of a pack. Streams of segments that it still needs go on. */
@@ -85,7 +98,8 @@ export class StreamTable {
     const isUrgent = wanted.urgent.length > 0 && host.needs.size < MAX_NEEDS_WITH_URGENT;
     if ((isActive && hasRoom) || isUrgent) this.#activate(host, wanted);
     else if (segments.length === 0) host.backlog.delete(pack);
-    else if (host.backlog.size < MAX_PACKS || host.backlog.has(pack)) host.backlog.set(pack, wanted);
+    else if (host.isRoot || host.backlog.size < NODE_PACKS.needed || host.backlog.has(pack))
+      host.backlog.set(pack, wanted);
     for (const need of before) if (!segments.includes(need.segment.index)) this.removeNeed(need);
     this.changed.add(host);
   }

@@ -120,7 +120,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
     reportAll() {
       knownHoldings.clear();
       knownNeeds.clear();
-      for (const { pack } of store.inventory()) changed.add(pack);
+      for (const { pack } of store.inventory({ skipsEmpty: true })) changed.add(pack);
       reportProgress();
     },
   };

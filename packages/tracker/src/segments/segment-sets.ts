@@ -7,7 +7,13 @@ import type { PackHolding } from './segment-messages.ts';
 export function countInSegment(set: ChunkSet, segment: number): number {
   const { first, count } = segmentChunks(set.chunkCount, segment);
   let found = 0;
-  for (let chunk = first; chunk < first + count; chunk += 1) if (hasChunk(set, chunk)) found += 1;
+  for (let chunk = first; chunk < first + count; ) {
+    // Counts whole bytes where it can, because a seeder reports all its packs to each new tracker.
+    const isFullByte = chunk % 8 === 0 && chunk + 8 <= first + count && set.bits[chunk >> 3] === 0xff;
+    const step = isFullByte ? 8 : 1;
+    if (hasChunk(set, chunk)) found += step;
+    chunk += step;
+  }
   return found;
 }
 

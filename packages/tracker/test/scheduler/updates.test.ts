@@ -1,7 +1,7 @@
 import type { PackId, PeerId } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
-import { MAX_PACKS, StreamTable } from '../../src/scheduler/stream-table.ts';
+import { NODE_PACKS, StreamTable } from '../../src/scheduler/stream-table.ts';
 import { createScheduler } from '../../src/scheduler/scheduler.ts';
 import type { Assignment, PackNeed, SegmentUpdate, StreamEnd } from '../../src/segments/segment-messages.ts';
 import { MIB, emptyUpdate, range } from './model-cluster.ts';
@@ -224,16 +224,27 @@ it('counts a segment as at risk until it has seen streams bring it to enough hos
   expect(new Map(scheduler.holdings(pack)).get(peer('a'))).toEqual({ pack, whole: [0], partial: [] });
 });
 
-it('remembers a bounded number of holdings and needs for a host', () => {
+it.each([
+  ['seeder', 2 * NODE_PACKS.max],
+  ['node', 64_000], // 500 GiB in packs of 8 MiB
+])('finds the oldest pack of a %s that has %i packs', (holder, count) => {
+  const { send, decide, hold } = setUp();
+  hold(holder, [0]);
+  send(holder, { holdings: range(count).map((n) => ({ pack: `${n}` as PackId, whole: [0], partial: [] })) });
+  send('a', { needs: [needOf([0])] });
+  expect(decide()).toEqual([`a reads 0 from ${holder}`]);
+});
+
+it('remembers a bounded number of holdings and needs for a node', () => {
   const { table, send, decide } = setUp();
-  const packs = range(MAX_PACKS + 100).map((n) => `${n}` as PackId);
+  const packs = range(NODE_PACKS.max + 100).map((n) => `${n}` as PackId);
   const segments = range(64);
   send('a', { holdings: packs.map((id) => ({ pack: id, whole: [], partial: [0] })) });
   send('a', { needs: packs.map((id) => needOf(segments, { pack: id })) });
   for (const _ of range(20)) decide();
   const host = table.hosts.get(peer('a'));
-  expect(host?.holdings.size).toBe(MAX_PACKS);
-  expect(host?.backlog.size).toBeLessThanOrEqual(MAX_PACKS);
+  expect(host?.holdings.size).toBe(NODE_PACKS.max);
+  expect(host?.backlog.size).toBeLessThanOrEqual(NODE_PACKS.needed);
   expect(host?.needs.size).toBeLessThan(1200);
 });
 

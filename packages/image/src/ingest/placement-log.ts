@@ -1,0 +1,60 @@
+import { limits } from '@quarry/content';
+import type { ManifestBuilder, PackId } from '@quarry/content';
+import { ImageError } from '../image-error.ts';
+
+const ZEROS = -1;
+/** The values of a run: index of its pack or ZEROS, first chunk, number of chunks, and bytes. */
+const FIELDS = 4;
+const FIRST_RUNS = 1024;
+
+/**
+ * The places of the chunks in image order. The manifest has to wait, because a new pack has no id until it is full.
+ * Takes 32 bytes for each run of zeros or of consecutive chunks, and at most 128 MiB.
+ * @throws ImageError IMAGE_TOO_LARGE if no manifest can have that many runs
+ */
+export class PlacementLog {
+  /** Numbers the packs. A key that is a number stands for a new pack. */
+  readonly #indexes = new Map<PackId | number, number>();
+  #runs = new Float64Array(FIELDS * FIRST_RUNS);
+  #end = 0;
+
+  addZeros(length: number): void {
+    this.#add(ZEROS, 0, 0, length);
+  }
+
+  addChunk(pack: PackId | number, chunk: number, length: number): void {
+    const index = this.#indexes.get(pack) ?? this.#indexes.size;
+    this.#indexes.set(pack, index);
+    this.#add(index, chunk, 1, length);
+  }
+
+  /** Adds all runs to a manifest, and returns the packs that they use. */
+  replay(builder: Pick<ManifestBuilder, 'addZeros' | 'addChunks'>, newPacks: readonly PackId[]): readonly PackId[] {
+    const packs = [...this.#indexes.keys()].map((key) => (typeof key === 'number' ? (newPacks[key] as PackId) : key));
+    for (let at = 0; at < this.#end; at += FIELDS) {
+      const [index = ZEROS, firstChunk = 0, chunkCount = 0, length = 0] = this.#runs.subarray(at, at + FIELDS);
+      if (index === ZEROS) builder.addZeros(length);
+      else builder.addChunks(packs[index] as PackId, { firstChunk, chunkCount, length });
+    }
+    return packs;
+  }
+
+  #add(index: number, chunk: number, count: number, length: number): void {
+    const last = this.#runs.subarray(Math.max(0, this.#end - FIELDS), this.#end);
+    const [lastIndex, lastFirst = 0, lastCount = 0, lastLength = 0] = last;
+    if (lastIndex === index && lastFirst + lastCount === chunk)
+      return last.set([index, lastFirst, lastCount + count, lastLength + length]);
+    if (this.#end === this.#runs.length) this.#grow();
+    this.#runs.set([index, chunk, count, length], this.#end);
+    this.#end += FIELDS;
+  }
+
+  #grow(): void {
+    const maxExtents = limits.maxManifestExtents;
+    if (this.#end >= FIELDS * maxExtents) {
+      const message = `the image has more than ${maxExtents} separate runs of data or zeros, so Quarry cannot share it`;
+      throw new ImageError('IMAGE_TOO_LARGE', message, { details: { maxExtents } });
+    }
+    this.#runs = new Float64Array(this.#runs.buffer.transfer(2 * this.#runs.byteLength));
+  }
+}

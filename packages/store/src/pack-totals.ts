@@ -1,0 +1,36 @@
+import { storedBytesOf } from './present-chunks.ts';
+import type { PackContent } from './present-chunks.ts';
+
+/**
+ * Sums and indexes that follow each change of a pack. A seeder knows hundreds of thousands of packs, most of them
+ * without chunks, so a question about one image or about the used space must not visit them all.
+ */
+export class PackTotals<Pack> {
+  presentBytes = 0;
+  storedBytes = 0;
+  /** The packs that have chunks in files of the store. */
+  readonly stored: Set<Pack> = new Set();
+  /** The packs by the path of their source. */
+  readonly bySource: Map<string, Set<Pack>> = new Map();
+
+  change(pack: Pack, before: PackContent, after: PackContent): void {
+    this.presentBytes += after.presentBytes - before.presentBytes;
+    this.storedBytes += storedBytesOf(after) - storedBytesOf(before);
+    if (storedBytesOf(after) > 0) this.stored.add(pack);
+    else this.stored.delete(pack);
+    if (before.source?.path === after.source?.path) return;
+    if (before.source) this.#leave(pack, before.source.path);
+    if (after.source) this.#enter(pack, after.source.path);
+  }
+
+  #enter(pack: Pack, path: string): void {
+    const packs = this.bySource.get(path) ?? new Set();
+    this.bySource.set(path, packs.add(pack));
+  }
+
+  #leave(pack: Pack, path: string): void {
+    const packs = this.bySource.get(path);
+    packs?.delete(pack);
+    if (packs?.size === 0) this.bySource.delete(path);
+  }
+}
