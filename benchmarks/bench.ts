@@ -12,8 +12,8 @@ export interface BenchOptions {
   readonly rate?: string | undefined;
   /** Part of the data that the guest has changed before its instance is shelved. */
   readonly changedPart: number;
-  /** Number of snapshots that hosts offer to a seeder at once. */
-  readonly offerCount: number;
+  /** Number of snapshots. Undefined: the default of the benchmark. */
+  readonly count?: number | undefined;
   readonly signal: AbortSignal;
   /** For a person to see that something happens; goes to standard error. */
   readonly notify: (line: string) => void;

@@ -6,11 +6,13 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
+import { chunks } from './chunks/chunks.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { joins } from './joins.ts';
 import { memory } from './memory.ts';
 import { offers } from './offers.ts';
+import { snapshots } from './snapshots/snapshots.ts';
 import { storms } from './storms.ts';
 import { tracker } from './tracker/tracker.ts';
 import { transfer } from './transfer.ts';
@@ -27,6 +29,8 @@ const benches: Readonly<Record<string, Bench>> = {
   memory,
   unshelve,
   offers,
+  snapshots,
+  chunks,
 };
 
 const DEFAULT_SIZE_BYTES = 2 ** 30;
@@ -42,13 +46,13 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE   size of the image (default 1GiB; of unshelve: 4GiB; of offers: 8MiB)
+  --size SIZE   size of the image (default 1GiB; of unshelve: 4GiB; of offers: 8MiB; of chunks: 64GiB)
   --runs N      rounds; the median counts (default 5)
   --dir DIR     where files are made, and removed again (default: the system's temporary directory)
   --only NAMES  of a benchmark with many parts: these alone, separated by commas
   --rate RATE   of unshelve: maximum rate at which a node receives data, such as 8MiB/s (default: no limit)
   --changed N   of unshelve: percentage of the data that the guest has changed (default 10)
-  --count N     of offers: number of images (default 300)
+  --count N     number of images (default of offers: 300; of snapshots: 3000)
   --json FILE   write the figures there
   --help        this`;
 
@@ -63,7 +67,7 @@ interface Arguments {
   readonly json: string | undefined;
   readonly rate: string | undefined;
   readonly changedPart: number;
-  readonly offerCount: number;
+  readonly count: number | undefined;
 }
 
 function parse(args: string[]): Arguments | 'help' {
@@ -78,7 +82,7 @@ function parse(args: string[]): Arguments | 'help' {
       json: { type: 'string' },
       rate: { type: 'string' },
       changed: { type: 'string', default: '10' },
-      count: { type: 'string', default: '300' },
+      count: { type: 'string' },
       help: { type: 'boolean', short: 'h' },
     },
   });
@@ -92,7 +96,7 @@ function parse(args: string[]): Arguments | 'help' {
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
     throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
   const runs = parseCount('--runs', values.runs);
-  const offerCount = parseCount('--count', values.count);
+  const count = values.count === undefined ? undefined : parseCount('--count', values.count);
   const changedPart = Number(values.changed) / 100;
   if (!(changedPart >= 0 && changedPart <= 1)) throw new UsageError('--changed takes a percentage from 0 to 100.');
   const only = values.only.split(',').filter((part) => part !== '');
@@ -104,7 +108,7 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, json, rate, changedPart, offerCount };
+  return { names, sizeBytes, runs, dir, only, json, rate, changedPart, count };
 }
 
 function parseCount(flag: string, text: string): number {

@@ -23,6 +23,7 @@ import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
 import { bundled } from './processes.ts';
 
+const DEFAULT_OFFERS = 300;
 const HOSTS = 4;
 /** As in README.md. */
 const MAX_RSS_MIB = 400;
@@ -33,7 +34,7 @@ export const offers: Bench = {
   parts: ['in-place'],
   sizeBytes: 8 * 2 ** 20,
   async run(options) {
-    const { directory, offerCount, signal, notify } = options;
+    const { directory, count: offerCount = DEFAULT_OFFERS, signal, notify } = options;
     const lifecycle = createLifecycle();
     try {
       const cluster = await createCluster({ command: await bundled(directory, signal), directory });
@@ -120,7 +121,7 @@ interface Figures {
 }
 
 async function measure(seeder: Seeder, glance: Glance, options: BenchOptions): Promise<Figures> {
-  const { offerCount, sizeBytes, signal } = options;
+  const { count: offerCount = DEFAULT_OFFERS, sizeBytes, signal } = options;
   const polling = { clock: systemClock, signal };
   const sentBefore = glance.sentBytes();
   await seeder.start();
@@ -160,7 +161,7 @@ async function countImages({ client }: Member, signal: AbortSignal): Promise<Rec
   return { queued: count('queued'), seeded: count('seeded') };
 }
 
-function reportOf(figures: Figures, { offerCount, sizeBytes }: BenchOptions): Report {
+function reportOf(figures: Figures, { count: offerCount = DEFAULT_OFFERS, sizeBytes }: BenchOptions): Report {
   const { offered, cut, maxQueued, glanceBytes, seconds, peakRssMiB, cpuSecondsPerGb, usedCores } = figures;
   const text = [
     `${offerCount} offers of ${formatBytes(sizeBytes)}, of which up to ${maxQueued} were in the queue at once`,

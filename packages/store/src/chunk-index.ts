@@ -49,6 +49,11 @@ export interface ChunkIndexDeps {
 const BATCH = 1024;
 /** Maximum number of packs that are added at the same time. The descriptor of each stays in memory, up to 144 KiB. */
 const MAX_ADDING = 8;
+/**
+ * An entry keeps this many locations. Each snapshot of a project has its own copy of a common chunk, so without a limit
+ * each would cost more than the one before. The oldest are those of original images, and the newest are being used.
+ */
+const KEPT_LOCATIONS = { oldest: 16, newest: 48 } as const;
 
 export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
   const { database, findByNumber, countIn, logger } = deps;
@@ -92,6 +97,8 @@ export function createChunkIndex(deps: ChunkIndexDeps): ChunkIndex {
       .filter(({ number }) => number !== ownNumber && findByNumber(number) !== undefined)
       .map(({ bytes }) => bytes);
     const locations = own ? [...others, own] : others;
+    const { oldest, newest } = KEPT_LOCATIONS;
+    locations.splice(oldest, Math.max(0, locations.length - oldest - newest));
     return locations.length > 0 ? Buffer.concat(locations) : undefined;
   };
 

@@ -146,7 +146,7 @@ export function createEmbeddedGlance(
     const snapshot = instance && [...records.values()].findLast((record) => record['instance_uuid'] === instance);
     if (snapshot) return answer(response, 200, { server: { id: instance, image: { id: snapshot.id }, ...UNSHELVING } });
     if (path === '/v2/images') {
-      if (request.method === 'GET') return answer(response, 200, { images: [...records.values()] });
+      if (request.method === 'GET') return answer(response, 200, pageOf([...records.values()], request));
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
       return answer(response, 201, add(id, properties));
     }
@@ -176,6 +176,17 @@ export function createEmbeddedGlance(
     respond(request, response).catch(() => response.destroy()); // the client has gone, or the disk has failed
   });
   return glance;
+}
+
+/** Of the filters of a list, only that for hidden images has an effect. */
+function pageOf(records: readonly ImageJson[], { url = '' }: IncomingMessage): object {
+  const query = new URLSearchParams(url.split('?')[1]);
+  const listed = records.filter((record) => record['os_hidden'] === (query.get('os_hidden') === 'true'));
+  const marker = query.get('marker');
+  const first = listed.findIndex(({ id }) => id === marker) + 1;
+  const end = first + Number(query.get('limit') ?? Infinity);
+  const images = listed.slice(first, end);
+  return end < listed.length ? { images, next: `/v2/images?marker=${images.at(-1)?.id}` } : { images };
 }
 
 function answer(response: ServerResponse, status: number, body: object | string): void {

@@ -1,0 +1,33 @@
+// How much memory do the lists of chunks of one large image take? The digests are invented, and no data is written.
+import { join } from 'node:path';
+import { limits } from '@quarry/content';
+import { formatBytes } from '@quarry/runtime';
+import { daemonEnvironment, daemonFlags, runToEnd } from '@quarry/storm';
+import type { Bench } from '../bench.ts';
+import type { StepFigures } from './steps.ts';
+
+export const chunks: Bench = {
+  about: 'memory for the lists of chunks of one large image, without its data',
+  parts: [],
+  sizeBytes: 64 * 2 ** 30,
+  async run({ directory, sizeBytes, signal }) {
+    const chunkCount = Math.ceil(sizeBytes / limits.fixedChunkBytes);
+    const node = [process.execPath, ...daemonFlags, '--conditions=source', '--expose-gc'];
+    const command = [...node, join(import.meta.dirname, 'steps.ts'), directory, String(chunkCount)];
+    const { stdout } = await runToEnd(command, { signal, env: daemonEnvironment });
+    const steps = JSON.parse(stdout) as readonly StepFigures[];
+    const rows = [
+      [`${chunkCount} chunks`, 'CPU s', 'peak', 'live objects'],
+      ...steps.map(({ name, cpuSeconds, peakBytes, liveBytes }) => [
+        name,
+        cpuSeconds.toFixed(1),
+        formatBytes(peakBytes),
+        formatBytes(liveBytes),
+      ]),
+    ];
+    const lines = rows.map(
+      ([name = '', ...cells]) => name.padEnd(24) + cells.map((cell) => cell.padStart(14)).join(''),
+    );
+    return { text: lines.join('\n'), figures: { runs: 1, chunkCount, steps } };
+  },
+};

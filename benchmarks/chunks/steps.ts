@@ -1,0 +1,109 @@
+// The process of the benchmark `chunks`. Its arguments are a directory and the number of chunks. It prints JSON.
+import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { stat, truncate, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { createManifestBuilder, domain, fixed64k, limits } from '@quarry/content';
+import type { Manifest, PackStore } from '@quarry/content';
+import { createCompute } from '@quarry/image';
+import { fileState, silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { digestOfContent } from '../../packages/download/src/images/digest-of-content.ts';
+import { ChunkPacker } from '../../packages/image/src/ingest/chunk-packer.ts';
+import { reorderChunks } from '../../packages/seeder/src/views/reorder-chunks.ts';
+
+export interface StepFigures {
+  readonly name: string;
+  readonly cpuSeconds: number;
+  /** Anonymous memory of the process. Mapped files of the index do not count, because the kernel can drop them. */
+  readonly peakBytes: number;
+  /** Heap and buffers at the end of the step, after a garbage collection. */
+  readonly liveBytes: number;
+}
+
+const CHUNK_BYTES = limits.fixedChunkBytes;
+/** A chunk of zeros follows each run of this many chunks, so the manifest has about one extent for each 2 MiB. */
+const RUN_CHUNKS = 64;
+const TABLE_ENTRIES = CHUNK_BYTES / 8;
+const SAMPLE_MS = 20;
+const project = domain('project:one');
+const steps: StepFigures[] = [];
+
+async function measure<T>(name: string, work: () => Promise<T>): Promise<T> {
+  let peakBytes = 0;
+  const sample = (): void => {
+    const [, kib] = /RssAnon:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
+    peakBytes = Math.max(peakBytes, 1024 * Number(kib));
+  };
+  const timer = setInterval(sample, SAMPLE_MS);
+  const before = process.cpuUsage();
+  const result = await work().finally(() => clearInterval(timer));
+  const { user, system } = process.cpuUsage(before);
+  sample();
+  await globalThis.gc?.({ type: 'major', execution: 'async' });
+  globalThis.gc?.(); // buffers are freed one collection later
+  const { heapUsed, arrayBuffers } = process.memoryUsage();
+  steps.push({ name, cpuSeconds: (user + system) / 1e6, peakBytes, liveBytes: heapUsed + arrayBuffers });
+  return result;
+}
+
+/** The chunks stay in an empty sparse file at `path`. */
+async function ingest(store: PackStore, path: string, chunkCount: number): Promise<Manifest> {
+  await writeFile(path, '');
+  await truncate(path, 2 * chunkCount * CHUNK_BYTES);
+  const file = { path, state: fileState(await stat(path, { bigint: true })) };
+  const digests = async ({ length }: readonly Uint8Array[]) => randomBytes(length * limits.digestBytes);
+  const compute = { ...createCompute({ maxThreads: 0 }), digests };
+  const packer = new ChunkPacker({ store, compute }, { domain: project, seed: randomBytes(limits.digestBytes), file });
+  const run = Array.from({ length: RUN_CHUNKS }, () => new Uint8Array(CHUNK_BYTES));
+  await measure('cut and store', async () => {
+    for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
+      packer.add(run);
+      await packer.endBatch(() => {}, CHUNK_BYTES);
+      // An upload yields while it waits for data. Without that, the store could not keep up.
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+  });
+  return await measure('build the manifest', async () => {
+    const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
+    await packer.finish(builder);
+    return builder.build();
+  });
+}
+
+/** A cluster of a qcow2 file that has the header, the L1 table, all L2 tables, and then the guest's data in order. */
+function qcow2Cluster(index: number, fileBytes: number): Buffer {
+  const tables = Math.ceil(fileBytes / CHUNK_BYTES / TABLE_ENTRIES);
+  const firstData = 2 + tables;
+  const dataClusters = fileBytes / CHUNK_BYTES - firstData;
+  const bytes = Buffer.alloc(CHUNK_BYTES);
+  const pointAt = (first: number, count: number): void => {
+    for (let entry = 0; entry < Math.min(count, TABLE_ENTRIES); entry += 1)
+      bytes.writeBigUInt64BE(BigInt((first + entry) * CHUNK_BYTES), 8 * entry);
+  };
+  if (index === 0) {
+    // By offset: magic, version, cluster bits, L1 size and place, refcount place, size and order, header length.
+    const words = { 0: 0x514649fb, 4: 3, 20: 16, 36: tables, 44: CHUNK_BYTES, 52: CHUNK_BYTES, 56: 1, 96: 4, 100: 104 };
+    for (const [at, word] of Object.entries(words)) bytes.writeUInt32BE(word, Number(at));
+    bytes.writeBigUInt64BE(BigInt(dataClusters * CHUNK_BYTES), 24);
+  } else if (index === 1) pointAt(2, tables);
+  else pointAt(firstData + (index - 2) * TABLE_ENTRIES, dataClusters - (index - 2) * TABLE_ENTRIES);
+  return bytes;
+}
+
+const [directory = '', chunkCount] = process.argv.slice(2);
+const deps = { clock: systemClock, logger: silentLogger };
+const store = await measure('open an empty store', () =>
+  createDiskStore(deps, { directory: join(directory, 'store') }),
+);
+const manifest = await ingest(store.packs, join(directory, 'image'), Number(chunkCount));
+await measure('save the manifest', () => store.images.putManifest(manifest));
+await measure('prove the offer', () => digestOfContent(store.packs, manifest));
+await measure('make the guest view', () =>
+  reorderChunks(randomBytes(limits.digestBytes), manifest, async (offset, length) =>
+    qcow2Cluster(offset / CHUNK_BYTES, manifest.imageBytes).subarray(0, length),
+  ),
+);
+await measure('hold all descriptors', () => Array.fromAsync(manifest.packs, (pack) => store.packs.findPack(pack)));
+await store.close();
+console.log(JSON.stringify(steps));

@@ -1,0 +1,78 @@
+// One seeder and one host. The benchmark follows their logs, because a question would cost the seeder CPU time.
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { generateClusterKey } from '@quarry/network';
+import { systemClock, systemRandom } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { pollUntilSolved, startDaemon } from '@quarry/storm';
+import type { RunningDaemon } from '@quarry/storm';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { bundled } from '../processes.ts';
+import type { TinyImages } from './tiny-images.ts';
+
+export interface Site {
+  readonly gatewayUrl: string;
+  seeder(): RunningDaemon;
+  restartSeeder(): Promise<void>;
+  /** Resolves when the daemon has logged this message for each of these images. */
+  logged(daemon: 'seeder' | 'host', message: string, images: readonly string[]): Promise<void>;
+}
+
+const POLICY = `[[rule]]
+name = "shelved"
+names = ["*-shelved"]
+
+[[rule]]
+name = "others"
+action = "on-request"
+`;
+/** The pause between two reads of a log is 50 ms, plus 1 ms for each awaited image. */
+const POLL = { everyMs: 50, limitMs: 3_600_000 };
+
+export async function startSite(
+  directory: string,
+  glance: Pick<TinyImages, 'url' | 'token'>,
+  lifecycle: Lifecycle,
+  { signal }: Abortable,
+): Promise<Site> {
+  const program = [process.execPath, ...(await bundled(directory, signal))];
+  const pathOf = (name: string): string => join(directory, name);
+  const files = { key: generateClusterKey(systemRandom), token: glance.token, policy: POLICY };
+  for (const [name, content] of Object.entries(files)) await writeFile(pathOf(name), content, { mode: 0o600 });
+  const start = async (name: string, words: readonly string[]): Promise<RunningDaemon> => {
+    const common = ['--json', `--data=${pathOf(name)}`, `--cluster-key-file=${pathOf('key')}`];
+    const options = { signal, logFile: pathOf(`${name}.log`) };
+    const daemon = await startDaemon(name, [...program, ...words, ...common], options);
+    lifecycle.onClose(name, () => daemon.stop());
+    return daemon;
+  };
+
+  const origin = ['--origin=glance', `--origin-url=${glance.url}`, `--origin-token-file=${pathOf('token')}`];
+  const watch = ['--watch=1h', `--watch-policy=${pathOf('policy')}`, '--watch-reads=8'];
+  const seederWords = [
+    'seed',
+    ...origin,
+    ...watch,
+    '--drain=0s',
+    `--listen=/ip4/127.0.0.1/tcp/${await findFreePort()}`,
+  ];
+  let seeder = await start('seeder', seederWords);
+  const gateway = `127.0.0.1:${await findFreePort()}`;
+  const joining = ['--listen=/ip4/127.0.0.1/tcp/0', `--bootstrap=${seeder.address}`];
+  await start('host', ['node', ...joining, `--gateway=${gateway}`, `--glance=${glance.url}`]);
+  return {
+    gatewayUrl: `http://${gateway}`,
+    seeder: () => seeder,
+    async restartSeeder() {
+      await seeder.stop();
+      seeder = await start('seeder', seederWords);
+    },
+    logged: (daemon, message, images) =>
+      pollUntilSolved({ clock: systemClock, signal }, { ...POLL, everyMs: POLL.everyMs + images.length }, async () => {
+        const log = await readFile(pathOf(`${daemon}.log`), 'latin1');
+        const lines = log.split('\n').filter((line) => line.includes(message));
+        const missing = images.findLast((image) => !lines.some((line) => line.includes(image)));
+        return missing && `the ${daemon} has not logged "${message}" for ${missing}`;
+      }),
+  };
+}

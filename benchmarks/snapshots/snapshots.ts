@@ -1,0 +1,113 @@
+// Does one snapshot cost a seeder more when it knows thousands of others?
+import { createLifecycle } from '@quarry/runtime';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
+import { median } from '../bench.ts';
+import type { Bench, BenchOptions, Report } from '../bench.ts';
+import { startSite } from './site.ts';
+import type { Site } from './site.ts';
+import { startTinyImages } from './tiny-images.ts';
+import type { TinyImages } from './tiny-images.ts';
+
+const FEW_SNAPSHOTS = 100;
+const MANY = { snapshots: 3000, records: 20_000 };
+/** Linux counts CPU time in steps of 10 ms, so each round has several snapshots. */
+const ROUND_SNAPSHOTS = 8;
+const LIMITS = { ratio: 2, rssMiB: 500, restartSeconds: 30 };
+
+/** CPU milliseconds of the seeder for one snapshot. */
+interface Costs {
+  readonly signMs: number;
+  readonly deleteMs: number;
+}
+
+interface Figures {
+  readonly count: number;
+  readonly records: number;
+  readonly few: Costs;
+  readonly many: Costs;
+  readonly peakRssMiB: number;
+  /** CPU seconds from the start until the seeder has listed Glance, and has signed a new snapshot. */
+  readonly restartSeconds: number;
+}
+
+export const snapshots: Bench = {
+  about: 'CPU time for one snapshot among few and among many, and the memory of that seeder',
+  parts: [],
+  async run(options) {
+    const { directory, signal, notify, count = MANY.snapshots } = options;
+    const records = Math.round((count * MANY.records) / MANY.snapshots);
+    const lifecycle = createLifecycle();
+    try {
+      const glance = await startTinyImages(directory, lifecycle, { signal });
+      const site = await startSite(directory, glance, lifecycle, { signal });
+      const old: string[] = [];
+      const measureAmong = async (total: number): Promise<Costs> => {
+        notify(`signing ${total} snapshots`);
+        while (old.length < total) old.push(await glance.shelve(glance.url));
+        await site.seeder().client.call(listNow, {}, { signal });
+        await site.logged('seeder', 'guest view published', old);
+        return await measureCosts(site, glance, options);
+      };
+      const few = await measureAmong(Math.min(count, FEW_SNAPSHOTS));
+      for (let added = count; added < records; added += 1) await glance.addRecord();
+      const many = await measureAmong(count);
+      await site.seeder().client.call(showStatus, {}, { signal });
+      const first = await site.seeder().usage();
+
+      notify('restarting the seeder');
+      await site.restartSeeder();
+      await site.seeder().client.call(listNow, {}, { signal });
+      await shelveOne(site, glance);
+      const second = await site.seeder().usage();
+      const peakRssMiB = Math.round(Math.max(first.peakRssMiB, second.peakRssMiB));
+      return reportOf({ count, records, few, many, peakRssMiB, restartSeconds: second.cpuSeconds });
+    } finally {
+      await lifecycle.close();
+    }
+  },
+};
+
+async function shelveOne(site: Site, glance: TinyImages): Promise<string> {
+  const id = await glance.shelve(site.gatewayUrl);
+  await site.logged('host', 'offer signed', [id]);
+  await site.logged('seeder', 'guest view published', [id]);
+  return id;
+}
+
+/** Works on one snapshot at a time, so that the seeder cannot spread a cost over several. */
+async function measureCosts(site: Site, glance: TinyImages, { runs }: BenchOptions): Promise<Costs> {
+  const cpuMs = async (): Promise<number> => 1000 * (await site.seeder().usage()).cpuSeconds;
+  const signing: number[] = [];
+  const deleting: number[] = [];
+  while (signing.length < runs) {
+    const ids: string[] = [];
+    const beganMs = await cpuMs();
+    while (ids.length < ROUND_SNAPSHOTS) ids.push(await shelveOne(site, glance));
+    const signedMs = await cpuMs();
+    for (const id of ids) {
+      await glance.remove(site.gatewayUrl, id);
+      await site.logged('seeder', 'image forgotten', [id]);
+    }
+    signing.push(signedMs - beganMs);
+    deleting.push((await cpuMs()) - signedMs);
+  }
+  return { signMs: median(signing) / ROUND_SNAPSHOTS, deleteMs: median(deleting) / ROUND_SNAPSHOTS };
+}
+
+function reportOf(figures: Figures): Report {
+  const { count, records, few, many, peakRssMiB, restartSeconds } = figures;
+  const ratioOf = (cost: keyof Costs): number => many[cost] / few[cost];
+  const compare = (cost: keyof Costs): string =>
+    `${few[cost].toFixed(0)} → ${many[cost].toFixed(0)} CPU ms, ratio ${ratioOf(cost).toFixed(2)} (limit: ${LIMITS.ratio})`;
+  const text = [
+    `${Math.min(count, FEW_SNAPSHOTS)} snapshots → ${count} snapshots among ${records} records`,
+    '',
+    `signing one    ${compare('signMs')}`,
+    `deleting one   ${compare('deleteMs')}`,
+    `peak RSS       ${peakRssMiB} MiB (limit: ${LIMITS.rssMiB} MiB)`,
+    `restart        ${restartSeconds.toFixed(1)} CPU s (limit: ${LIMITS.restartSeconds} s)`,
+  ].join('\n');
+  const isFlat = Math.max(ratioOf('signMs'), ratioOf('deleteMs')) <= LIMITS.ratio;
+  return { text, figures, isGood: isFlat && peakRssMiB < LIMITS.rssMiB && restartSeconds <= LIMITS.restartSeconds };
+}

@@ -1,0 +1,85 @@
+// A Glance with tiny qcow2 snapshots. All belong to one project and have the same tables, which is the costly case.
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, readFile, writeFile } from 'node:fs/promises';
+import { Agent, request } from 'node:http';
+import type { IncomingMessage } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { CLUSTER_BYTES } from '@quarry/qcow2';
+import { systemClock } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
+import { createEmbeddedGlance } from '../../packages/storm/src/glance/embedded-glance.ts';
+import { snapshotProperties } from '../../packages/storm/src/glance/nova-requests.ts';
+
+export interface TinyImages {
+  readonly url: string;
+  readonly token: string;
+  /** Uploads a new snapshot to a gateway, or to Glance itself. Resolves to its id. */
+  shelve(uploadUrl: string): Promise<string>;
+  /** Adds the record of a private image that no host uses. */
+  addRecord(): Promise<void>;
+  remove(gatewayUrl: string, id: string): Promise<void>;
+}
+
+const FIELDS = { visibility: 'private', disk_format: 'qcow2', container_format: 'bare' };
+const ACTIVE = { status: 'active', size: CLUSTER_BYTES, os_hash_algo: 'sha512', os_hash_value: 'ab'.repeat(64) };
+
+export async function startTinyImages(
+  directory: string,
+  lifecycle: Lifecycle,
+  { signal }: Abortable,
+): Promise<TinyImages> {
+  const template = await makeTemplate(directory, { signal });
+  const storeDirectory = join(directory, 'glance');
+  await mkdir(storeDirectory);
+  const token = randomUUID();
+  const { server } = createEmbeddedGlance(
+    { clock: systemClock },
+    { token, storeDirectory, readDelayMs: 0, images: [] },
+  );
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+
+  // Like Nova, it reads the record and uploads the data over one connection.
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 });
+  const headers = {
+    'X-Auth-Token': token,
+    'X-OpenStack-Request-ID': `req-${randomUUID()}`,
+    'Content-Type': 'application/octet-stream',
+  };
+  const send = async (method: string, target: string, body?: string | Buffer): Promise<void> => {
+    const sent = request(target, { method, headers, agent, signal }).end(body);
+    const [response] = (await once(sent, 'response')) as [IncomingMessage];
+    const answer = await text(response);
+    if (Number(response.statusCode) >= 300) throw new Error(`${method} ${target} has failed: ${answer}`);
+  };
+  const create = (fields: object) => send('POST', `${url}/v2/images`, JSON.stringify({ ...FIELDS, ...fields }));
+  return {
+    url,
+    token,
+    async shelve(uploadUrl) {
+      const id = randomUUID();
+      await create({ id, ...snapshotProperties(id) });
+      const bytes = Buffer.from(template);
+      bytes.write(id, bytes.length - id.length);
+      await send('GET', `${uploadUrl}/v2/images/${id}`);
+      await send('PUT', `${uploadUrl}/v2/images/${id}/file`, bytes);
+      return id;
+    },
+    addRecord: () => create({ name: randomUUID(), ...ACTIVE }),
+    remove: (gatewayUrl, id) => send('DELETE', `${gatewayUrl}/v2/images/${id}`),
+  };
+}
+
+/** Returns a qcow2 file that ends with the only cluster of its disk. */
+async function makeTemplate(directory: string, options: Abortable): Promise<Buffer> {
+  const raw = join(directory, 'template.raw');
+  const qcow2 = join(directory, 'template.qcow2');
+  await writeFile(raw, Buffer.alloc(CLUSTER_BYTES, 1));
+  await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', raw, qcow2], options);
+  return await readFile(qcow2);
+}

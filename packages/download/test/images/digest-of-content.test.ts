@@ -1,0 +1,32 @@
+import { randomBytes } from 'node:crypto';
+import { createManifestBuilder, createPackDescriptor, fixed64k, limits, publicDomain } from '@quarry/content';
+import type { PackDescriptor, PackId } from '@quarry/content';
+import { expect, test } from 'vitest';
+import { digestOfContent } from '../../src/images/digest-of-content.ts';
+
+/** More chunks than one window has. */
+const digests = randomBytes(140_000 * limits.digestBytes);
+
+function digestInPacksOf(packChunks: number, all: Uint8Array): Promise<Uint8Array | undefined> {
+  const descriptors = new Map<PackId, PackDescriptor>();
+  const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+  const stepBytes = packChunks * limits.digestBytes;
+  for (let at = 0; at < all.length; at += stepBytes) {
+    const part = all.subarray(at, at + stepBytes);
+    const chunkCount = part.length / limits.digestBytes;
+    const lengths = Array.from({ length: chunkCount }, () => limits.fixedChunkBytes);
+    const descriptor = createPackDescriptor({ domain: publicDomain, digests: part, lengths });
+    descriptors.set(descriptor.id, descriptor);
+    builder.addChunks(descriptor.id, { firstChunk: 0, chunkCount, length: chunkCount * limits.fixedChunkBytes });
+  }
+  return digestOfContent({ findPack: async (pack) => descriptors.get(pack) }, builder.build());
+}
+
+test('the digest of a large image does not depend on its packs', async () => {
+  expect(await digestInPacksOf(3001, digests)).toEqual(await digestInPacksOf(4096, digests));
+});
+
+test.each([0, 131_071, 131_072, 139_999])('the digest of a large image depends on chunk %i', async (chunk) => {
+  const changed = Buffer.from(digests).fill(0, chunk * limits.digestBytes, (chunk + 1) * limits.digestBytes);
+  expect(await digestInPacksOf(3001, changed)).not.toEqual(await digestInPacksOf(3001, digests));
+});

@@ -1,0 +1,92 @@
+// Counts the work that one image causes in a real store, among few other images and among many.
+import { randomBytes } from 'node:crypto';
+import { createManifestBuilder, createPackDescriptor, domain, fixed64k, imageRef, limits } from '@quarry/content';
+import { sampleRecord } from '@quarry/content/conformance';
+import { removeImage } from '@quarry/image';
+import { silentLogger as logger, systemClock as clock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { createCalls } from '../packages/store/src/calls.ts';
+import { openDatabase } from '../packages/store/src/database.ts';
+import type { Database } from '../packages/store/src/database.ts';
+import { createDiskImageCatalog } from '../packages/store/src/disk-image-catalog.ts';
+import { createSpaceCalls } from '../packages/store/src/evict-packs.ts';
+import { openPackStoreParts } from '../packages/store/src/open-store-parts.ts';
+import { openStoreDirectory } from '../packages/store/src/store-directory.ts';
+import { storeSettings } from '../packages/store/src/store-settings.ts';
+import { temporaryStore } from '../packages/store/test/temporary-store.ts';
+
+const project = domain('project:one');
+const commonDigest = randomBytes(limits.digestBytes);
+
+function countingReads(database: Database, counts: { indexBytes: number }): Database {
+  const count = (value: Uint8Array | undefined): Uint8Array | undefined => {
+    counts.indexBytes += 1 + (value?.length ?? 0);
+    return value;
+  };
+  return {
+    ...database,
+    find: async (key) => count(await database.find(key)),
+    findMany: async (keys) => (await database.findMany(keys)).map(count),
+    async *scan(prefix) {
+      for await (const entry of database.scan(prefix)) {
+        count(entry.value);
+        yield entry;
+      }
+    },
+  };
+}
+
+async function openCountingStore() {
+  const temporary = await temporaryStore();
+  await temporary.store.close();
+  const settings = storeSettings({ directory: temporary.directory, keepsDescriptors: true });
+  const directory = await openStoreDirectory(settings.directory, settings.spareIndex);
+  const counts = { indexBytes: 0, packVisits: 0 };
+  const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
+  const database = countingReads(await openDatabase(directory.index, { ...sizes, logger }), counts);
+  const parts = await openPackStoreParts({ clock, logger, database, directory }, settings);
+  onTestFinished(async () => {
+    parts.recency.close();
+    await database.close();
+    await temporary.dispose();
+  });
+  const catalog = createDiskImageCatalog({ database, logger, directory: directory.path });
+  const calls = createCalls(() => new Error('closed'));
+
+  /** Adds a snapshot whose chunks the seeder has let go. All have one chunk in common. */
+  const add = async (ref: string): Promise<void> => {
+    const salt = randomBytes(limits.saltBytes);
+    const descriptor = createPackDescriptor({ domain: project, digests: commonDigest, lengths: [1], salt });
+    const pack = await parts.lifecycle.enter(descriptor);
+    parts.lifecycle.leave(pack);
+    await parts.index.settled();
+    const { presence } = pack;
+    Object.defineProperty(pack, 'presence', {
+      get() {
+        counts.packVisits += 1;
+        return presence;
+      },
+    });
+    const builder = createManifestBuilder({ domain: project, cutter: fixed64k });
+    builder.addChunk(descriptor.id, 0, 1);
+    const manifest = builder.build();
+    await catalog.putManifest(manifest);
+    await catalog.putRecord({ ...sampleRecord({ ref }), manifest: manifest.id });
+  };
+  return { store: createSpaceCalls(parts, calls), catalog, counts, add };
+}
+
+test('adding and deleting one image costs the same among 100 images and among 300', async () => {
+  const { store, catalog, counts, add } = await openCountingStore();
+  const costAmong = async (images: number): Promise<typeof counts> => {
+    while (store.usage().packs < images) await add(`image ${store.usage().packs}`);
+    Object.assign(counts, { indexBytes: 0, packVisits: 0 });
+    await add('one');
+    await store.evict(0);
+    await removeImage({ store, catalog }, imageRef('one'));
+    expect(store.usage().packs).toBe(images);
+    return { ...counts };
+  };
+  const amongFew = await costAmong(100);
+  expect(await costAmong(300)).toEqual(amongFew);
+});
