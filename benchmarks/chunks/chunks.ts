@@ -14,7 +14,8 @@ export const chunks: Bench = {
     const chunkCount = Math.ceil(sizeBytes / limits.fixedChunkBytes);
     const node = [process.execPath, ...daemonFlags, '--conditions=source', '--expose-gc'];
     const command = [...node, join(import.meta.dirname, 'steps.ts'), directory, String(chunkCount)];
-    const { stdout } = await runToEnd(command, { signal, env: daemonEnvironment });
+    const variables = Object.entries(daemonEnvironment).map(([name, value]) => `${name}=${value}`);
+    const { stdout } = await runToEnd(command, { signal, prefix: ['env', ...variables] });
     const steps = JSON.parse(stdout) as readonly StepFigures[];
     const rows = [
       [`${chunkCount} chunks`, 'CPU s', 'peak', 'live objects'],

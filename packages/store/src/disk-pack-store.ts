@@ -5,7 +5,6 @@ import { createCalls } from './calls.ts';
 import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './store-settings.ts';
 import { closedError } from './errors.ts';
-import { evictChunks } from './evict-chunks.ts';
 import { createSpaceCalls } from './evict-packs.ts';
 import { copyFromForeignFile, isInForeignFile, keepSource } from './files-to-packs.ts';
 import { createImageFiles } from './image-files.ts';
@@ -136,11 +135,6 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
           const descriptor = await lifecycle.descriptorOf(pack);
           if (descriptor) await marks.drop(pack, descriptor, chunks);
         });
-      }),
-    evictChunks: (id, chunks, { signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.find(id);
-        if (pack) await lifecycle.using(pack, () => evictChunks(parts, pack, chunks));
       }),
     onPresent(listener) {
       calls.check();
