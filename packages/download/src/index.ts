@@ -19,6 +19,7 @@ export {
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 export { openImageFile } from './file/image-file.ts';
+export { chunksOfPiece } from './file/read-unstored.ts';
 export type { ChunkCounts } from './file/run-fetch.ts';
 export {
   fillFromBlocks,
@@ -29,7 +30,7 @@ export {
 export { createClusterImages } from './images/cluster-images.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
-export { getDescriptors, listImage } from './resolving/descriptors.ts';
+export { addPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';

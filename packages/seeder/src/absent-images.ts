@@ -1,5 +1,6 @@
 /** Decides which images a whole list shows as deleted, and whether that list can be believed. */
 import type { ImageRef } from '@quarry/content';
+import type { ImageIndex } from './image-index.ts';
 import type { WatchedImage } from './watch-state.ts';
 
 export interface SuspendedDeletion {
@@ -22,11 +23,11 @@ const MIN_ROLE_LOSS = 4;
 
 /** Finds the images that a whole list lacks. Changes their entries in `images`. */
 export function findAbsent(
-  images: Map<ImageRef, WatchedImage>,
+  images: ImageIndex,
   refs: ReadonlySet<ImageRef>,
   { wallMs, areDeletionsConfirmed }: { readonly wallMs: number; readonly areDeletionsConfirmed: boolean },
 ): { readonly absent: readonly WatchedImage[]; readonly suspended: SuspendedDeletion | undefined } {
-  const all = [...images.values()];
+  const all = [...images.all.values()];
   // A host can name an image that is newer than the list.
   const missing = all.filter(
     ({ ref, queuedAtMs, isRequested }) => !refs.has(ref) && !(isRequested && queuedAtMs > wallMs),
@@ -41,7 +42,7 @@ export function findAbsent(
   // Images that are not in the list cannot be read, even if they are not deleted.
   for (const image of absent)
     if (image.stage === 'queued')
-      images.set(image.ref, { ...image, stage: 'skipped', reason: 'it is missing in the list of images' });
+      images.put({ ...image, stage: 'skipped', notBeforeMs: 0, reason: 'it is missing in the list of images' });
   return { absent, suspended };
 }
 

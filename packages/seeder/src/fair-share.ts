@@ -1,5 +1,5 @@
 /** Decides how projects share the reads and the disk of a seeder, so that no user can take all of either. */
-import type { WatchedImage } from './watch-state.ts';
+import { isPrivate, type WatchedImage } from './watch-state.ts';
 
 /** The project whose share an image uses. Undefined for public images, which only operators can create. */
 export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibility' | 'owner'>): string | undefined {
@@ -9,27 +9,43 @@ export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibili
 /**
  * Whether a read may start beside the running ones. The reads of projects never count against an image of the operator.
  * One project can use all `maxReads`. So that it delays no other, a project with no read running may exceed that number,
- * up to twice as many. Likewise, other reads do not count against an image for which a download waits.
+ * up to twice as many. Likewise, a read does not count against a more urgent image.
  */
 export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxReads: number): boolean {
   if (reading.length < maxReads) return true;
   const project = shareOwnerOf(image);
-  const isAsUrgent = (other: WatchedImage): boolean => other.isAwaited === true || image.isAwaited !== true;
+  const isAsUrgent = (other: WatchedImage): boolean => urgencyOf(other) >= urgencyOf(image);
   const rivals = reading.filter(isAsUrgent);
   const own = rivals.filter((other) => shareOwnerOf(other) === project);
   if (project === undefined) return own.length < maxReads;
-  return own.length === 0 && rivals.length < (image.isAwaited === true ? maxReads : 2 * maxReads);
+  return own.length === 0 && rivals.length < (urgencyOf(image) > 0 ? maxReads : 2 * maxReads);
+}
+
+/** A waiting download comes first. Then come offers and adoptions, which must not wait for slow reads of the store. */
+export function urgencyOf(image: WatchedImage): number {
+  if (image.isAwaited) return 2;
+  return Number(image.isRequested === true && isPrivate(image));
 }
 
 /** A busy host cuts a snapshot only after its upload. A hostile host can claim that for ever. */
-const MAX_OFFER_WAIT_MS = 30 * 60_000;
+const OFFER_WAIT = { ms: 30 * 60_000, bytesPerSecond: 2 ** 20 };
 /** An instance can be unshelved before its host has made the offer. */
-const MAX_AWAITED_OFFER_WAIT_MS = 5000;
+const AWAITED_OFFER_WAIT = { ms: 5000, bytesPerSecond: 16 * 2 ** 20 };
 
 /** Whether a queued image may wait for the offer that a host has promised. The operator's images wait for no host. */
 export function mayAwaitOffer(image: WatchedImage, wallMs: number): boolean {
-  const maxMs = image.isAwaited ? MAX_AWAITED_OFFER_WAIT_MS : MAX_OFFER_WAIT_MS;
+  const { ms, bytesPerSecond } = image.isAwaited ? AWAITED_OFFER_WAIT : OFFER_WAIT;
+  const maxMs = ms + (1000 * image.imageBytes) / bytesPerSecond;
   return shareOwnerOf(image) !== undefined && wallMs - image.queuedAtMs < maxMs;
+}
+
+/**
+ * Whether an image waits for its queued base image. If it were cut first, the two would share no chunks. A user can name
+ * any base image, so an image that others may wait for waits only for one of the operator that names none.
+ */
+export function followsBase(image: WatchedImage, base: WatchedImage | undefined): base is WatchedImage {
+  if (base?.stage !== 'queued' || isPrivate(base) || base.attempts > 1) return false;
+  return isPrivate(image) || (shareOwnerOf(base) === undefined && base.baseImage === undefined);
 }
 
 /** The reads of each project so far. The operator's images are under `undefined`. */
@@ -44,7 +60,7 @@ export interface Shares {
 export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }: Shares): boolean {
   const ranksOf = (image: WatchedImage): readonly number[] => [
     Number(image.attempts > 1),
-    Number(image.isAwaited !== true),
+    -urgencyOf(image),
     running.get(shareOwnerOf(image)) ?? 0,
     -image.priority,
     lastTurn.get(shareOwnerOf(image)) ?? 0,
@@ -57,7 +73,7 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 }
 
 /**
- * Selects seeded images that give up `missingBytes` of a full store for `wanted`: the oldest images of the project that
+ * Selects community images that give up `missingBytes` of a full cache for `wanted`: the oldest ones of the project that
  * has the most. A project gives way only to public images, and to projects that would still have less. So two projects
  * never displace each other in turn. Returns no image if that frees too little.
  */
@@ -69,7 +85,7 @@ export function displacedBy(
   const shares = new Map<string | undefined, { bytes: number; readonly images: WatchedImage[] }>();
   for (const image of images) {
     const project = shareOwnerOf(image);
-    if (image.stage !== 'seeded' || project === undefined) continue;
+    if (image.stage !== 'seeded' || project === undefined || isPrivate(image)) continue;
     const share = shares.get(project) ?? { bytes: 0, images: [] };
     share.bytes += image.imageBytes;
     share.images.push(image);

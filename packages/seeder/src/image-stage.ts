@@ -1,32 +1,56 @@
 /** Decides the stage of one image: after a list, and after a failed read. */
+import { shareOwnerOf } from './fair-share.ts';
 import type { Settling } from './settling.ts';
 import { evaluateImage, type WatchPolicy } from './watch-policy.ts';
-import type { ListedImage, WatchedImage } from './watch-state.ts';
+import { isPrivate, type ListedImage, type WatchedImage } from './watch-state.ts';
 
 /** Failed reads after which an image is skipped. */
 export const MAX_ATTEMPTS = 8;
 /** After this many failed reads of an awaited image, hosts wait only while it is being read. */
-export const AWAITED_ATTEMPTS = 2;
-/** The pause while hosts still wait. A shorter fault of the origin does not send them there. */
+export const AWAITED_ATTEMPTS = 3;
+/** The pause for each failure, while hosts still wait. */
 const AWAITED_BACK_OFF_MS = 3000;
 /** Doubles after each failure. */
 const FIRST_BACK_OFF_MS = 10_000;
 const MAX_BACK_OFF_MS = 3_600_000;
+/** Time for which lists do not queue a postponed private image again. A full seeder has thousands of them. */
+const POSTPONED_MS = 600_000;
 
 export interface ReadFailure {
   readonly message: string;
   /** Whether the image has caused the failure, and not the origin or this host. */
   readonly isItsOwn: boolean;
+  /** Whether hosts wait, and the store has not sent a byte. They wait on, however often that happens. */
+  readonly awaitsStore?: boolean;
   readonly wallMs: number;
 }
 
-export function afterFailure(image: WatchedImage, { message, isItsOwn, wallMs }: ReadFailure): WatchedImage {
+export function afterFailure(image: WatchedImage, failure: ReadFailure): WatchedImage {
+  const { message, isItsOwn, awaitsStore = false, wallMs } = failure;
   const attempts = Math.min(isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1, image.attempts + 1);
   if (attempts >= MAX_ATTEMPTS)
     return { ...image, attempts, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
   const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
-  const delayMs = image.isAwaited && attempts < AWAITED_ATTEMPTS ? AWAITED_BACK_OFF_MS : usualMs;
-  return { ...image, attempts, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
+  const doHostsWait = awaitsStore || (image.isAwaited && attempts < AWAITED_ATTEMPTS);
+  const delayMs = doHostsWait ? attempts * AWAITED_BACK_OFF_MS : usualMs;
+  return { ...image, attempts, awaitsStore, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
+}
+
+export interface Postponement {
+  readonly reason: string;
+  /** The room that is missing. Undefined: the image is not needed now. */
+  readonly missingBytes?: number | undefined;
+  /** See `SignOptions`. */
+  readonly minRoomBytes?: number | undefined;
+  readonly wallMs: number;
+}
+
+export function afterPostponement(image: WatchedImage, why: Postponement): WatchedImage {
+  const { reason, missingBytes, minRoomBytes = image.minRoomBytes, wallMs } = why;
+  const isNeeded = image.isAwaited === true || shareOwnerOf(image) === undefined;
+  const problem = isNeeded && missingBytes !== undefined ? 'no-room' : undefined;
+  const notBeforeMs = isPrivate(image) ? wallMs + POSTPONED_MS : 0;
+  return { ...image, stage: 'skipped', reason, problem, minRoomBytes, notBeforeMs, attempts: 0, isAwaited: false };
 }
 
 interface EvaluationFacts {
@@ -46,29 +70,37 @@ export function evaluated(
   const { isSelected, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
   const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, owner, updatedAtMs } = listed;
   const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, owner, updatedAtMs };
+  const isSame = known?.content === content && known.domain === domain;
   const base: WatchedImage = {
     ...facts,
+    baseImage: listed.baseImage,
+    minRoomBytes: isSame ? known.minRoomBytes : undefined,
     stage: 'skipped',
     reason,
     isRequested,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,
     attempts: known?.attempts ?? 0,
-    notBeforeMs: known?.notBeforeMs ?? 0,
+    notBeforeMs: 0,
   };
   if (!isSelected) return base;
+  if (listed.lacksHash) {
+    // Nova's snapshots of disks in Ceph have no hash, but no host downloads them.
+    const problem = shareOwnerOf(base) === undefined ? 'no-hash' : undefined;
+    return { ...base, problem, reason: 'Glance has no hash of it that Quarry can check' };
+  }
   const { seeded } = base;
   const isHere = seeded !== undefined && seeded.content === content && seeded.domain === domain;
-  if (isHere) return { ...base, stage: 'seeded', attempts: 0, notBeforeMs: 0 };
+  if (isHere) return { ...base, stage: 'seeded', attempts: 0 };
   const reasonToWait = settling.reasonToWait(listed, wallMs);
   if (reasonToWait !== undefined) return { ...base, reason: reasonToWait, attempts: 0 };
-  const isSame = known?.content === content && known.domain === domain;
-  if (isSame && known.stage === 'queued') return { ...base, stage: 'queued', isAwaited: known.isAwaited };
+  if (isSame && (known.stage === 'queued' || (known.notBeforeMs > wallMs && !asked.isRequested)))
+    return { ...known, ...facts, isRequested };
   // the same data would fail again
   if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
   return queuedWith(base, reason, wallMs);
 }
 
 export function queuedWith(image: WatchedImage, reason: string, wallMs: number): WatchedImage {
-  return { ...image, stage: 'queued', reason, queuedAtMs: wallMs, attempts: 0, notBeforeMs: 0 };
+  return { ...image, stage: 'queued', reason, problem: undefined, queuedAtMs: wallMs, attempts: 0, notBeforeMs: 0 };
 }

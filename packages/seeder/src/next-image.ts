@@ -1,6 +1,6 @@
 /** Applies the rules of `fair-share.ts` to the queued images. */
 import type { ImageRef } from '@quarry/content';
-import { isBefore, mayStart, shareOwnerOf, type Shares } from './fair-share.ts';
+import { followsBase, isBefore, mayStart, shareOwnerOf, urgencyOf, type Shares } from './fair-share.ts';
 import type { WatchedImage } from './watch-state.ts';
 
 export interface ReadSlots {
@@ -8,13 +8,13 @@ export interface ReadSlots {
   readonly busy: ReadonlySet<ImageRef>;
   /** See `mayStart`. Default: no limit. */
   readonly maxReads?: number;
-  /** Whether only images may start for which a download waits. */
-  readonly isOnlyAwaited?: boolean;
+  /** Whether only images may start for which a download waits, or that need no read of the store. */
+  readonly isOnlyUrgent?: boolean;
   /** Whether an image must not start now, because its offer may come soon. */
   readonly expectsOffer?: (image: WatchedImage) => boolean;
 }
 
-/** The image to read next, if one may start now. */
+/** The image to read next, if one may start now. `images` are the queued ones. */
 export function firstOf(
   images: ReadonlyMap<ImageRef, WatchedImage>,
   slots: ReadSlots,
@@ -37,9 +37,10 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
 
 /** The queued images that may start now, apart from their own pauses. */
 export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
-  const { busy, maxReads = Infinity, isOnlyAwaited = false, expectsOffer } = slots;
+  const { busy, maxReads = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
   const reading = readingOf(images, slots);
   return [...images.values()]
-    .filter(({ stage, ref, isAwaited }) => stage === 'queued' && !busy.has(ref) && (isAwaited || !isOnlyAwaited))
+    .filter((image) => !busy.has(image.ref) && (urgencyOf(image) > 0 || !isOnlyUrgent))
+    .filter((image) => !followsBase(image, image.baseImage && images.get(image.baseImage)))
     .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxReads));
 }

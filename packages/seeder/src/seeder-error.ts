@@ -9,7 +9,9 @@ export type SeederErrorCode =
   | 'SEEDER_IMAGE_REFUSED'
   /** A seeder lacks qemu-img or its sandbox, so compressed images and other formats than qcow2 get no guest view. */
   | 'SEEDER_NO_QEMU_IMG'
-  /** The store of a seeder has no space for an image or its guest view. */
+  /** No host waits for the image, and the seeder does not read it unasked. */
+  | 'SEEDER_NOT_NEEDED'
+  /** The cache of a seeder has no space for an image or its guest view. */
   | 'SEEDER_NO_ROOM'
   /** Two files that should be seeded have the same name. */
   | 'SEEDER_SAME_NAME'

@@ -54,15 +54,18 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
   maxAgeMs: Infinity,
 });
 
+/** Most older snapshots never return. */
+const RECENT_MS = 30 * 86_400_000;
+
 /**
- * Default rules: public images, snapshots that hosts may unshelve, and community images, which any user can create.
+ * Default rules: public images, recent snapshots, and community images, which any user can create.
  * Other private images are read when a host needs them.
  */
 export const defaultPolicy: WatchPolicy = Object.freeze<WatchPolicy>({
   rules: [
     { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
-    { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'] },
-    { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' } },
+    { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'], maxAgeMs: RECENT_MS },
+    { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' }, maxAgeMs: RECENT_MS },
     { ...anyImage, name: 'community', visibility: ['community'] },
     { ...anyImage, name: 'others', action: 'on-request' },
   ],

@@ -1,3 +1,4 @@
+import { publicDomain } from '@quarry/content';
 import type { Domain, ImageHash, ImageRef } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { finite, fromJson, textAs } from '@quarry/runtime/schema';
@@ -17,6 +18,10 @@ export interface ListedImage {
   readonly content: string | undefined;
   /** Hash of the data, if known. It identifies a deleted image for other nodes. */
   readonly hash?: ImageHash | undefined;
+  /** Glance states no hash that Quarry can check, so no host would use a signature. */
+  readonly lacksHash?: boolean | undefined;
+  /** As in OriginImage. */
+  readonly baseImage?: ImageRef | undefined;
   /** Undefined if the store does not know the owner. */
   readonly domain: Domain | undefined;
   /** `public`, `community`, `shared` or `private`. Undefined if the store does not know it. */
@@ -36,8 +41,14 @@ export interface ListedImage {
   readonly unreadable?: string | undefined;
 }
 
-/** `queued`: must be read. `seeded`: this host has the current version. `skipped`: not read, at least for now. */
+/**
+ * `queued`: must be signed. `seeded`: this seeder has signed the current version, and has all chunks unless the image is
+ * private. `skipped`: not signed, at least for now.
+ */
 export type WatchStage = 'queued' | 'seeded' | 'skipped';
+
+/** Why an image is skipped although hosts need it. `quarry status` warns of these. */
+export type WatchProblem = 'no-room' | 'no-hash';
 
 /** An image of the store as in the last list, and its state here. */
 export interface WatchedImage {
@@ -46,6 +57,7 @@ export interface WatchedImage {
   readonly stage: WatchStage;
   /** As text for operators. */
   readonly reason: string;
+  readonly problem?: WatchProblem | undefined;
   readonly rule: string | undefined;
   readonly priority: number;
   readonly imageBytes: number;
@@ -55,18 +67,31 @@ export interface WatchedImage {
   readonly domain: Domain | undefined;
   readonly visibility: string | undefined;
   readonly owner?: string | undefined;
+  readonly baseImage?: ImageRef | undefined;
   readonly updatedAtMs: number | undefined;
   /** The version that this host has, which may be older than that of the store. */
   readonly seeded: SeededContent | undefined;
   readonly queuedAtMs: number;
-  /** Whether a host has asked for this content, or has offered it. */
+  /**
+   * Whether a host has asked for this content or has offered it, or a seeder has signed it as a private image. A private
+   * image is then no longer read unasked.
+   */
   readonly isRequested?: boolean | undefined;
   /** Whether a download waits for the image. It ends when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued, or since a download began to wait for it. */
   readonly attempts: number;
+  /** See `ReadFailure`. */
+  readonly awaitsStore?: boolean | undefined;
   /** Unix time before which it is not read again. */
   readonly notBeforeMs: number;
+  /** See `SignOptions`. */
+  readonly minRoomBytes?: number | undefined;
+}
+
+/** A seeder keeps all chunks of other images. Those of a private image are an ordinary cache. */
+export function isPrivate({ domain = publicDomain }: { readonly domain?: Domain | undefined }): boolean {
+  return domain !== publicDomain;
 }
 
 export interface SeededContent {

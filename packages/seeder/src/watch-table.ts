@@ -6,11 +6,14 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
-import { displacedBy, shareOwnerOf } from './fair-share.ts';
-import { afterFailure, evaluated, MAX_ATTEMPTS, queuedWith, type ReadFailure } from './image-stage.ts';
+import { displacedBy, followsBase, shareOwnerOf } from './fair-share.ts';
+import { createImageIndex, type ImageIndex } from './image-index.ts';
+import { afterFailure, afterPostponement, evaluated, MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
+import type { Postponement, ReadFailure } from './image-stage.ts';
 import { firstOf, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
 import type { WatchPolicy } from './watch-policy.ts';
+import { isPrivate } from './watch-state.ts';
 import type { ListedImage, WatchedImage, WatchStage, WatchState } from './watch-state.ts';
 
 const OF_OPERATOR = { visibility: 'public', owner: undefined, imageBytes: 0 } as const;
@@ -44,9 +47,12 @@ export interface WatchTable {
   show(image: ListedImage, facts: { readonly wallMs: number; readonly isRequested: boolean }): void;
   /**
    * Reports that a host waits for a queued image, or has made a new offer for it. The image waits no longer for
-   * another seeder, or after a failure. Only the first wait counts. Returns whether the queue may have changed.
+   * another seeder, or after a failure. Only the first wait counts, also for the base image. Returns whether the
+   * queue may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
+  /** Reports that the last host has stopped waiting for the image. */
+  left(ref: ImageRef): void;
   /** Takes the next image to read. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
   /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
@@ -65,17 +71,19 @@ export interface WatchTable {
   /** Reports that this host lost a seeded image. It is read again. */
   lost(ref: ImageRef, wallMs: number): void;
   /**
-   * Reports that there is no space for the image now. It is tried again after the next list. If other images must give
-   * up `missingBytes` for it, they are postponed instead, and returned.
+   * Reports that the image has no room now, or is not needed. A later list queues it again. If community images must
+   * give up their room for it, they are postponed instead, and returned.
    */
-  postponed(ref: ImageRef, reason: string, missingBytes?: number): readonly ImageRef[];
-  /** Postpones the images of users that give up `missingBytes` for data of the operator, and returns them. */
+  postponed(ref: ImageRef, why: Postponement): readonly ImageRef[];
+  /** Postpones the community images that give up `missingBytes` for data of the operator, and returns them. */
   displace(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
-  /** Queues failed images again, and returns their number. */
+  /** Queues failed and postponed images again, and returns their number. */
   retryFailed(wallMs: number): number;
   find(ref: ImageRef): WatchedImage | undefined;
   images(): readonly WatchedImage[];
+  readonly queued: ReadonlyMap<ImageRef, WatchedImage>;
+  size(): number;
   counts(): Readonly<Record<WatchStage, number>>;
   state(): WatchState;
 }
@@ -85,12 +93,12 @@ const MIN_DEFER_MS = 500;
 const MAX_DEFER_MS = 60_000;
 
 export function createWatchTable(initial: WatchState, policy: WatchPolicy): WatchTable {
-  const images = new Map(initial.images.map((image) => [image.ref, image]));
+  const index = createImageIndex(initial.images);
+  const { all: images, queued, put } = index;
   const settling = createSettling();
   const lastTurn = new Map<string | undefined, number>();
   let turns = 0;
   let { markMs, listedAtMs } = initial;
-  const put = (image: WatchedImage): void => void images.set(image.ref, image);
 
   return {
     list(listed, { isWhole, wallMs, areDeletionsConfirmed = false }) {
@@ -113,21 +121,19 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       if (!isWhole) return { listed: refs.size, added, changed, absent: [], deactivated, suspended: undefined };
       listedAtMs = wallMs;
       settling.endList(refs);
-      const { absent, suspended } = findAbsent(images, refs, { wallMs, areDeletionsConfirmed });
+      const { absent, suspended } = findAbsent(index, refs, { wallMs, areDeletionsConfirmed });
       return { listed: refs.size, added, changed, absent, deactivated, suspended };
     },
     show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, ...facts })),
 
-    request(ref, demand) {
-      const known = images.get(ref);
-      if (known?.stage !== 'queued') return false;
-      if (demand === 'await' && known.isAwaited) return false;
-      put({ ...known, isRequested: true, notBeforeMs: 0, ...(demand === 'await' && { isAwaited: true, attempts: 0 }) });
-      return true;
+    request: (ref, demand) => request(index, ref, demand),
+    left(ref) {
+      const known = queued.get(ref);
+      if (known) put({ ...known, isAwaited: false });
     },
 
     next(wallMs, slots) {
-      const best = firstOf(images, slots, { wallMs, lastTurn });
+      const best = firstOf(queued, slots, { wallMs, lastTurn });
       turns += 1;
       if (best) lastTurn.set(shareOwnerOf(best), turns);
       return best;
@@ -142,7 +148,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
 
     listAgainAtMs: () => settling.dueAtMs,
     dueAtMs(slots) {
-      const atMs = startable(images, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
+      const atMs = startable(queued, slots).reduce((ms, image) => Math.min(ms, image.notBeforeMs), Infinity);
       return atMs === Infinity ? undefined : atMs;
     },
     seeded(read, wallMs) {
@@ -153,6 +159,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       put({
         ...known,
         seeded,
+        isRequested: known.isRequested === true || isPrivate(read),
         ...(isLatest && known.stage === 'queued'
           ? { stage: 'seeded', attempts: 0, notBeforeMs: 0, isAwaited: false }
           : {}),
@@ -168,23 +175,17 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const without = { ...known, seeded: undefined };
       put(
         known.stage === 'seeded'
-          ? queuedWith(without, 'chunks of it are missing in the store of this seeder', wallMs)
+          ? queuedWith(without, 'chunks of it are missing in the cache of this seeder', wallMs)
           : without,
       );
     },
-    postponed(ref, reason, missingBytes = 0) {
-      const known = images.get(ref);
-      if (known?.stage !== 'queued') return [];
-      const displaced = displacedBy(known, missingBytes, [...images.values()]);
-      if (displaced.length === 0) postpone(images, [known], reason);
-      return postpone(images, displaced, reason);
-    },
-    displace: (bytes, reason) => postpone(images, displacedBy(OF_OPERATOR, bytes, [...images.values()]), reason),
-    dropped: (ref) => void images.delete(ref),
+    postponed: (ref, why) => postpone(index, ref, why),
+    displace: (bytes, reason) => displace(index, OF_OPERATOR, bytes, reason),
+    dropped: index.delete,
     retryFailed(wallMs) {
       let count = 0;
       for (const image of images.values()) {
-        if (image.stage !== 'skipped' || image.attempts < MAX_ATTEMPTS) continue;
+        if (image.stage !== 'skipped' || (image.attempts < MAX_ATTEMPTS && image.notBeforeMs === 0)) continue;
         put(queuedWith(image, 'another chance', wallMs));
         count += 1;
       }
@@ -192,6 +193,8 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     },
     find: (ref) => images.get(ref),
     images: () => [...images.values()],
+    queued,
+    size: () => images.size,
     counts() {
       const counts = { queued: 0, seeded: 0, skipped: 0 };
       for (const { stage } of images.values()) counts[stage] += 1;
@@ -201,11 +204,31 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
   };
 }
 
-function postpone(
-  images: Map<ImageRef, WatchedImage>,
-  postponed: readonly WatchedImage[],
-  reason: string,
-): readonly ImageRef[] {
-  for (const image of postponed) images.set(image.ref, { ...image, stage: 'skipped', reason, attempts: 0 });
-  return postponed.map(({ ref }) => ref);
+function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): boolean {
+  const known = index.all.get(ref);
+  const isWait = demand === 'await';
+  const wasUnneeded = known?.stage === 'skipped' && known.notBeforeMs > 0 && known.problem === undefined;
+  if (!known || (known.stage !== 'queued' && !(isWait && wasUnneeded))) return false;
+  const base = known.baseImage && index.queued.get(known.baseImage);
+  const isNewForBase = isWait && followsBase(known, base) && request(index, base.ref, demand);
+  if (isWait && known.isAwaited) return isNewForBase;
+  const wait = isWait && { isAwaited: true, attempts: 0 };
+  index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
+  return true;
+}
+
+function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly ImageRef[] {
+  const known = index.queued.get(ref);
+  if (!known) return [];
+  // A private image needs its room for minutes. The displaced image would then be read again.
+  const displaced = isPrivate(known) ? [] : displace(index, known, why.missingBytes ?? 0, why.reason);
+  const postponed = afterPostponement(known, why);
+  index.put(displaced.length === 0 ? postponed : { ...known, minRoomBytes: postponed.minRoomBytes });
+  return displaced;
+}
+
+function displace(index: ImageIndex, wanted: Parameters<typeof displacedBy>[0], bytes: number, reason: string) {
+  const displaced = displacedBy(wanted, bytes, [...index.all.values()]);
+  for (const image of displaced) index.put({ ...image, stage: 'skipped', reason, attempts: 0 });
+  return displaced.map(({ ref }) => ref);
 }

@@ -119,7 +119,8 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared,
         .images()
         .reduce((sum, each) => sum + (each.stage === 'seeded' ? each.imageBytes : 0), 0);
       const missingBytes = protectedBytes + image.imageBytes - 5000;
-      if (missingBytes > 0) for (const ref of table.postponed(image.ref, 'full', missingBytes)) table.lost(ref, 0);
+      if (missingBytes > 0)
+        for (const ref of table.postponed(image.ref, { reason: 'full', missingBytes, wallMs: 0 })) table.lost(ref, 0);
       else {
         table.seeded(image, 0);
         reads += 1;

@@ -1,7 +1,7 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ImageRef, Origin, PackStore, PackWant, PeerId } from '@quarry/content';
+import type { ImageRef, Origin, PackStore, PackWant, PeerId, VerifiedPiece } from '@quarry/content';
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
@@ -24,9 +24,7 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<
-  Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'hasLostRecords' | 'viewMaker'>
->;
+type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'>>;
 
 const SECOND_MS = 1000;
 /** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
@@ -37,7 +35,6 @@ export function createTestSeeder(settings: Settings = {}) {
   const node = {
     ...createTestNode(),
     isInPlace: false,
-    hasLostRecords: () => false,
     ...settings,
   };
   const { store, catalog, clock } = node;
@@ -56,6 +53,7 @@ export function createTestSeeder(settings: Settings = {}) {
   // Like the real swarm, this one checks only ids, digests, and the domain of a manifest.
   const swarm: SigningDeps['swarm'] = {
     ...createStoreBackedSwarm(store, hosts),
+    openOriginRead: async () => ({ async take() {}, release() {} }),
     async requestManifest(peer, record, { signal }) {
       await waitFor(hostOf(peer), 'manifest', signal);
       const manifest = await hostOf(peer)?.catalog.findManifest(record.manifest);
@@ -65,9 +63,9 @@ export function createTestSeeder(settings: Settings = {}) {
       await waitFor(hostOf(peer), 'descriptor', signal);
       return await hostOf(peer)?.store.findPack(pack);
     },
-    fetch(wants, { signal, onBytes } = {}) {
+    async fetch(wants, { signal, onBytes, onUnstored } = {}) {
       traffic.wants.push(...wants);
-      const writePiece: PackStore['writePiece'] = async (piece, options) => {
+      const receive = async (piece: VerifiedPiece): Promise<void> => {
         const host = hosts.find((one) => one.store.present(piece.descriptor.id));
         await waitFor(host, 'chunks', signal);
         for (let leftBytes = piece.bytes.length; leftBytes > 0; ) {
@@ -78,8 +76,17 @@ export function createTestSeeder(settings: Settings = {}) {
           onBytes?.(bytes);
           if (host?.bytesPerSecond) await clock.advance((SECOND_MS * bytes) / host.bytesPerSecond);
         }
-        return await store.writePiece(piece, options);
       };
+      if (onUnstored) {
+        const pieces: VerifiedPiece[] = [];
+        const report = await createStoreBackedSwarm(store, hosts).fetch(wants, {
+          onUnstored: (one) => pieces.push(one),
+        });
+        for (const piece of pieces) await receive(piece).then(() => onUnstored(piece));
+        return report;
+      }
+      const writePiece: PackStore['writePiece'] = (piece, options) =>
+        receive(piece).then(() => store.writePiece(piece, options));
       const pacing = new Proxy(store, {
         get(_, name: keyof PackStore) {
           const member = name === 'writePiece' ? writePiece : store[name];
@@ -133,7 +140,7 @@ export async function openDiskSeeder(settings: Settings) {
   const directory = join(root, 'images');
   await mkdir(directory);
   const base = { clock: systemClock, logger: silentLogger };
-  const disk = await createDiskStore(base, { directory: join(root, 'store') });
+  const disk = await createDiskStore(base, { directory: join(root, 'store'), keepsDescriptors: true });
   const files = createDirectoryOrigin(base, { directory });
   const originUse = { readBytes: 0 };
   const origin: Origin = {

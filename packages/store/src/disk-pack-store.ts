@@ -105,7 +105,7 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
         });
       }),
     isInForeignFile: (id) => isInForeignFile(parts, id),
-    copyFromForeignFile: (id, { signal } = {}) => calls.run(signal, () => copyFromForeignFile(parts, id)),
+    copyFromForeignFile: (id, { signal, read } = {}) => calls.run(signal, () => copyFromForeignFile(parts, id, read)),
     referPack: (descriptor, source, { signal } = {}) =>
       calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
     ...createImageFiles(parts, calls),

@@ -9,7 +9,7 @@ import {
   maskedBytes,
   verifyPiece,
 } from '@quarry/content';
-import type { PackDescriptor, PackId, VerifiedPiece } from '@quarry/content';
+import type { PackDescriptor, PackId, ReadChunks, VerifiedPiece } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { ioError, StoreError } from './errors.ts';
 import { readFully } from './handle-pool.ts';
@@ -135,10 +135,14 @@ export function isInForeignFile({ known, directories }: PackStoreParts, id: Pack
 }
 
 /** Gives a pack in the file of another program a file of its own. */
-export async function copyFromForeignFile(parts: PackStoreParts, id: PackId): Promise<void> {
+export async function copyFromForeignFile(parts: PackStoreParts, id: PackId, read?: ReadChunks): Promise<void> {
   const pack = parts.known.find(id);
   const path = pack?.presence.source?.path;
-  if (pack && path !== undefined && isInForeignFile(parts, id)) await moveToOwnFile(parts, pack, path);
+  if (!pack || path === undefined || !isInForeignFile(parts, id)) return;
+  const reader = { ...parts.reader };
+  if (read)
+    reader.read = async (_pack, _descriptor, run, into) => void (await read(id, run.first, run.count, { into }));
+  await moveToOwnFile({ ...parts, reader }, pack, path);
 }
 
 function markSource(parts: PackStoreParts, pack: KnownPack, descriptor: PackDescriptor, source: PackSource): void {

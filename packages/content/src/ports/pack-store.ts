@@ -62,8 +62,9 @@ export interface PackStore {
   /**
    * Copies the chunks of such a pack into the store. They stay readable meanwhile, unless the file has changed. Does
    * nothing for other packs. Durable when resolved. Missing in stores without files.
+   * With `read`, the bytes come from that function instead of the file. The store checks their digests.
    */
-  copyFromForeignFile?(pack: PackId, abortOptions?: AbortOptions): Promise<void>;
+  copyFromForeignFile?(pack: PackId, options?: AbortOptions & { readonly read?: ReadChunks }): Promise<void>;
   /**
    * Adds a pack whose chunks are at these places in a file of another program. The store reads them from there, so they
    * use no disk space. If the file changes or disappears, the chunks become absent. Chunks that are already stored here
@@ -185,6 +186,8 @@ export interface PackStage {
   finish(descriptor: PackDescriptor, abortOptions?: AbortOptions): Promise<void>;
   discard(): Promise<void>;
 }
+
+export type ReadChunks = PackStore['readChunks'];
 
 export interface StageTarget {
   readonly fd: number;

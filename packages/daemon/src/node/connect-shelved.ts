@@ -1,8 +1,8 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
 import { imageKeyOf } from '@quarry/content';
-import type { ImageKey, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createReadiness, isShelvedName, ShelvedCopies } from '@quarry/pins';
+import { createReadiness, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
 import type { Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { ViewMaker } from '@quarry/seeder/views';
@@ -26,6 +26,8 @@ export interface Shelved {
   start(watcher: Pick<Watcher, 'table' | 'summary'>): void;
   /** See `ShelvedCopies.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
+  /** See `isOnHosts`. */
+  readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
   /** Undefined on a node, and while the first count runs. Never rejects. */
   readiness(): Promise<Readiness | undefined>;
 }
@@ -84,6 +86,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       lifecycle.onClose('the copies of shelved snapshots', () => running);
     },
     pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
+    isOnHosts: (ref, options) => isOnHosts({ ...parts, holdings: swarm.holdings, nodes: nodeIds }, ref, options),
     readiness: () => readiness(),
   };
 }

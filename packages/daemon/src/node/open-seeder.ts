@@ -3,7 +3,7 @@ import { rm } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { parseAddress, peerOfAddress } from '@quarry/network';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { adoptView, createSeeding, createSigning, openRestorer } from '@quarry/seeder/signing';
+import { adoptView, createSeeding, createSigning, openRestorer, withHosts } from '@quarry/seeder/signing';
 import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { openViewMaker, type ViewMaker, type ViewMakerDeps } from '@quarry/seeder/views';
 import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
@@ -61,7 +61,8 @@ async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMa
       directory,
       openDirectory,
       forget: (view, which) => deps.images.forget(view, 'swept', which),
-      adoptView: (view, abortOptions) => adoptView(deps, view, abortOptions),
+      adoptView: (view, options) => adoptView(deps, view, options),
+      withHosts: (domain, options) => withHosts(deps, domain, options),
       warnOfQemuImg: (message) => deps.warnings.set(QEMU_IMG_TOPIC, message),
       arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
     },

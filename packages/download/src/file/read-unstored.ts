@@ -64,7 +64,7 @@ export async function* untilLoss<T>(
 }
 
 /** Yields the number of each chunk within its pack, and its bytes. */
-function* chunksOfPiece({ descriptor, piece, mask, bytes }: VerifiedPiece): Generator<[number, Uint8Array]> {
+export function* chunksOfPiece({ descriptor, piece, mask, bytes }: VerifiedPiece): Generator<[number, Uint8Array]> {
   const { first, count } = pieceChunks(descriptor, piece);
   let at = 0;
   for (let i = 0; i < count; i += 1) {

@@ -114,7 +114,7 @@ export function createSeederCalls(
       const key = imageKeyOf(image);
       const [first] = seedersFor(image.ref);
       // A seeder that has lost the image reads it again.
-      if (key && first) askSeeder(first, { kind: 'await', key }, { signal: closing }).catch(logFailure);
+      if (key && first) askSeeder(first, { kind: 'refill', key }, { signal: closing }).catch(logFailure);
       report(image.ref, { noSource: record });
     },
     reportUpload: (ref) => report(ref, { upload: ref }),

@@ -17,8 +17,10 @@ export interface SignRequest {
    * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
    * `follow`: a peer asks whether the seeder is still signing the image or making its guest view.
    * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
+   * `refill`: like `await`, but the host cannot read the origin, so it also needs the chunks that no peer has.
+   * `adopt`: another seeder has signed the image.
    */
-  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave';
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt';
   readonly key: ImageKey;
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
@@ -57,7 +59,7 @@ export interface SecretRequest {
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
 const signRequest = pb.message<SignRequest>('SignRequest', {
-  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave'])],
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],

@@ -4,8 +4,8 @@ import type { AbortOptions } from '@quarry/runtime';
 import { nextPublishTime, type IngestDeps } from './ingest-image.ts';
 
 /**
- * Publishes a manifest as the guest view of the image with this key. No data is read or written: the chunks must be in
- * the store. A hash in `disk` is left out, so it can be the manifest of a raw image.
+ * Publishes a manifest as the guest view of the image with this key. No chunk is read or written.
+ * A hash in `disk` is left out, so it can be the manifest of a raw image.
  */
 export async function publishView(
   { catalog, signer, clock }: IngestDeps,

@@ -1,11 +1,12 @@
 /** Finds the manifests that seeders have signed for an image, and makes one of them this seeder's own. */
-import { isOfImage, signImageRecord } from '@quarry/content';
-import type { Domain, ImageKey, ImageRecord, Manifest } from '@quarry/content';
-import { fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
+import { chunkNeeds, isOfImage, minus, plainBytesOf, signImageRecord } from '@quarry/content';
+import type { Domain, ImageKey, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import { addPacks, fillFromSwarm, fits, getDescriptors, usableRecords, type DescribedManifest } from '@quarry/download';
 import { isAllPresent, keepShared, nextPublishTime } from '@quarry/image';
-import { CodedError, errorCode, type Abortable } from '@quarry/runtime';
+import { errorCode, type Abortable } from '@quarry/runtime';
+import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
-import { MAX_SLACK_MS, withinSlack, type PacedOptions, type Slack } from './slack.ts';
+import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
 /** An image or a guest view as its record must describe it. */
 export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'domain'>;
@@ -15,13 +16,14 @@ const MAX_MANIFESTS = 3;
 
 /**
  * Yields the signed manifests of an image: first those on this seeder, then those in the cluster. A host can have one
- * that this seeder has signed before it lost its store. The packs of each stay until the next one is requested.
+ * that this seeder has signed before it lost its cache. The descriptors of each are stored, and its packs stay until
+ * the next one is requested.
  */
 export async function* signedManifests(
   deps: AdoptDeps,
   image: WantedImage,
   { signal }: Abortable,
-): AsyncGenerator<DescribedManifest, void, undefined> {
+): AsyncGenerator<Manifest, void, undefined> {
   const { store, catalog, swarm, trust, logger } = deps;
   const { ref, imageBytes, hash, domain } = image;
   const searches = [
@@ -40,7 +42,9 @@ export async function* signedManifests(
       tried.add(record.manifest);
       const reference = store.reference(manifest.packs);
       try {
-        yield { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
+        for await (const { descriptors } of describedParts(deps, manifest, { signal }))
+          await addPacks(deps, descriptors.values(), { signal });
+        yield manifest;
       } catch (error) {
         if (errorCode(error) !== 'IMAGE_UNKNOWN_PARTS') throw error;
         logger.info('no host has all packs of a signed manifest', { image: ref, manifest: manifest.id });
@@ -51,21 +55,42 @@ export async function* signedManifests(
   }
 }
 
+/** See `manifestParts`. @throws ImageError IMAGE_UNKNOWN_PARTS */
+export async function* describedParts(
+  deps: AdoptDeps,
+  whole: Manifest,
+  { signal }: Abortable,
+): AsyncGenerator<DescribedManifest, void, undefined> {
+  for (const manifest of manifestParts(whole))
+    yield { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
+}
+
+/** The size of the chunks of a manifest that this seeder lacks. */
+export async function countMissingBytes(deps: AdoptDeps, whole: Manifest, options: Abortable): Promise<number> {
+  let bytes = 0;
+  for await (const { manifest, descriptors } of describedParts(deps, whole, options)) {
+    const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
+    for (const [pack, needed] of chunkNeeds(manifest, descriptorOf)) {
+      const present = deps.store.present(pack);
+      bytes += plainBytesOf(descriptorOf(pack), present ? minus(needed, present) : needed);
+    }
+  }
+  return bytes;
+}
+
 /** Takes the chunks of a signed manifest from other hosts. Resolves to false if they lack some, or are too slow. */
 export async function takeFromHosts(
   deps: AdoptDeps,
   { ref }: WantedImage,
-  signed: DescribedManifest,
+  manifest: Manifest,
   { slack, ...options }: Pick<PacedOptions, 'signal' | 'onBytes'> & { readonly slack: Slack },
 ): Promise<boolean> {
-  if (isComplete(deps, signed.manifest)) return true;
-  const lacking = new AbortController();
-  const onNoSource = (): void => lacking.abort(new CodedError('SWARM_NO_SOURCE', 'no host has all chunks'));
-  const signal = AbortSignal.any([options.signal, lacking.signal]);
+  if (isComplete(deps, manifest)) return true;
   try {
-    await withinSlack(deps.clock, slack, { ...options, signal }, (paced) =>
-      fillFromSwarm(deps, signed, { ...paced, onNoSource, ref }),
-    );
+    for await (const part of describedParts(deps, manifest, options))
+      await withinSlack(deps.clock, slack, options, (paced) =>
+        unlessNoSource(paced, (sourced) => fillFromSwarm(deps, part, { ...paced, ...sourced, ref })),
+      );
     return true;
   } catch (error) {
     options.signal.throwIfAborted();
@@ -78,7 +103,7 @@ export function isComplete({ store }: Pick<AdoptDeps, 'store'>, manifest: Manife
   return isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
 }
 
-/** Signs a manifest whose chunks are in the store. The chunks are on the disk before the record is. */
+/** Signs a manifest whose descriptors are stored. Its chunks, as far as the cache has them, are on the disk before the record is. */
 export async function signManifest(
   { store, catalog, signer, clock }: AdoptDeps,
   { ref, imageBytes, hash, domain }: WantedImage,
@@ -93,17 +118,17 @@ export async function signManifest(
   await keepShared(store, manifest);
 }
 
-/** Takes over a guest view that a seeder has signed. Undefined if the cluster has no complete one. */
+/** Takes over a guest view that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */
 export async function adoptView(
   deps: AdoptDeps,
   view: ImageKey & { readonly domain: Domain },
-  { signal }: Abortable,
+  { signal, needsChunks }: Abortable & { readonly needsChunks: boolean },
 ): Promise<Manifest | undefined> {
-  const slack = { leftMs: MAX_SLACK_MS, isAwaited: () => false };
-  for await (const signed of signedManifests(deps, view, { signal })) {
-    if (!(await takeFromHosts(deps, view, signed, { signal, slack, onBytes() {} }))) continue;
-    await signManifest(deps, view, signed.manifest, { signal });
-    return signed.manifest;
+  const slack = createSlack(view.domain);
+  for await (const manifest of signedManifests(deps, view, { signal })) {
+    if (needsChunks && !(await takeFromHosts(deps, view, manifest, { signal, slack, onBytes() {} }))) continue;
+    await signManifest(deps, view, manifest, { signal });
+    return manifest;
   }
   return undefined;
 }

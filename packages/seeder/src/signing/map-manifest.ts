@@ -1,16 +1,13 @@
 import { NOWHERE } from '@quarry/content';
-import type { ForeignFile, ImageHash, PackStore } from '@quarry/content';
+import type { ForeignFile, PackStore } from '@quarry/content';
 import { fillFromBlocks, type DescribedManifest } from '@quarry/download';
-import { chunkPlaces, createImageHasher, hasRun } from '@quarry/image';
+import { chunkPlaces, hasRun } from '@quarry/image';
 import type { Compute, SparseSource, VerifiedStep } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
-import { badOffer } from './check-offer.ts';
 
 export interface MapOptions extends Abortable {
   /** The file with the bytes of `source`, if the seeder serves it in place. */
   readonly file: ForeignFile | undefined;
-  /** The hash that the bytes must have. Undefined if a seeder has signed the manifest. */
-  readonly expectedHash: ImageHash | undefined;
   /** Gets the buffers of `source` back. */
   readonly pool: BufferPool;
 }
@@ -18,34 +15,27 @@ export interface MapOptions extends Abortable {
 /**
  * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and stores the missing chunks. A
  * pack that lies wholly in `file` is not copied: the store refers to the file after the whole image has passed.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; SeederError SEEDER_BAD_OFFER; the errors of the origin and of the store
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the origin and of the store
  */
 export async function mapManifest(
   { store, compute }: { readonly store: PackStore; readonly compute: Compute },
   image: DescribedManifest,
   source: SparseSource,
-  { signal, file, expectedHash, pool }: MapOptions,
+  { signal, file, pool }: MapOptions,
 ): Promise<void> {
   const places = file && store.referPack ? chunkPlaces(image.manifest, (pack) => image.descriptors.get(pack)) : [];
   const referred = [...places.values()].filter(
     ({ descriptor, positions }) =>
       !positions.includes(NOWHERE) && !hasRun(store.present(descriptor.id), 0, descriptor.chunkCount),
   );
-  const hasher = expectedHash && createImageHasher(expectedHash.algorithm, image.manifest.imageBytes);
-  async function* hashed(): AsyncGenerator<VerifiedStep, void, undefined> {
+  async function* recycled(): AsyncGenerator<VerifiedStep, void, undefined> {
     for await (const block of blocksOf(source)) {
-      await (block.bytes ? hasher?.update(block.bytes) : hasher?.updateZeros(block.length));
       yield block;
       if (block.bytes) pool.give(block.bytes);
     }
   }
-  try {
-    const skippedPacks = new Set(referred.map(({ descriptor }) => descriptor.id));
-    await fillFromBlocks({ store, compute }, image, hashed(), { signal, skippedPacks });
-    if ((await hasher?.finish())?.value !== expectedHash?.value) throw badOffer('the file has another hash');
-  } finally {
-    await hasher?.discard();
-  }
+  const skippedPacks = new Set(referred.map(({ descriptor }) => descriptor.id));
+  await fillFromBlocks({ store, compute }, image, recycled(), { signal, skippedPacks });
   if (!file) return;
   for (const { descriptor, positions } of referred)
     await store.referPack?.(descriptor, { ...file, positions }, { signal });

@@ -8,6 +8,7 @@ import { fillFromManifest, fits, type FoundManifest } from '@quarry/download';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, within } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { isComplete } from './adopt-manifest.ts';
+import { withOnlyPacks } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
 
 /** Time for which the copy cannot be evicted. A host that needs it later reports again. */
@@ -19,8 +20,6 @@ const REQUEST_MS = 20_000;
 /** Maximum number of requests to the host at once. It may take seconds to answer for a pack that it does not know. */
 const MAX_REQUESTS = 8;
 const MAX_REMEMBERED = 4096;
-/** The pack index of an extent of zeros. */
-const ZEROS = -1;
 
 export interface Restorer {
   /** Handles a report. Takes only records that a seeder has signed, and never throws. */
@@ -130,13 +129,4 @@ async function requestDescriptors(
   };
   await Promise.all(manifest.packs.map((pack) => requests.run(() => find(pack), { signal })));
   return descriptors;
-}
-
-/** The manifest with zeros in place of the chunks of all other packs. */
-function withOnlyPacks(manifest: Manifest, wanted: ReadonlyMap<PackId, unknown>): Manifest {
-  const packs = manifest.packs.filter((pack) => wanted.has(pack));
-  const indexOf = new Map(packs.map((pack, index) => [pack, index]));
-  const newIndexes = manifest.packs.map((pack) => indexOf.get(pack));
-  const extents = { ...manifest.extents, packs: manifest.extents.packs.map((index) => newIndexes[index] ?? ZEROS) };
-  return { ...manifest, packs, extents };
 }

@@ -1,28 +1,63 @@
-import type { ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
-import type { PackReference, PeerId, Swarm } from '@quarry/content';
+import type { Domain, ForeignFile, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { ImageReads, PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { Compute, IngestDeps } from '@quarry/image';
 import type { Abortable, AbortOptions, Random } from '@quarry/runtime';
-import type { ViewMaker } from '../views/view-maker.ts';
+import type { ViewMaker } from '../views/view-port.ts';
+import type { Slack } from './slack.ts';
 
 /**
  * Signs images. Laws:
  * - A signed manifest has the bytes of its image: this seeder has compared it with the origin's hash, or with the
  *   origin's bytes if there is no hash, or a seeder has signed it for this hash.
  * - A manifest that exists is used. The seeder cuts an image only if no seeder has signed it and no offer is true.
- * - When `signImage` resolves, this seeder has all chunks.
+ * - When `signImage` resolves, this seeder has the record, the manifest and all descriptors. It has all chunks if the
+ *   demand is `kept`, or if it has read the origin.
+ * - Unless the demand is `kept`, a true offer or another seeder's signature needs no room and no read of the image.
  */
 export interface Signing {
-  /** @throws SeederError SEEDER_WITHDRAWN; the errors of `ingestImage` and of the origin; the signal's reason */
+  /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_ROOM, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
   signImage(origin: Origin, image: OriginImage, options: SignOptions): Promise<SignedImage>;
   /** Keeps a signed image and its guest view from eviction. A missing view is made only with `image`. */
   retain(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
   /**
    * Bytes that were read, received or hashed since the start. Hosts wait while this number grows. So each call adds one
-   * while an image waits for the origin's limit, for the end of a pause, or for the guest view of its original.
+   * while an image waits for the origin's limit, for the end of a pause, or for the guest view of its base image.
    */
   workedBytes(): number;
+  /** The images that are being signed. */
+  readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;
+}
+
+export interface SignProgress {
+  /** By how much this image will still raise `workedBytes`. */
+  leftBytes: number;
+  /** Bytes of the image that have come from the origin. */
+  storeBytes: number;
+  /** Since when the origin owes the next bytes, by `Clock.now`. Undefined: the seeder does not wait for it. */
+  askedStoreAtMs: number | undefined;
+  /** Whether it waits for the origin's limit or for a guest view. */
+  isQueued: boolean;
+}
+
+/**
+ * What the read of an image from the origin may cost.
+ * - `kept`: the seeder must have all chunks. It evicts others for them.
+ * - `awaited`: a host waits for the signature. A read must also deliver the image, so it evicts other chunks.
+ * - `speculative`: a host may need the image later. A read takes only free room.
+ * - `none`: the origin is not read, and a running read ends.
+ */
+export type Demand = 'kept' | 'awaited' | 'speculative' | 'none';
+
+/** The room in the cache for one image. Its size is that of the chunks which the cache does not count yet. */
+export interface Reservation {
+  /** Replaces the reservation by one of this size. @throws SeederError SEEDER_NO_ROOM */
+  reserve(bytes: number, options: { readonly mayEvict: boolean }): Promise<void>;
+  /** Lowers the reservation to at most this size. */
+  shrink(bytes: number): void;
+  /** Whether the cache can spare this many bytes for data that is never evicted. */
+  canSpare(bytes: number): Promise<boolean>;
 }
 
 export interface SignOptions extends AbortOptions {
@@ -30,10 +65,12 @@ export interface SignOptions extends AbortOptions {
   readonly offers?: readonly Offer[] | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
-  /** Called before at most this many bytes are added to the store. If it rejects, the image is not signed. */
-  readonly makeRoom?: ((bytes: number) => Promise<void>) | undefined;
-  /** Called with the number of further bytes that were read, received or hashed. */
-  readonly onBytes?: ((bytes: number) => void) | undefined;
+  /** It can change while the image is signed. Default: `kept`. */
+  readonly demand?: (() => Demand) | undefined;
+  /** Default: there is room for any image. */
+  readonly room?: Reservation | undefined;
+  /** The room that an earlier read has asked for, in the details of its SEEDER_NO_ROOM. */
+  readonly minRoomBytes?: number | undefined;
   /** Called before a buffer from the origin is used. Delays the read until it resolves. */
   readonly pace?: ((bytes: number) => Promise<void>) | undefined;
   /** Called with the position in the origin's image. */
@@ -42,6 +79,19 @@ export interface SignOptions extends AbortOptions {
   readonly confirm?: (() => Promise<void>) | undefined;
   /** As in `IngestOptions`. */
   readonly discardOnFailure?: boolean | undefined;
+}
+
+/** One call of `signImage`. */
+export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
+  readonly origin: Origin;
+  readonly image: OriginImage & { readonly domain: Domain };
+  /** The file of the image, if the seeder can serve it in place. */
+  readonly file: ForeignFile | undefined;
+  readonly demand: () => Demand;
+  readonly slack: Slack;
+  readonly progress: SignProgress;
+  /** Counts further bytes for `workedBytes`. */
+  readonly onBytes: (bytes: number) => void;
 }
 
 /** A record that a host has signed for an image that it has cut. It proves nothing. */
@@ -62,8 +112,8 @@ export interface SignedImage {
 export type RunningOriginReads = Set<{ readonly image: string; doneBytes: number; readonly totalBytes: number }>;
 
 /**
- * What this process seeds: one entry for each result of `Signing.retain` until its release. The catalog also has records
- * of files that an earlier process has seeded.
+ * What this process seeds: one entry for each result of `Signing.retain` until its release, and for each signed private
+ * image. The catalog also has records of files that an earlier process has seeded.
  */
 export type SeededImages = Set<{ readonly ref: ImageRef }>;
 
@@ -74,16 +124,15 @@ export interface AdoptDeps extends IngestDeps {
   readonly random: Random;
   readonly trust: Trust;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor' | 'fetch'> &
+    ImageReads &
     Pick<SeederCalls, 'requestManifest' | 'requestDescriptor'>;
   /** Resolves to whether another host is connected. After a start it waits a moment for the other seeders. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
 }
 
 export interface SigningDeps extends AdoptDeps {
-  /** Whether images are served from the files of the origin, without a copy. */
+  /** Whether images without an offer are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
-  /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
-  readonly hasLostRecords: () => boolean;
   readonly originReads: RunningOriginReads;
   readonly seededImages: SeededImages;
   readonly viewMaker?: ViewMaker | undefined;

@@ -1,12 +1,13 @@
 /** Bounds the time that a seeder waits for other hosts. After that it reads the origin. */
-import type { Abortable, Clock } from '@quarry/runtime';
+import { publicDomain, type Domain } from '@quarry/content';
+import { CodedError, type Abortable, type Clock } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 
 /** Time that hosts may still be late. All attempts for one image share it, so more offers gain an attacker no time. */
 export interface Slack {
   leftMs: number;
-  /** Whether a download waits for the image now. */
-  readonly isAwaited: () => boolean;
+  /** Hosts that send more slowly use up the slack. */
+  readonly minBytesPerSecond: () => number;
 }
 
 export interface PacedOptions extends Abortable {
@@ -18,15 +19,28 @@ export interface PacedOptions extends Abortable {
 
 /** Less than the time for which a host waits for a seeder without progress. */
 export const MAX_SLACK_MS = 20_000;
-/** Hosts that send more slowly use up the slack. */
-const MIN_BYTES_PER_SECOND = 2 ** 20;
-const MIN_AWAITED_BYTES_PER_SECOND = 8 * 2 ** 20;
+/**
+ * Any host can offer a public image, and all hosts wait for it. A private one is worth more patience: the seeder would
+ * read it back from the store, and a waiting host can leave.
+ */
+const MIN_BYTES_PER_SECOND = {
+  private: 2 ** 17,
+  public: 2 ** 20,
+  awaitedPublic: 8 * 2 ** 20,
+};
 const TICK_MS = 1000;
 
-/** The slack after one tick in which `bytes` have arrived. */
-export function slackAfterTick(leftMs: number, bytes: number, isAwaited: boolean): number {
-  const earnedMs = (1000 * bytes) / (isAwaited ? MIN_AWAITED_BYTES_PER_SECOND : MIN_BYTES_PER_SECOND);
-  return Math.min(MAX_SLACK_MS, leftMs - TICK_MS + earnedMs);
+export function createSlack(domain: Domain, isAwaited: () => boolean = () => false): Slack {
+  const minBytesPerSecond = (): number => {
+    if (domain !== publicDomain) return MIN_BYTES_PER_SECOND.private;
+    return isAwaited() ? MIN_BYTES_PER_SECOND.awaitedPublic : MIN_BYTES_PER_SECOND.public;
+  };
+  return { leftMs: MAX_SLACK_MS, minBytesPerSecond };
+}
+
+/** The slack that is left after a time in which `bytes` have arrived. */
+function slackAfter({ leftMs, minBytesPerSecond }: Slack, passedMs: number, bytes: number): number {
+  return Math.min(MAX_SLACK_MS, leftMs - passedMs + (1000 * bytes) / minBytesPerSecond());
 }
 
 /** Runs `work`, and aborts it with SEEDER_BAD_OFFER when the slack is used up. */
@@ -42,7 +56,7 @@ export async function withinSlack<T>(
   let bytes = 0;
   let wasQueued = false;
   const tick = (): void => {
-    if (!wasQueued) slack.leftMs = slackAfterTick(slack.leftMs, bytes, slack.isAwaited());
+    if (!wasQueued) slack.leftMs = slackAfter(slack, TICK_MS, bytes);
     bytes = 0;
     wasQueued = false;
     if (slack.leftMs <= 0) late.abort(tooSlow);
@@ -62,5 +76,16 @@ export async function withinSlack<T>(
     });
   } finally {
     cancel();
+    if (!late.signal.aborted) slack.leftMs = slackAfter(slack, 0, bytes);
   }
+}
+
+/** Runs a fetch, and aborts it with SWARM_NO_SOURCE as soon as the tracker knows no host for a part of it. */
+export function unlessNoSource<T>(
+  { signal }: Abortable,
+  fetch: (options: Abortable & { readonly onNoSource: () => void }) => Promise<T>,
+): Promise<T> {
+  const lacking = new AbortController();
+  const onNoSource = (): void => lacking.abort(new CodedError('SWARM_NO_SOURCE', 'no host has all chunks'));
+  return fetch({ signal: AbortSignal.any([signal, lacking.signal]), onNoSource });
 }

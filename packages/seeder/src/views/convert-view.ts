@@ -1,8 +1,8 @@
 /** Makes the views that need chunks of their own: with qemu-img, or by cutting a raw image at other boundaries. */
 import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { guestViewKey, guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
-import type { Domain, ImageKey, Manifest, Origin } from '@quarry/content';
+import { guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
+import type { Manifest, Origin } from '@quarry/content';
 import { dataBytesOf, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
 import { formatBytes } from '@quarry/runtime';
@@ -19,13 +19,6 @@ export interface ConvertViewDeps extends IngestDeps {
   /** Absolute path for temporary files. Each conversion has a directory in it while it runs. */
   readonly directory: string;
   readonly openDirectory: (directory: string) => Origin;
-  /**
-   * Takes over the view of another seeder. If it resolves to a manifest, that view is complete in the store, and this
-   * seeder has published it. `view` has the key of the view, not that of its image.
-   */
-  readonly adoptView?:
-    | ((view: ImageKey & { readonly domain: Domain }, options: Abortable) => Promise<Manifest | undefined>)
-    | undefined;
 }
 
 /** The space that a conversion will still take: in temporary files, and in the store. */
@@ -49,7 +42,7 @@ const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
 const RAW_NAME = imageRef('view');
 
 /**
- * Publishes the guest view of an image, which it reads from the store.
+ * Publishes the guest view of an image.
  * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
  */
 export async function convertView(
@@ -57,10 +50,8 @@ export async function convertView(
   source: ViewSource,
   options: ConvertOptions,
 ): Promise<Manifest> {
-  const { key, manifest } = source;
+  const { store, manifest } = source;
   const { format, isNice, reserve, signal } = options;
-  const adopted = await deps.adoptView?.({ ...guestViewKey(key), domain: manifest.domain }, { signal });
-  if (adopted) return adopted;
   if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal, isNice });
   const sourceBytes = dataBytesOf(manifest);
   await reserve({ temporaryBytes: sourceBytes, storedBytes: format === 'raw' ? sourceBytes : 1 });
@@ -69,7 +60,7 @@ export async function convertView(
   try {
     const path = join(directory, 'image');
     const rawPath = join(directory, RAW_NAME);
-    await writeStoredImage(deps, manifest, format === 'raw' ? rawPath : path, { signal });
+    await writeStoredImage({ ...deps, store }, manifest, format === 'raw' ? rawPath : path, { signal });
     if (format !== 'raw') {
       const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)

@@ -18,6 +18,13 @@ export async function forgetStale(deps: OwnViewsDeps, ref: ImageRef): Promise<vo
   await deps.forget(view.ref, (other) => isOwn(deps, other) && other.publishedAtMs === view.publishedAtMs);
 }
 
+/** This seeder's record of an image, if it has signed no view of it. */
+export async function findWithoutView(deps: OwnViewsDeps, ref: ImageRef): Promise<ImageRecord | undefined> {
+  const viewRef = possibleViewRef(ref);
+  const [image, view] = await Promise.all([findOwn(deps, ref), viewRef && findOwn(deps, viewRef)]);
+  return image && view && isViewOf(image, view) ? undefined : image;
+}
+
 export function isViewOf(image: ImageRecord, view: ImageRecord): boolean {
   return isOfImage(image)(view) && view.domain === image.domain;
 }

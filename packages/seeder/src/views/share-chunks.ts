@@ -1,8 +1,8 @@
 /** Publishes the views that have the chunks of their image. They need no qemu-img and no room. */
 import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
-import { ImageError, isAllPresent, publishView } from '@quarry/image';
-import type { IngestDeps } from '@quarry/image';
+import { publishView } from '@quarry/image';
+import type { IngestDeps, StoredImageDeps } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
@@ -10,10 +10,12 @@ import { createRangeReader } from './read-range.ts';
 import type { ReadRange } from './read-range.ts';
 import { reorderChunks } from './reorder-chunks.ts';
 
-/** An image that this seeder has read, and compared with its hash. The caller keeps its packs from eviction. */
+/** An image that this seeder has signed. The caller keeps its packs from eviction. */
 export interface ViewSource {
   readonly key: ImageKey;
   readonly manifest: Manifest;
+  /** Reads its chunks: the cache alone, or the cache with the hosts behind it. */
+  readonly store: StoredImageDeps['store'];
 }
 
 /** The published view, or the format of an image that has passed the inspection and must be converted. */
@@ -29,11 +31,11 @@ export async function shareChunks(
   source: ViewSource & { readonly declared: string | undefined },
   { signal }: Abortable,
 ): Promise<Shared> {
-  const { key, manifest, declared } = source;
-  const read = createRangeReader(deps, manifest, { signal });
+  const { key, manifest, store, declared } = source;
+  const read = createRangeReader({ ...deps, store }, manifest, { signal });
   const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
   if (manifest.cutter.name !== fixed64k.name) return { format };
-  if (format === 'raw') return { view: await publishWhole(deps, key, manifest, { signal }) };
+  if (format === 'raw') return { view: await publishView(deps, key, manifest, { signal }) };
   if (format !== 'qcow2') return { format };
   try {
     return { view: await publishReordered(deps, source, read, { signal }) };
@@ -68,14 +70,8 @@ async function publishReordered(
       await store.writePiece(piece, { signal });
     }
     if (newPacks.length > 0) await store.sync();
-    return await publishWhole(deps, key, manifest, { signal });
+    return await publishView(deps, key, manifest, { signal });
   } finally {
     reference.release();
   }
-}
-
-async function publishWhole(deps: IngestDeps, key: ImageKey, disk: Manifest, options: Abortable): Promise<Manifest> {
-  if (isAllPresent(deps.store, disk, { from: 0, to: disk.imageBytes }))
-    return await publishView(deps, key, disk, options);
-  throw new ImageError('IMAGE_CHUNKS_ABSENT', `the store has lost chunks of image ${key.ref}`, { canRetry: true });
 }

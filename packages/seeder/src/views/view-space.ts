@@ -31,7 +31,8 @@ export interface Reserver {
 
 export interface ViewSpace {
   /**
-   * Sets `reserver.reserved`, or clears it and rejects. Only a view of the operator displaces images.
+   * Sets `reserver.reserved`, or clears it and rejects. It evicts the chunks that no image keeps. Only a view of the
+   * operator evicts kept images.
    * @throws SeederError SEEDER_NO_ROOM; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
@@ -67,13 +68,19 @@ export function createViewSpace(
     if (missingBytes <= 0) return;
     const bytes = space.temporaryBytes + space.storedBytes;
     const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'view', project, bytes }, holders());
-    missingBytes -= sumOf(findYielding(), ({ viewBytes }) => viewBytes);
+    const yieldingBytes = sumOf(findYielding(), ({ viewBytes }) => viewBytes);
+    const { keptBytes, protectedBytes } = await deps.store.evict(Infinity); // evicts nothing
+    if (missingBytes <= keptBytes - protectedBytes + yieldingBytes) {
+      await deps.store.evict(Math.max(0, keptBytes - missingBytes));
+      missingBytes = await missingForView(space);
+    }
+    missingBytes -= yieldingBytes;
     // Another conversion of the operator will free its temporary files, which may be enough.
     const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
     if (missingBytes > 0 && project === undefined && isAlone) await displaceImages(missingBytes);
     await displace(findYielding(), () => missingForView(space));
     if ((await missingForView(space)) <= 0) return;
-    const message = `the store has no room for ${formatBytes(space.temporaryBytes)}. Raise store.maxBytes, or free disk space`;
+    const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise store.maxBytes, or free disk space`;
     throw new SeederError('SEEDER_NO_ROOM', message);
   };
 

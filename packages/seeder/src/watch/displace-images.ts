@@ -8,11 +8,11 @@ interface DisplaceDeps {
   readonly seedService: Pick<SeedService, 'letGo'>;
 }
 
-const REASON = 'the store is full, and the guest view of a public image needs the room. Raise store.maxBytes';
+const REASON = 'the cache is full, and the guest view of a public image needs the room. Raise store.maxBytes';
 
 /**
- * Frees `missingBytes` for a guest view of the operator: first from data that nothing keeps, then from the images of
- * users. Does nothing if both free too little.
+ * Frees `missingBytes` for a guest view of the operator: first from data that nothing keeps, then from community
+ * images. Does nothing if both free too little.
  */
 export async function displaceImages({ store, table, seedService }: DisplaceDeps, missingBytes: number): Promise<void> {
   const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing

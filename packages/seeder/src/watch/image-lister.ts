@@ -28,7 +28,7 @@ export interface ImageLister {
 }
 
 export function entryOf({ record, image }: GlanceListing): ListedEntry {
-  return { listed: { ...record, content: image?.version, unreadable: record.problem }, image };
+  return { listed: { ...record, content: image?.version, lacksHash: !record.hash, unreadable: record.problem }, image };
 }
 
 /** `isReadHere`: whether images are read from Glance, and not from its file store. */

@@ -1,52 +1,84 @@
-/** Makes room in the store for the images that are being signed, so that two of them do not count on the same room. */
+/** Makes room in the cache for the images that are being signed, so that two of them do not count on the same room. */
 import type { OriginImage } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
-import type { SigningDeps } from '../signing/signing-port.ts';
+import type { Reservation, SigningDeps } from '../signing/signing-port.ts';
+import { isPrivate } from '../watch-state.ts';
+import type { Deliveries } from './deliveries.ts';
 
-type RoomDeps = Pick<SigningDeps, 'store' | 'viewMaker'> & { readonly storeMaxBytes: number };
-
-/** The room for one image. Dispose of it when the image is signed or has failed. */
-interface Reservation extends Disposable {
-  /** Replaces the reservation by one of this size. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
-  readonly reserve: (bytes: number) => Promise<void>;
-  /** Reports bytes that have arrived. The store counts them from now on. */
-  readonly use: (bytes: number) => void;
+export interface RoomDeps extends Pick<SigningDeps, 'store' | 'viewMaker'> {
+  /** Bytes that the cache can take without evicting anything. Negative if it is too large. */
+  readonly freeBytes: () => Promise<number>;
 }
 
-export function createReservations(deps: RoomDeps): (image: OriginImage) => Reservation {
+/** Any user can create community images, and they are not evicted. So they leave this part of the cache to snapshots. */
+const SNAPSHOT_PART = 1 / 4;
+/** Copies of chunks that are also in the origin's files leave this part. */
+const UNCOPIED_PART = 1 / 2;
+
+/** The result opens the reservation of one image. Dispose of that when the image is signed or has failed. */
+export function createReservations(
+  deps: RoomDeps,
+  deliveries: Deliveries,
+): (image: OriginImage) => Reservation & Disposable {
   const reservations = new Set<{ bytes: number }>();
   const lock = createSemaphore(1);
+  const reservedBytes = (): number => reservations.values().reduce((sum, { bytes }) => sum + bytes, 0);
   return (image) => {
     const reservation = { bytes: 0 };
     reservations.add(reservation);
     return {
-      reserve: (bytes) =>
+      reserve: (bytes, { mayEvict }) =>
         lock.run(async () => {
           reservation.bytes = 0;
-          const reservedBytes = reservations.values().reduce((sum, other) => sum + other.bytes, 0);
-          await makeRoom(deps, image, reservedBytes + bytes);
+          if (bytes === 0) return;
+          const neededBytes = reservedBytes() + bytes;
+          await (mayEvict ? makeRoom(deps, deliveries, image, neededBytes) : requireFreeRoom(deps, neededBytes));
           reservation.bytes = bytes;
         }),
-      use: (bytes) => void (reservation.bytes = Math.max(0, reservation.bytes - bytes)),
+      shrink: (bytes) => void (reservation.bytes = Math.max(0, Math.min(reservation.bytes, bytes))),
+      canSpare: async (bytes) => (await measure(deps, bytes, UNCOPIED_PART)).missingBytes <= 0,
       [Symbol.dispose]: () => void reservations.delete(reservation),
     };
   };
 }
 
-/** Evicts data until `neededBytes` fit. Rejects with SEEDER_NO_ROOM if too little can be evicted. */
-async function makeRoom(deps: RoomDeps, image: OriginImage, neededBytes: number): Promise<void> {
-  const { store, storeMaxBytes: maxBytes } = deps;
-  const viewBytes = (await deps.viewMaker?.giveWay(neededBytes, image)) ?? 0;
-  if (store.usage().storedBytes + neededBytes <= maxBytes) return;
-  const { protectedBytes } = await store.evict(Infinity); // evicts nothing, and tells what has to stay
-  if (protectedBytes + neededBytes <= maxBytes) {
-    const { keptBytes } = await store.evict(maxBytes - neededBytes);
-    if (keptBytes + neededBytes <= maxBytes) return;
-  }
-  const message = 'the store is full of images that this seeder serves. Raise store.maxBytes';
-  const missingBytes = protectedBytes - viewBytes + neededBytes - maxBytes;
-  throw new SeederError('SEEDER_NO_ROOM', message, {
-    details: { image: image.ref, protectedBytes, maxBytes, missingBytes },
-  });
+async function requireFreeRoom({ freeBytes }: RoomDeps, neededBytes: number): Promise<void> {
+  const missingBytes = neededBytes - (await freeBytes());
+  const message = 'the cache is full, so the seeder reads it when a host waits for it';
+  if (missingBytes > 0) throw new SeederError('SEEDER_NOT_NEEDED', message);
+}
+
+/** Evicts chunks until `neededBytes` fit. Rejects with SEEDER_NO_ROOM, and evicts none, if that is not possible. */
+async function makeRoom(
+  deps: RoomDeps,
+  deliveries: Deliveries,
+  image: OriginImage,
+  neededBytes: number,
+): Promise<void> {
+  const isKept = !isPrivate(image);
+  const sparedPart = isKept && image.isOfUser ? SNAPSHOT_PART : 0;
+  if (sparedPart === 0 && neededBytes <= (await deps.freeBytes())) return;
+  if (await evictFor(deps, neededBytes, sparedPart)) return;
+  await deliveries.endFinished();
+  const viewBytes = isKept ? ((await deps.viewMaker?.giveWay(neededBytes, image)) ?? 0) : 0;
+  if (await evictFor(deps, neededBytes, sparedPart)) return;
+  const { missingBytes } = await measure(deps, neededBytes, sparedPart);
+  // No user may keep an image of the operator out. A host then reads the rest of its image from the store.
+  if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
+  if (await evictFor(deps, neededBytes, sparedPart)) return;
+  const message = 'the cache is too full or too small for it. Raise store.maxBytes, or free disk space';
+  throw new SeederError('SEEDER_NO_ROOM', message, { details: { missingBytes: missingBytes - viewBytes } });
+}
+
+async function evictFor(deps: RoomDeps, neededBytes: number, sparedPart: number): Promise<boolean> {
+  const { maxBytes, missingBytes } = await measure(deps, neededBytes, sparedPart);
+  return missingBytes <= 0 && (await deps.store.evict(maxBytes - neededBytes)).keptBytes <= maxBytes - neededBytes;
+}
+
+/** The size that the cache may have, and the room that would be missing after all possible evictions. */
+async function measure({ store, freeBytes }: RoomDeps, neededBytes: number, sparedPart: number) {
+  const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing
+  const maxBytes = keptBytes + (await freeBytes());
+  return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - sparedPart) };
 }

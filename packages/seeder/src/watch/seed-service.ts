@@ -1,18 +1,17 @@
 /** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
-import { imageKeyOf, isOfImage, isOwnRecord, publicDomain } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, Manifest, ManifestId, Origin, OriginImage } from '@quarry/content';
-import type { PackId, PackReference } from '@quarry/content';
+import { imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage, PackId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
-import { isComplete } from '../signing/adopt-manifest.ts';
-import type { Offer, SignedImage, Signing, SigningDeps } from '../signing/signing-port.ts';
+import type { Demand, Offer, SignedImage, SigningDeps, SignOptions } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
-import { createReservations } from './reservations.ts';
+import { createDeliveries, type DeliveriesDeps } from './deliveries.ts';
+import { createReservations, type RoomDeps } from './reservations.ts';
+import { createServedImages, type Need, type ServedDeps, type ServedImages } from './served-images.ts';
 
-export interface SeedServiceDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'> {
-  readonly signing: Signing;
+export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps, Pick<SigningDeps, 'isInPlace'> {
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: {
@@ -23,30 +22,20 @@ export interface SeedServiceDeps extends Pick<SigningDeps, 'store' | 'catalog' |
   readonly swarm: { hasTombstone(image: ImageKey): boolean };
   /** Shared by all reads for which no download waits. */
   readonly rate: RateLimit;
-  readonly storeMaxBytes: number;
 }
 
-export interface SeedOptions extends Abortable {
+export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes'> {
+  readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;
   /** Called with the number of further bytes from the origin. */
   readonly onRead: (bytes: number) => void;
 }
 
-export interface SeedService {
-  /** Returns whether the same image is complete here and published by this node. Then it is kept. */
-  keepSame(image: OriginImage): Promise<boolean>;
-  /**
-   * Like `keepSame`, for an image that was seeded before, by its id alone. Answers from memory if the image is kept
-   * already. A missing guest view is made only with `listed`.
-   */
-  keep(ref: ImageRef, listed?: OriginImage): Promise<boolean>;
-  /** Allows the image to be evicted. */
-  letGo(ref: ImageRef): void;
-  /**
-   * Signs an image, and keeps it. An older image with the same id is dropped first.
-   * Rejects with SEEDER_NO_ROOM if it does not fit into the store.
-   */
+export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'close'> {
+  /** Like `keep`, if this seeder has signed the same content. */
+  keepSame(image: OriginImage, need: Need): Promise<boolean>;
+  /** Signs an image, and serves it. An older image with the same id is dropped first. @throws as `Signing.signImage` */
   seed(image: OriginImage, options: SeedOptions): Promise<SignedImage['way']>;
   /** Whether this seeder has signed the image with this key. */
   hasSigned(key: ImageKey): Promise<boolean>;
@@ -64,53 +53,14 @@ export interface SeedService {
    * it.
    */
   drop(image: Pick<WatchedImage, 'ref' | 'imageBytes' | 'hash'>): Promise<void>;
-  close(): void;
-}
-
-interface KeptImage {
-  readonly manifest: ManifestId;
-  readonly reference: PackReference;
-  readonly packs: readonly PackId[];
-  readonly isDescribed: boolean;
-  isWhole: boolean;
 }
 
 export function createSeedService(deps: SeedServiceDeps): SeedService {
-  const { store, catalog, signer, origin, images, rate, signing } = deps;
-  const kept = new Map<ImageRef, KeptImage>();
-  const openReservation = createReservations(deps);
-  const retain = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
-    const earlier = kept.get(ref);
-    const reference = signing.retain(ref, manifest, image);
-    kept.set(ref, { manifest: manifest.id, reference, packs: manifest.packs, isWhole: true, isDescribed: !!image });
-    earlier?.reference.release();
-  };
-  const release = (ref: ImageRef): void => {
-    kept.get(ref)?.reference.release();
-    kept.delete(ref);
-  };
-  // Referenced packs can lose chunks, too: the disk may be bad, or the file that holds them may be deleted.
-  const stopListening = store.onAbsent((pack) => {
-    for (const image of kept.values()) if (image.packs.includes(pack)) image.isWhole = false;
-  });
-  // An image that is purged frees the disk at once.
-  const stopWatching = catalog.onChange((ref, records) => {
-    const image = kept.get(ref);
-    if (image && !records.some(({ manifest }) => manifest === image.manifest)) release(ref);
-  });
-  const ownRecord = async (ref: ImageRef): Promise<ImageRecord | undefined> => {
-    const records = await catalog.findRecords(ref);
-    return records.find((one) => isOwnRecord(signer, one));
-  };
-  const keepRecord = async (record: ImageRecord, image: OriginImage | undefined): Promise<boolean> => {
-    const manifest = await catalog.findManifest(record.manifest);
-    if (!manifest) return false;
-    const reference = store.reference(manifest.packs); // before looking: what is looked at stays
-    const isWhole = isComplete(deps, manifest);
-    if (isWhole) retain(record.ref, manifest, image);
-    reference.release();
-    return isWhole;
-  };
+  const { store, catalog, origin, images, rate, signing } = deps;
+  const deliveries = createDeliveries(deps);
+  const served = createServedImages(deps, deliveries);
+  const { keep, letGo, close } = served;
+  const openReservation = createReservations(deps, deliveries);
   const isSame = (record: ImageRecord, image: OriginImage): boolean =>
     image.hash !== undefined &&
     record.hash?.algorithm === image.hash.algorithm &&
@@ -121,9 +71,9 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
    * Drops an older image with the same id. Other nodes must not find it, and its chunks may belong to another domain.
    */
   const dropOther = async (image: OriginImage): Promise<void> => {
-    const record = await ownRecord(image.ref);
+    const record = await served.ownRecord(image.ref);
     if (!record || isSame(record, image)) return;
-    release(image.ref);
+    letGo(image.ref);
     const { value } = record.hash ?? {};
     // With the same content the key is the same, and its tombstone would delete the new image, too.
     if (value !== image.hash?.value || record.imageBytes !== image.imageBytes) await images.publishTombstone(record);
@@ -135,47 +85,42 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
    */
   const lookAt = async (packs: readonly PackId[]): Promise<void> => {
     // The read may fail: that is how the store notices the loss.
-    for (const pack of packs) if (store.present(pack)) await store.readChunks(pack, 0, 1).catch(() => {});
+    for (const pack of packs) if (store.isInForeignFile?.(pack)) await store.readChunks(pack, 0, 1).catch(() => {});
   };
 
   return {
-    async keepSame(image) {
-      const record = await ownRecord(image.ref);
-      return record !== undefined && isSame(record, image) && (await keepRecord(record, image));
+    keep,
+    letGo,
+    close,
+    async keepSame(image, need) {
+      const record = await served.ownRecord(image.ref);
+      return record !== undefined && isSame(record, image) && (await keep(image.ref, image, need));
     },
-    async keep(ref, listed) {
-      const known = kept.get(ref);
-      if (known?.isWhole && (known.isDescribed || !listed)) return true;
-      const record = await ownRecord(ref);
-      return record !== undefined && (await keepRecord(record, listed));
-    },
-    letGo: release,
     async seed(image, { onRead, ...options }) {
       refuseTombstoned(deps, image);
       await dropOther(image);
-      using reservation = openReservation(image);
+      using room = openReservation(image);
       const { manifest, way } = await signing.signImage(origin, image, {
         ...options,
-        makeRoom: deps.isInPlace && origin.fileOf?.(image) ? undefined : reservation.reserve,
-        onBytes: reservation.use,
+        room,
         async pace(bytes) {
           if (!options.isAwaited()) await rate.take(bytes, options);
           onRead(bytes);
         },
       });
-      retain(image.ref, manifest, image);
+      await served.add(image, manifest, needAfter(way, options.demand()));
       return way;
     },
     async hasSigned(key) {
-      const record = await ownRecord(key.ref);
+      const record = await served.ownRecord(key.ref);
       return record !== undefined && isOfImage(key)(record);
     },
     describe: (ref, options) => origin.describe(ref, options),
     isDeleted: (image, options) => isDeleted(deps, image, options),
     async drop(image) {
       const { ref } = image;
-      release(ref);
-      const record = await ownRecord(ref);
+      letGo(ref);
+      const record = await served.ownRecord(ref);
       // other nodes may have what this seeder never read
       if (!record) return await images.publishTombstone({ ...image, hash: image.hash });
       const manifest = await catalog.findManifest(record.manifest);
@@ -183,12 +128,13 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       await images.forget(ref, 'swept', isOfImage(record));
       if (deps.isInPlace) await lookAt(manifest?.packs ?? []);
     },
-    close() {
-      stopListening();
-      stopWatching();
-      for (const ref of kept.keys()) release(ref);
-    },
   };
+}
+
+/** What must stay of a private image that was just signed in this way. */
+function needAfter(way: SignedImage['way'], demand: Demand): Need {
+  if (demand === 'kept' || (demand === 'awaited' && way === 'cut')) return 'chunks';
+  return way === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'view';
 }
 
 async function isDeleted(

@@ -3,157 +3,120 @@
  * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
  * that an image which Glance hides from the seeder is refused for any key.
  */
-import { imageLocator, isGlanceId, isOfImage } from '@quarry/content';
-import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
-import type { SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
-import type { GlanceOrigin } from '@quarry/origin';
-import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
-import { isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
-import type { Abortable, Clock } from '@quarry/runtime';
+import { isGlanceId, isOfImage } from '@quarry/content';
+import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
+import type { SignAnswer, SignRequest } from '@quarry/download';
+import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import type { ViewMaker } from '../views/view-maker.ts';
-import type { WatchTable } from '../watch-table.ts';
-import { entryOf, type ListedEntry } from './image-lister.ts';
+import type { ViewMaker } from '../views/view-port.ts';
+import { isPrivate, type WatchedImage } from '../watch-state.ts';
+import { describeWait } from './describe-wait.ts';
+import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
-import type { SeedService } from './seed-service.ts';
+import type { Need } from './served-images.ts';
+import { createImageQuestions, GONE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
 
-export interface SignRequestsDeps {
-  readonly glance: Pick<GlanceOrigin, 'showRecord' | 'presenceOf'>;
-  readonly table: WatchTable;
+export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'> {
   readonly queue: SeedQueue;
-  readonly seedService: SeedService;
-  readonly signing: Pick<Signing, 'workedBytes'>;
-  readonly viewMaker?: Pick<ViewMaker, 'isMaking'> | undefined;
-  /** Called with the current record of an image, before the table gets it. */
-  readonly onShown: (entry: ListedEntry) => void;
-  /** Called when Glance hides an image from this seeder that a host has named. */
-  readonly onHidden: (ref: ImageRef) => void;
-  readonly clock: Clock;
+  readonly listed: ReadonlyMap<ImageRef, OriginImage>;
+  readonly signing: Pick<Signing, 'workedBytes' | 'running'>;
+  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'attempted'> | undefined;
 }
 
-export type AnswerRequest = (request: SignRequest, from: Abortable & { readonly peer: PeerId }) => Promise<SignAnswer>;
-
-type Verdict = Omit<SignAnswer, 'workedBytes'>;
-
-/** Time for which Glance's answer about an image serves all hosts. */
-const ANSWER_MS = 5000;
-const MAX_ANSWERS = 4096;
-/** Maximum number of questions to Glance at once. Each host has one of them at most. */
-const MAX_QUESTIONS = 4;
-/** Pause before the second and last try of a question. */
-const RETRY_MS = 500;
+export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
 
 const WORKING: Verdict = { state: 'working', reason: '' };
 const SIGNED: Verdict = { state: 'signed', reason: '' };
-const GONE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
+/** The seeder waits for an offer or a guest view. Each has a time limit, and none counts bytes. */
+const UNMEASURED: Verdict = { ...WORKING };
+
+const NEEDS: Readonly<Record<SignRequest['kind'], Need>> = {
+  follow: 'record',
+  deleted: 'record',
+  leave: 'record',
+  adopt: 'descriptors',
+  await: 'view',
+  offer: 'view',
+  refill: 'chunks',
+};
+/** However often hosts ask, they make the store send a signed private image only once in this time. */
+const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 
 /** `signal` ends the questions to Glance. */
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): AnswerRequest {
-  const { table, queue, seedService, clock } = deps;
-  const answers = createExpiringMap<string, Promise<Verdict | undefined>>(clock, {
-    keepMs: ANSWER_MS,
-    maxWeight: MAX_ANSWERS,
-  });
-  signal.addEventListener('abort', answers.clear);
-  const ofHost = createKeyedSemaphore(1);
-  const ofAll = createSemaphore(MAX_QUESTIONS);
+  const { table, queue, seedService, listed, clock } = deps;
+  const ask = createImageQuestions(deps, { signal });
+  const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
+  signal.addEventListener('abort', refilled.clear);
+  /** Hosts wait only while `workedBytes` grows. */
+  let unmeasuredAnswers = 0;
 
-  const ask = async (request: SignRequest, from: Parameters<AnswerRequest>[1]): Promise<Verdict | undefined> => {
-    const name = `${request.kind} ${imageLocator(request.key)}`;
-    const begin = () =>
-      answers.get(name) ??
-      answers.set(
-        name,
-        ofAll.run(() => showImage(deps, request, { signal })),
-      );
-    return await unlessAborted(answers.get(name) ?? ofHost(from.peer, begin, from), from);
+  const checkSeeded = async ({ kind, key: { ref } }: SignRequest): Promise<void> => {
+    const need = kind === 'refill' && refilled.get(ref) ? 'record' : NEEDS[kind];
+    if (await seedService.keep(ref, listed.get(ref), need)) return;
+    if (need === 'chunks') refilled.set(ref, true);
+    table.lost(ref, clock.wallMs());
   };
 
-  const decide = async (request: SignRequest, from: Parameters<AnswerRequest>[1]): Promise<Verdict> => {
-    const { kind, key, offer } = request;
+  const decide = async (request: SignRequest, from: Sender): Promise<Verdict> => {
+    const { kind, key } = request;
     const { ref } = key;
     if (!isGlanceId(ref)) return GONE;
-    const known = table.find(ref);
-    const isQueued = known?.stage === 'queued' && isOfImage(key)(known) && kind !== 'deleted';
-    const refusal = isQueued ? undefined : await ask(request, from);
+    const queued = table.queued.get(ref);
+    const wasQueued = queued !== undefined && isOfImage(key)(queued) && kind !== 'deleted';
+    const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
-    if (table.find(ref)?.stage === 'seeded' && !(await seedService.keep(ref))) table.lost(ref, clock.wallMs());
+    if (table.find(ref)?.stage === 'seeded') await checkSeeded(request);
 
-    const image = table.find(ref);
-    // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after `ANSWER_MS`.
-    if (!image || !isOfImage(key)(image)) return WORKING;
-    if (image.stage === 'skipped') return { state: 'refused', reason: image.reason };
-    if (image.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? WORKING : SIGNED;
-    const isNewOffer = kind === 'offer' && offer?.ref === ref && queue.addOffer({ peer: from.peer, record: offer });
-    if (isNewOffer) table.request(ref, 'offer');
-    const isNewWait = kind === 'await' && table.request(ref, 'await');
-    if (isNewOffer || isNewWait || !isQueued) queue.start();
-    if (isNewWait || queue.isReading(ref) || image.attempts < AWAITED_ATTEMPTS) return WORKING;
-    return { state: 'refused', reason: image.reason };
+    const known = table.find(ref);
+    // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
+    if (!known || !isOfImage(key)(known)) return WORKING;
+    if (known.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? UNMEASURED : SIGNED;
+    const hasChanged = noteRequest(deps, request, known, from.peer);
+    const image = table.queued.get(ref);
+    if (!image) return { state: 'refused', reason: known.reason };
+    if (hasChanged || !wasQueued) queue.start();
+    return answerQueued(deps, image, from.peer);
   };
 
-  return async (request, from) => ({ ...(await decide(request, from)), workedBytes: deps.signing.workedBytes() });
+  return async (request, from) => {
+    const verdict = await decide(request, from);
+    if (verdict === UNMEASURED) unmeasuredAnswers += 1;
+    return { ...verdict, workedBytes: deps.signing.workedBytes() + unmeasuredAnswers };
+  };
 }
 
-/** Puts Glance's current record into the table. Resolves to the answer if the table cannot give one. Never rejects. */
-async function showImage(
-  deps: SignRequestsDeps,
-  request: SignRequest,
-  { signal }: Abortable,
-): Promise<Verdict | undefined> {
-  try {
-    return await showOnce(deps, request, { signal }).catch(async (error: unknown) => {
-      if (!isCodedError(error) || !error.canRetry) throw error;
-      // One failed request must not send all hosts to Glance.
-      await deps.clock.sleep(RETRY_MS, { signal });
-      return await showOnce(deps, request, { signal });
-    });
-  } catch (error) {
-    return { state: 'refused', reason: `it cannot ask Glance: ${messageOf(error)}` };
+/** Returns whether the queue may have changed. */
+function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: WatchedImage, peer: PeerId): boolean {
+  const { table, onHandled } = deps;
+  const { offers, waiters } = deps.queue;
+  const { kind, key, offer } = request;
+  const { ref } = key;
+  if (kind === 'await' || kind === 'refill') {
+    const isNew = table.request(ref, 'await');
+    if (table.queued.has(ref)) waiters.poll(ref, peer, kind === 'refill' && isPrivate(image));
+    return isNew;
   }
+  if (image.stage !== 'queued') return false;
+  if (kind === 'offer') return offer?.ref === ref && offers.add({ peer, record: offer }) && table.request(ref, 'offer');
+  if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
+  if (kind !== 'leave' || waiters.find(ref) !== 'signature') return false;
+  waiters.leave(ref, peer);
+  // Other hosts will need a public image.
+  if (waiters.find(ref) !== 'ended' || !isPrivate(image)) return false;
+  table.left(ref);
+  onHandled(key);
+  return true;
 }
 
-async function showOnce(
-  deps: SignRequestsDeps,
-  { kind, key }: SignRequest,
-  { signal }: Abortable,
-): Promise<Verdict | undefined> {
-  const { glance, table, seedService, clock } = deps;
-  const listing = await glance.showRecord(key.ref, { signal }).catch((error: unknown) => {
-    if (errorCode(error) !== 'ORIGIN_NOT_FOUND' && errorCode(error) !== 'ORIGIN_GONE') throw error;
-  });
-  if (listing && !['deleted', 'pending_delete'].includes(listing.record.status)) {
-    const entry = entryOf(listing);
-    if (!isOfImage(key)(entry.listed)) return GONE;
-    deps.onShown(entry);
-    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: kind === 'await' || kind === 'offer' });
-    return undefined;
+function answerQueued({ table, queue, signing, clock }: SignRequestsDeps, image: WatchedImage, peer: PeerId): Verdict {
+  const { ref, attempts, awaitsStore, reason } = image;
+  const isReading = queue.isReading(ref);
+  if (!isReading && attempts >= AWAITED_ATTEMPTS && !awaitsStore) {
+    queue.waiters.leave(ref, peer);
+    return { state: 'refused', reason };
   }
-  if ((await glance.presenceOf(key.ref, { signal })).kind === 'hidden') {
-    deps.onHidden(key.ref);
-    return { state: 'refused', reason: 'Glance does not show this image to its account' };
-  }
-  const known = table.find(key.ref);
-  const isKnown = known !== undefined && isOfImage(key)(known);
-  if (kind === 'deleted' && (isKnown || (await seedService.hasSigned(key)))) {
-    await seedService.drop(key);
-    table.dropped(key.ref);
-  }
-  return GONE;
-}
-
-/** Whether a seeder that hosts ask before this one is about to sign the image. */
-export async function isSignedEarlier(
-  { swarm, self }: { readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>; readonly self: PeerId },
-  key: ImageKey,
-  { signal }: Abortable,
-): Promise<boolean> {
-  for (const seeder of swarm.seedersFor(key.ref)) {
-    if (seeder === self) break;
-    // A member that does not answer is busy. One that has failed soon stops being a member.
-    const { state } = await swarm.askSeeder(seeder, { kind: 'follow', key }, { signal }).catch(() => WORKING);
-    if (state === 'working' || state === 'signed') return state === 'working';
-  }
-  return false;
+  if (!isReading && queue.offers.isExpected(image)) return UNMEASURED;
+  return { ...WORKING, ...describeWait(image, { queued: table.queued, running: signing.running, nowMs: clock.now() }) };
 }

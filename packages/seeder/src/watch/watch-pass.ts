@@ -153,7 +153,7 @@ export function noteListed({ listed, deps }: Watch, { listed: entry, image }: Li
   deps.labels.note(entry.ref, entry);
 }
 
-/** Keeps the images that a rule selects, and queues them again if chunks are missing. Others may be evicted. */
+/** Keeps the images that a rule selects, and queues them again if parts are lost. Others may be evicted. */
 export async function retainSelected({ deps: { table, seedService, clock }, closing, listed }: Watch): Promise<void> {
   for (const { ref, stage } of table.images()) {
     closing.signal.throwIfAborted();

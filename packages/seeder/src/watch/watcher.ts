@@ -3,24 +3,25 @@
  * The process may be killed at any time. The table is saved after each action, and an action that was not saved is
  * found again by the next list, without reading an image twice.
  */
-import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
-import type { SeederCalls } from '@quarry/download';
+import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { HourSpan } from '../reading-hours.ts';
 import type { WatchStage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
+import { isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
 import { createSeedQueue } from './seed-queue.ts';
-import { createSignRequests, isSignedEarlier, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
+import { createSignRequests, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
 import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
 import type { WatchSummary } from './watch-summary.ts';
 
-export interface WatcherDeps extends PassDeps, Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
+export interface WatcherDeps
+  extends PassDeps,
+    SeedersDeps,
+    Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
   /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
   readonly glance: SignRequestsDeps['glance'] | undefined;
-  readonly self: { readonly peer: PeerId };
-  readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
   /** See `AdoptDeps`. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
   /** Whether `quarry pause` is in force. */
@@ -54,7 +55,7 @@ export interface Watcher {
 const MAX_REASONS = 20;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
-  const { table, file, seedService, glance, swarm, self, metrics, clock, logger } = deps;
+  const { table, file, seedService, glance, viewMaker, metrics, clock, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
   const save = (): Promise<void> => file.save(() => table.state());
@@ -63,13 +64,20 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const retained = Promise.withResolvers<void>();
   const findListed = (ref: ImageRef): OriginImage | undefined => (deps.lister.isReadHere ? listed.get(ref) : undefined);
   const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
-    (await deps.hasPeers(abortOptions)) && isSignedEarlier({ swarm, self: self.peer }, key, abortOptions);
-  const queue = createSeedQueue({ ...deps, save, findListed, isComing }, { ...options, signal });
+    (await deps.hasPeers(abortOptions)) && isSignedEarlier(deps, key, abortOptions);
+  const handOver = async (key: ImageKey): Promise<void> => {
+    if (viewMaker) await unlessAborted(viewMaker.attempted(key.ref), { signal });
+    await requestAdoption(deps, key, { signal });
+  };
+  const onHandled = (key: ImageKey): void => background(watch, handOver(key));
+  const queue = createSeedQueue({ ...deps, save, findListed, isComing, onHandled }, { ...options, signal });
   const onShown = (entry: ListedEntry): void => {
     watch.shown?.set(entry.listed.ref, entry);
     noteListed(watch, entry);
   };
-  const answer = glance && createSignRequests({ ...deps, glance, queue, onShown }, { signal });
+  const isListing = options.everyMs > 0;
+  const answer =
+    glance && createSignRequests({ ...deps, glance, queue, listed, isListing, onShown, onHandled }, { signal });
   const watch: Watch = {
     deps,
     everyMs: options.everyMs,
@@ -97,7 +105,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
         logger.warn('cannot check the images that were seeded before', { error }),
       );
       retained.resolve(retaining);
-      if (options.everyMs > 0)
+      if (isListing)
         background(
           watch,
           retaining.then(() => pass(watch, true)),
@@ -110,7 +118,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     },
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
-    noteUpload: queue.noteUpload,
+    noteUpload: queue.offers.noteUpload,
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {

@@ -5,7 +5,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Offer } from '../../src/signing/signing-port.ts';
 import { MAX_SLACK_MS } from '../../src/signing/slack.ts';
 import { openDiskSeeder, type DiskSeeder, type Host } from '../test-seeder.ts';
-import { BLUE, CHUNK_BYTES, diskChunks, forgeOffer, putImage, RED, strayPacks } from './offering.ts';
+import { BLUE, CHUNK_BYTES, diskChunks, forgeOffer, FULL, putImage, RED, strayPacks } from './offering.ts';
 import { trueOffer, writePack, type HashedImage } from './offering.ts';
 
 interface Scene {
@@ -62,7 +62,7 @@ const lies = {
   'no descriptor': slowly({ stallsAt: 'descriptor' }),
 } satisfies Record<string, (scene: Scene) => Promise<Offer>>;
 
-/** True manifests whose chunks do not arrive. A seeder that serves the file in place does not need them. */
+/** True manifests whose chunks do not arrive. */
 const delays = {
   'no chunks': slowly({ stallsAt: 'chunks' }),
   'a trickle': slowly({ bytesPerSecond: 4096 }),
@@ -92,13 +92,13 @@ async function signWith(isInPlace: boolean, offered: readonly Kind[], chunkCount
     ]);
     const falseOffers = offers.filter((_, i) => (offered[i] ?? '') in lies);
     expect(falseOffers.map(({ record }) => record.manifest)).not.toContain(manifest.id);
-    if (offered.length === 1) expect(way).toBe(isInPlace && falseOffers.length === 0 ? 'offered' : 'cut');
-    if (way === 'cut') expect(seeder.logged('offer rejected')).toHaveLength(offers.length);
+    expect(way).toBe('cut');
+    expect(seeder.logged('offer rejected')).toHaveLength(offers.length);
     expect(await strayPacks(seeder)).toEqual([]);
     expect([...manifest.secrets.keys()]).toEqual(manifest.packs);
     if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
-    expect(seeder.originUse.readBytes).toBeLessThanOrEqual((isInPlace ? 1 + offers.length : 1) * bytes.length);
-    expect(seeder.traffic.receivedBytes).toBeLessThanOrEqual(isInPlace ? 0 : offers.length * bytes.length);
+    expect(seeder.originUse.readBytes).toBe(bytes.length);
+    expect(seeder.traffic.receivedBytes).toBeLessThanOrEqual(offers.length * bytes.length);
     expect(seeder.clock.now()).toBeLessThanOrEqual(MAX_SLACK_MS + 2000);
   } finally {
     await seeder.close();
@@ -131,6 +131,25 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
   });
 });
 
+test.for(kinds)(
+  'a full seeder signs no offer with %s, keeps nothing of it, and then signs a true one',
+  async (kind) => {
+    const seeder = await openDiskSeeder({});
+    onTestFinished(seeder.close);
+    const chunks = diskChunks(5, 1);
+    const image = await putImage(seeder, 'snapshot', Buffer.concat(chunks));
+    const sign = (offer: Offer) => seeder.signing.signImage(seeder.origin, image, { offers: [offer], ...FULL });
+    const lie = await offerKinds[kind]({ seeder, host: seeder.addHost(), image, chunks, at: 2 });
+    seeder.originUse.readBytes = 0;
+    await expect(sign(lie)).rejects.toMatchObject({ code: 'SEEDER_NO_ROOM' });
+    expect(await seeder.catalog.findRecords(image.ref)).toEqual([]);
+    expect(await strayPacks(seeder)).toEqual([]);
+    const truth = await trueOffer(seeder.addHost(), image, Buffer.concat(chunks));
+    expect(await sign(truth)).toMatchObject({ manifest: { id: truth.record.manifest } });
+    expect(seeder.originUse.readBytes).toBe(0);
+  },
+);
+
 // A host that knows only digests must not get their chunks, nor learn whether the seeder has them.
 test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
   const seeder = await openDiskSeeder({ isInPlace: false });
@@ -146,8 +165,8 @@ test.for([BLUE, RED])('offered chunks are never taken from another private image
   expect(signed).toMatchObject({ way: 'cut', newBytes: chunks.length * CHUNK_BYTES });
 });
 
-test('a false offer deletes no pack while the catalog has lost records', async () => {
-  const seeder = await openDiskSeeder({ hasLostRecords: () => true });
+test('a false offer deletes no pack whose record the catalog has lost', async () => {
+  const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   const earlier = await putImage(seeder, 'earlier', Buffer.concat(diskChunks(2, 1)));
   const { packs } = (await seeder.signing.signImage(seeder.origin, earlier, {})).manifest;

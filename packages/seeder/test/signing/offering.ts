@@ -7,12 +7,23 @@ import { ingestImage } from '@quarry/image';
 import { samplePack } from '../../../content/test/conformance/sample-pack.ts';
 import { diskImage } from '../../../image/test/support/any-image.ts';
 import { streamOf } from '../../../image/test/support/streams.ts';
-import type { Offer } from '../../src/signing/signing-port.ts';
+import { SeederError } from '../../src/index.ts';
+import type { Offer, SignOptions } from '../../src/signing/signing-port.ts';
 import type { DiskSeeder, Host, TestSeeder } from '../test-seeder.ts';
 
 export const CHUNK_BYTES = 65_536;
 export const RED = domain('project:red');
 export const BLUE = domain('project:blue');
+
+/** The options of a seeder whose cache has no room at all. */
+export const FULL: SignOptions = {
+  demand: () => 'awaited',
+  room: {
+    reserve: () => Promise.reject(new SeederError('SEEDER_NO_ROOM', 'the cache is full')),
+    shrink() {},
+    canSpare: async () => false,
+  },
+};
 
 /** An image as Glance describes it. */
 export type HashedImage = OriginImage & ImageKey & { readonly domain: Domain };

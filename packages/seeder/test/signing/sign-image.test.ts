@@ -9,7 +9,7 @@ import { anyImage } from '../../../image/test/support/any-image.ts';
 import { streamOf } from '../../../image/test/support/streams.ts';
 import { SeederError } from '../../src/index.ts';
 import { openDiskSeeder, type DiskSeeder, type Host } from '../test-seeder.ts';
-import { CHUNK_BYTES, describeFile, diskChunks, putImage, RED, strayPacks, trueOffer } from './offering.ts';
+import { CHUNK_BYTES, describeFile, diskChunks, FULL, putImage, RED, strayPacks, trueOffer } from './offering.ts';
 import type { HashedImage } from './offering.ts';
 
 const MIB = 2 ** 20;
@@ -35,7 +35,7 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
     return seeder;
   };
 
-  test('signs a true offer unchanged, without a read of the origin or, in place, without a copy', async () => {
+  test('signs a true offer unchanged, without a read of the origin', async () => {
     const images = anyImage.filter(({ length }) => length > 0);
     const property = fc.asyncProperty(images, fc.constantFrom(RED, publicDomain), async (bytes, whose) => {
       const seeder = await start();
@@ -44,26 +44,62 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
       const signed = await seeder.signing.signImage(seeder.origin, image, { offers: [offer] });
       expect(signed).toMatchObject({ way: 'offered', manifest: { id: offer.record.manifest } });
       expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
-      expect(seeder.originUse.readBytes).toBe(isInPlace ? bytes.length : 0);
-      expect(seeder.traffic.receivedBytes).toBe(isInPlace ? 0 : signed.newBytes);
-      if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
+      expect(seeder.originUse.readBytes).toBe(0);
+      expect(seeder.traffic.receivedBytes).toBe(signed.newBytes);
     });
     await fc.assert(property, { numRuns: 15 });
   });
 
-  test('takes only the changed chunks of a snapshot whose original is public', async () => {
+  test.for([
+    { hasRoom: true, isBaseOnHost: true },
+    { hasRoom: true, isBaseOnHost: false },
+    { hasRoom: false, isBaseOnHost: true },
+  ])("reads a base image's file only if no host has it, and then once: %o", async ({ hasRoom, isBaseOnHost }) => {
     const seeder = await start();
     const host = seeder.addHost();
-    const original = await putImage(seeder, 'original', disk, publicDomain);
-    await seeder.signing.signImage(seeder.origin, original, {});
-    await trueOffer(host, original, disk);
-    const bytes = Buffer.concat([disk, ...diskChunks(2, 2)]);
-    const image = await putImage(seeder, 'snapshot', bytes);
-    const offers = [await trueOffer(host, image, bytes)];
-    const signed = await seeder.signing.signImage(seeder.origin, image, { offers });
-    expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
-    expect(seeder.traffic.receivedBytes).toBe(isInPlace ? 0 : 2 * CHUNK_BYTES);
-    expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+    const base = await putImage(seeder, 'base', disk, publicDomain);
+    const { packs } = (await seeder.signing.signImage(seeder.origin, base, {})).manifest;
+    let storeBytes = 0;
+    const pace = async (count: number): Promise<void> => void (storeBytes += count);
+    for (const seed of [2, 3]) {
+      await trueOffer(host, base, disk);
+      const bytes = Buffer.concat([disk, ...diskChunks(2, seed)]);
+      const image = await putImage(seeder, `snapshot-${seed}`, bytes);
+      const offers = [await trueOffer(host, image, bytes)];
+      if (!isBaseOnHost) await host.store.discard(packs);
+      const signed = await seeder.signing.signImage(seeder.origin, image, { offers, pace, ...(!hasRoom && FULL) });
+      expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
+      if (hasRoom) expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
+    }
+    const baseBytes = isInPlace ? (hasRoom ? 1 : 2) * disk.length : 0;
+    expect(storeBytes).toBe(isBaseOnHost ? 0 : baseBytes);
+    expect(storeBytes + seeder.traffic.receivedBytes).toBe(4 * CHUNK_BYTES + baseBytes);
+  });
+
+  test('signs any true offer without room, and keeps only its descriptors', async () => {
+    const property = fc.asyncProperty(
+      anyImage.filter(({ length }) => length > 0),
+      async (bytes) => {
+        const seeder = await start();
+        const image = await putImage(seeder, 'snapshot', bytes);
+        const offer = await trueOffer(seeder.addHost(), image, bytes);
+        const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers: [offer], ...FULL });
+        expect(manifest.id).toBe(offer.record.manifest);
+        expect(seeder.store.usage()).toMatchObject({ presentBytes: 0, packs: manifest.packs.length });
+        expect(seeder.originUse.readBytes).toBe(0);
+      },
+    );
+    await fc.assert(property, { numRuns: 10 });
+  });
+
+  test('adopts a private image with its descriptors, and without a chunk', async () => {
+    const seeder = await start();
+    const image = await putImage(seeder, 'image', disk);
+    await signOn(addSeeder(seeder), image, disk);
+    const signed = await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited' });
+    expect(signed.way).toBe('adopted');
+    expect(seeder.store.usage()).toMatchObject({ presentBytes: 0, packs: 1 });
+    expect(seeder.traffic.receivedBytes + seeder.originUse.readBytes).toBe(0);
   });
 
   test('signs the offer of a file with large holes', async () => {

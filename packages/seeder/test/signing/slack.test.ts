@@ -1,7 +1,8 @@
+import { publicDomain } from '@quarry/content';
 import { createVirtualClock, errorCode } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { MAX_SLACK_MS, withinSlack } from '../../src/signing/slack.ts';
+import { createSlack, MAX_SLACK_MS, withinSlack } from '../../src/signing/slack.ts';
 
 const MIB = 2 ** 20;
 const SECOND_MS = 1000;
@@ -9,7 +10,7 @@ const SECOND_MS = 1000;
 /** Each host sends these bytes, second by second. `queued`: the transfer waits behind others of the seeder. */
 async function receive(hosts: readonly (readonly (number | 'queued')[])[], isAwaited: boolean) {
   const clock = createVirtualClock();
-  const slack = { leftMs: MAX_SLACK_MS, isAwaited: () => isAwaited };
+  const slack = createSlack(publicDomain, () => isAwaited);
   let receivedBytes = 0;
   const options = { signal: new AbortController().signal, onBytes: (bytes: number) => void (receivedBytes += bytes) };
   const codes: (string | undefined)[] = [];

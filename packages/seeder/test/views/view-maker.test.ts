@@ -116,7 +116,7 @@ test('a view gives way to an image that then fits, and comes back when there is 
   await expectView('a', noise(1));
   for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes, {})).toBe(BYTES);
   expect(await seeder.maker().giveWay(BYTES, {})).toBe(0);
-  expect(await seeder.outcome('a')).toContain('the store is full');
+  expect(await seeder.outcome('a')).toContain('the cache is full');
   expect([await seeder.viewOf('a'), seeder.store.usage().storedBytes]).toEqual([undefined, BYTES]);
   await seeder.clock.advance(1000);
   await expectView('a', noise(1));
@@ -127,20 +127,20 @@ test('a view does not take back the room of an image that is still being read', 
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectView('a', noise(1));
   await seeder.maker().giveWay(BYTES, {});
-  expect(await seeder.outcome('a')).toContain('the store is full');
+  expect(await seeder.outcome('a')).toContain('the cache is full');
   seeder.limits.arrivingBytes = BYTES;
   await seeder.clock.advance(1000);
   await expect.poll(() => seeder.maker().isMaking(imageRef('a'))).toBe(false);
   expect(await seeder.viewOf('a')).toBeUndefined();
 });
 
-test('a view waits for room, and evicts nothing', async () => {
+test('a view waits for room, and evicts only chunks that no image keeps', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
-  (await seeder.seed('b', disk(2), { format: 'raw' })).release();
+  const other = await seeder.seed('b', disk(2), { format: 'raw' });
   await seeder.seed('a', noise(1), { format: 'raw' });
   expect(await seeder.outcome('a')).toContain('tries again later');
   expect(seeder.store.usage().storedBytes).toBe(2 * BYTES);
-  seeder.limits.maxBytes = 3 * BYTES;
+  other.release();
   await seeder.clock.advance(1000);
   await expectView('a', noise(1));
 });

@@ -32,8 +32,8 @@ test.for([0, 2])('a fault of Glance of two seconds refuses no host, after %i ear
 
 test('hosts wait for a read that runs, however many have failed before', async () => {
   const { glance, watcher, ask, clock } = await startGlanceSeeder();
-  const key = glance.add(bytesOf(1));
-  glance.faults.read = UNAVAILABLE;
+  const key = glance.add(bytesOf(1), PUBLIC);
+  glance.faults.read = new CodedError('ORIGIN_FORBIDDEN', 'HTTP 403');
   while ((await ask({ kind: 'await', key })).state !== 'refused') {
     await idle(watcher);
     await clock.advance(1000);
@@ -55,7 +55,7 @@ test('an offer is still used after other images have made room for it', async ()
   const { peer, record } = await trueOffer(addHost(), { ...key, domain: publicDomain }, bytesOf(2));
   await ask({ kind: 'offer', key, offer: record }, peer);
   await idle(watcher);
-  expect(watcher.summary({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: key.ref }]);
+  expect(watcher.summary({ stage: 'seeded', limit: 9 }).images).toMatchObject([{ ref: ofUser.ref }, { ref: key.ref }]);
   expect(glance.use.opened).toEqual([ofUser.ref]);
 });
 

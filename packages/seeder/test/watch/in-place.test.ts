@@ -25,7 +25,7 @@ async function start() {
   const seed = async (name: string): Promise<void> => {
     const { signal } = new AbortController();
     const image = await seedService.describe(imageRef(name), { signal });
-    await seedService.seed(image, { signal, offers: [], isAwaited: () => false, onRead() {} });
+    await seedService.seed(image, { signal, offers: [], isAwaited: () => false, demand: () => 'kept', onRead() {} });
   };
   return { ...seeder, seedService, at, seed };
 }

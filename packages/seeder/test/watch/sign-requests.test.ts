@@ -10,7 +10,15 @@ import { idle, minuteOfDay, startGlanceSeeder } from './watching-seeder.ts';
 
 const ANSWER_MS = 5000;
 const RETRY_MS = 3000;
-const KINDS = ['await', 'offer', 'follow', 'deleted'] as const satisfies readonly SignRequest['kind'][];
+const KINDS = [
+  'await',
+  'offer',
+  'follow',
+  'deleted',
+  'leave',
+  'refill',
+  'adopt',
+] as const satisfies readonly SignRequest['kind'][];
 const PUBLIC = { visibility: 'public', owner: 'admin' };
 const SNAPSHOT = { image_type: 'snapshot' };
 const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(70_000);
@@ -52,7 +60,7 @@ test.for([PUBLIC, SNAPSHOT])(
   },
 );
 
-test('outside of watch.hours, only an awaited image is read', async () => {
+test('outside of watch.hours, offers are signed, and only an awaited image is read', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder((clock) => ({
     hours: [{ from: (minuteOfDay(clock) + 120) % 1440, to: (minuteOfDay(clock) + 180) % 1440 }],
   }));
@@ -65,7 +73,7 @@ test('outside of watch.hours, only an awaited image is read', async () => {
   await ask(awaiting(awaited));
   await idle(watcher);
   expect(glance.use.opened).toEqual([awaited.ref]);
-  expect(watcher.summary().counts).toMatchObject({ seeded: 1, queued: 2 });
+  expect(watcher.summary().counts).toMatchObject({ seeded: 2, queued: 1 });
 });
 
 test('a snapshot waits for its offer while a host reports its upload, and is read from Glance if none comes', async () => {
@@ -190,14 +198,16 @@ test('a refusal has its reason', async () => {
   expect(foundHidden).toEqual([hidden.ref]);
 
   const broken = glance.add(bytesOf(4));
-  glance.faults.read = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
-  for (const _ of [1, 2]) {
-    await clock.advance(RETRY_MS);
+  glance.faults.read = new CodedError('ORIGIN_FORBIDDEN', 'HTTP 403');
+  for (const failures of [0, 1, 2]) {
+    await clock.advance(failures * RETRY_MS);
     await ask(awaiting(broken));
     await idle(watcher);
   }
-  for (let i = 0; i < 10; i += 1) await expectRefusal(broken, 'HTTP 503');
-  expect(glance.use.opened).toEqual([broken.ref, broken.ref]);
+  for (let i = 0; i < 10; i += 1) await expectRefusal(broken, 'HTTP 403');
+  await clock.advance(3_600_000);
+  await idle(watcher);
+  expect(glance.use.opened).toEqual([broken.ref, broken.ref, broken.ref]);
 
   glance.faults.question = new CodedError('ORIGIN_UNAUTHORIZED', 'HTTP 401');
   await expectRefusal(glance.add(bytesOf(5)), 'it cannot ask Glance: HTTP 401');
@@ -249,18 +259,22 @@ test('a deactivated image is withdrawn if it is private, and stays if it is publ
   expect(await ask(awaiting(keys[0]))).toMatchObject({ state: 'refused' });
 });
 
-test('a seeder that has lost chunks reads the image again when a host asks', async () => {
-  const { glance, watcher, ask, store, manifestOf, read } = await startGlanceSeeder();
-  const key = glance.add(bytesOf(1));
-  await ask(awaiting(key));
-  await idle(watcher);
-  const { id, packs } = await manifestOf(key.ref);
-  for (const pack of packs) await store.dropChunks(pack, store.present(pack) ?? expect.fail('the pack is here'));
-  expect(await ask(awaiting(key))).toMatchObject({ state: 'working' });
-  await idle(watcher);
-  expect((await manifestOf(key.ref)).id).toBe(id);
-  expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
-});
+test.for([PUBLIC, SNAPSHOT])(
+  'lost chunks are read again, private ones only for a host without Glance (%#)',
+  async (kind) => {
+    const { glance, watcher, ask, store, manifestOf, read } = await startGlanceSeeder();
+    const key = glance.add(bytesOf(1), kind);
+    await ask(awaiting(key));
+    await idle(watcher);
+    const { id, packs } = await manifestOf(key.ref);
+    for (const pack of packs) await store.dropChunks(pack, store.present(pack) ?? expect.fail('the pack is here'));
+    expect(await ask(awaiting(key))).toMatchObject({ state: kind === PUBLIC ? 'working' : 'signed' });
+    await ask({ kind: 'refill', key });
+    await idle(watcher);
+    expect((await manifestOf(key.ref)).id).toBe(id);
+    expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
+  },
+);
 
 test('a list with an older record of a snapshot does not undo its offer', async () => {
   const { glance, watcher, ask, addHost, manifestOf } = await startGlanceSeeder();

@@ -28,11 +28,13 @@ export function seedServiceOf(
   glance?: SeedServiceDeps['glance'],
 ) {
   const tombstoned: string[] = [];
+  const delivered = new Set<ImageRef>();
   const seedService = createSeedService({
     ...deps,
     origin,
     glance,
-    storeMaxBytes,
+    freeBytes: async () => storeMaxBytes - deps.store.usage().storedBytes,
+    isOnHosts: async (ref) => delivered.has(ref),
     rate: createRateLimit(deps.clock, Infinity),
     swarm: { hasTombstone: ({ ref }) => tombstoned.includes(ref) },
     images: {
@@ -40,7 +42,7 @@ export function seedServiceOf(
       forget: (ref, _, which) => removeImage(deps, ref, { which }),
     },
   });
-  return { seedService, tombstoned };
+  return { seedService, tombstoned, delivered };
 }
 
 /** The only seeder of its cluster. It has one read, and lists its origin only on command. */
@@ -80,13 +82,20 @@ function createGlance() {
   const records = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
   const use = { questions: 0, opened: [] as ImageRef[] };
+  /** Each entry of `breaksAfter` ends one answer after this many bytes. */
+  const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true };
   const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
     {};
   const isShown = (ref: ImageRef): boolean => records.has(ref) && !hidden.has(ref);
   const listingOf = async (ref: ImageRef): Promise<GlanceListing> => {
     if (!isShown(ref)) throw new CodedError('ORIGIN_NOT_FOUND', 'HTTP 404');
     const record = recordOf(records.get(ref), ref);
-    const image = { ...(await files.describe(ref)), domain: record.domain };
+    const image = {
+      ...(await files.describe(ref)),
+      domain: record.domain,
+      isOfUser: record.isOfUser,
+      format: record.format,
+    };
     return { record, image: record.status === 'active' ? image : undefined };
   };
   const api: Origin & Pick<GlanceOrigin, 'showRecord' | 'presenceOf' | 'listRecords'> = {
@@ -95,8 +104,15 @@ function createGlance() {
       use.opened.push(image.ref);
       await faults.readWaitsFor;
       if (faults.read) throw faults.read;
-      yield* files.open(image, options);
+      const endsAt = link.sentBytes + (link.breaksAfter.shift() ?? Infinity);
+      for await (const bytes of files.open(image, options)) {
+        const sent = bytes.subarray(0, endsAt - link.sentBytes);
+        link.sentBytes += sent.length;
+        if (sent.length > 0) yield sent;
+        if (sent.length < bytes.length) throw new CodedError('ORIGIN_TRUNCATED', 'it broke', { canRetry: true });
+      }
     },
+    canRange: () => link.hasRanges,
     async showRecord(ref) {
       use.questions += 1;
       if (faults.question) throw faults.question;
@@ -116,6 +132,7 @@ function createGlance() {
   return {
     api,
     use,
+    link,
     faults,
     hidden,
     /** Adds a private image of the project `red`, unless `fields` differ. */
@@ -134,11 +151,18 @@ function createGlance() {
 }
 
 /** A started seeder that follows a Glance in memory. It ends with the test. */
-export async function startGlanceSeeder(settingsOf: (clock: Clock) => WatchSettings = () => ({})) {
-  const seeder = createTestSeeder();
+export async function startGlanceSeeder(
+  settingsOf: (clock: Clock) => WatchSettings = () => ({}),
+  seeder = createTestSeeder(),
+) {
   const glance = createGlance();
   const settings = settingsOf(seeder.clock);
-  const { seedService, tombstoned } = seedServiceOf(seeder, glance.api, settings.storeMaxBytes ?? Infinity, glance.api);
+  const { seedService, tombstoned, delivered } = seedServiceOf(
+    seeder,
+    glance.api,
+    settings.storeMaxBytes ?? Infinity,
+    glance.api,
+  );
   const lister = listGlance(glance.api, { isReadHere: true }, { during: (_, list) => list(() => {}) });
   const foundHidden: ImageRef[] = [];
   const onHidden = (ref: ImageRef): void => void foundHidden.push(ref);
@@ -149,5 +173,5 @@ export async function startGlanceSeeder(settingsOf: (clock: Clock) => WatchSetti
   if (!answer) throw new Error('a seeder with Glance answers hosts');
   const { signal } = new AbortController();
   const ask = (request: SignRequest, peer = 'host') => answer(request, { peer: peer as PeerId, signal });
-  return { ...seeder, glance, watcher, tombstoned, foundHidden, ask };
+  return { ...seeder, glance, watcher, tombstoned, delivered, foundHidden, ask };
 }

@@ -210,7 +210,7 @@ export interface Choice {
 }
 
 export const isFree = (host: Host): boolean => host.usedSlots < host.slots;
-export const trusts = ({ host }: Need, source: Host): boolean => !host.avoided.has(source.peer);
+export const trusts = ({ host }: Need, source: Host): boolean => source !== host && !host.avoided.has(source.peer);
 
 /** A holding has 64 bits for each kind. A segment is `SEEN` if it is whole and this tracker saw its stream end. */
 export const WHOLE = 0;

@@ -116,7 +116,11 @@ export class StreamTable {
     for (const [position, index] of segments.entries()) {
       if (index >= MAX_SEGMENTS_PER_PACK) continue;
       const mask = host.holdings.get(pack) ?? 0n;
-      if (holds(host, pack, index)) this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
+      const urgentPosition = urgent.find((each) => each.segment === index)?.position;
+      // A seeder also asks hosts for chunks that it has in Glance's files. It remains their source.
+      const staysSource = host.isRoot && urgentPosition !== undefined;
+      if (holds(host, pack, index) && !staysSource)
+        this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
       const segment = this.#segment(pack, index);
       this.idleSegments.delete(segment);
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);
@@ -129,7 +133,6 @@ export class StreamTable {
       if (need.stream === undefined) segment.demand += share - need.share;
       // A new fetch may need other chunks of the segment, and must learn if it is unavailable.
       Object.assign(need, { share, bytes: segmentBytes || 1, hasOrigin, isBackground, isUnavailable: false });
-      const urgentPosition = urgent.find((each) => each.segment === index)?.position;
       // Each urgent read repeats the needs of its pack. Another urgent need must not begin its search again then.
       if (urgentPosition === undefined || urgentPosition !== need.urgentPosition) need.tried = [];
       this.#setUrgent(need, urgentPosition);

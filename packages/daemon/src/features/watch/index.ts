@@ -23,6 +23,19 @@ const FAILING_ATTEMPTS = 2;
 
 const HIDDEN_WARNING_MS = 3_600_000;
 
+const SKIPS = [
+  {
+    problem: 'no-room',
+    cause: 'the cache of this seeder has no room',
+    advice: 'Raise store.maxBytes, or free disk space. "quarry watch --stage skipped" lists the images.',
+  },
+  {
+    problem: 'no-hash',
+    cause: 'Glance has no hash that Quarry can check',
+    advice: 'Upload the images again, or skip them in watch.policyFile. "quarry watch --stage skipped" lists them.',
+  },
+] as const;
+
 const describeHidden = (image: string): string =>
   `Glance hides image ${image} from the account of this seeder, so each host reads it from Glance. Give the account a role that reads all images (docs/openstack.md)`;
 
@@ -40,7 +53,8 @@ export const watch: Feature<{}, typeof metrics> = {
       const isPaused = (): boolean => operator.summary().isPaused;
       const onHidden = (ref: string): void =>
         node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
-      const watcher = await openWatcher({ ...node, origin, signing, isPaused, onHidden }, config);
+      const room = { freeBytes: () => node.storeBudget.freeBytes(), isOnHosts: node.shelved.isOnHosts };
+      const watcher = await openWatcher({ ...node, ...room, origin, signing, isPaused, onHidden }, config);
       opened = watcher;
       const { answer } = watcher;
       if (answer)
@@ -55,7 +69,7 @@ export const watch: Feature<{}, typeof metrics> = {
           },
           onUpload: watcher.noteUpload,
         });
-      node.addCheck('watch', async () => watchFindings(watcher.summary({ stage: 'queued', limit: MAX_IMAGES })));
+      node.addCheck('watch', async () => watchFindings({ ...watcher.summary(), images: watcher.table.images() }));
       let isClosing = false;
       const onChecked = (): void => {
         if (!isListing || isClosing) return; // `quarry seed` is still reading its images
@@ -108,12 +122,20 @@ export function watchFindings({
       `cannot list the images of the origin, so this seeder sees no new or deleted image: ${lastPass.error}`,
       'Check the origin and the credentials of this seeder. Then run "quarry watch now".',
     ]);
-  const failing = images.filter(({ attempts }) => attempts >= FAILING_ATTEMPTS);
+  const failing = images.filter(({ stage, attempts }) => stage !== 'skipped' && attempts >= FAILING_ATTEMPTS);
   if (failing[0])
     problems.push([
       `this seeder keeps failing to read ${counted(failing.length, 'image')}, such as ${failing[0].ref}: ${failing[0].reason}`,
       '"quarry watch --stage queued" lists them. After a repair, run "quarry watch now".',
     ]);
+  for (const { problem, cause, advice } of SKIPS) {
+    const skipped = images.filter((image) => image.problem === problem);
+    if (skipped[0])
+      problems.push([
+        `each host reads ${counted(skipped.length, 'image')} from the store, such as ${skipped[0].ref}: ${cause}`,
+        advice,
+      ]);
+  }
   if (suspended)
     problems.push([
       `deletions are suspended: ${suspended.images} of ${suspended.ofKnown} images are missing in the origin, and this seeder keeps them`,

@@ -30,20 +30,20 @@ const MIN_READS = 2;
  * @throws ConfigError, SeederError SEEDER_BAD_POLICY
  */
 export async function openWatcher(
-  deps: Omit<SeedServiceDeps, 'rate' | 'storeMaxBytes'> &
+  deps: Omit<SeedServiceDeps, 'rate'> &
     Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService'> & {
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
       readonly skipped: SkippedItems;
     },
-  { node, store, watch, origin: { kind } }: Config,
+  { node, watch, origin: { kind } }: Config,
 ): Promise<Watcher> {
   const { origin, glance, clock } = deps;
   const { policy = glance ? defaultPolicy : selectAll, hours } = readWatchRules(watch);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
-  const seedService = createSeedService({ ...deps, rate, storeMaxBytes: store.maxBytes });
+  const seedService = createSeedService({ ...deps, rate });
   // An image that is served in place takes no room.
   if (!deps.isInPlace)
     deps.viewMaker?.onNoRoom((bytes) => displaceImages({ store: deps.store, table, seedService }, bytes));

@@ -1,0 +1,72 @@
+/** Reads chunks from hosts into memory, so that a seeder needs no room for an image that it hashes or inspects. */
+import { addRun, chunkOffset, createChunkSet, fullChunkSet } from '@quarry/content';
+import type { Domain, PackStore, ReadChunks, VerifiedPiece } from '@quarry/content';
+import { chunksOfPiece } from '@quarry/download';
+import { hasRun, type StoredImageDeps } from '@quarry/image';
+import { CodedError, type Abortable } from '@quarry/runtime';
+import type { AdoptDeps } from './signing-port.ts';
+import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
+
+type HostReadDeps = Pick<AdoptDeps, 'store' | 'swarm' | 'clock'>;
+
+interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
+  readonly slack: Slack;
+  /** Whether a read waits, within the slack, for a host that the tracker does not know yet. */
+  readonly awaitsSource: boolean;
+}
+
+/**
+ * The result returns verified bytes, and stores nothing.
+ * It rejects with SEEDER_BAD_OFFER if the hosts are too slow, with SWARM_NO_SOURCE, and with the signal's reason.
+ */
+export function createHostReader({ store, swarm, clock }: HostReadDeps, options: HostReadOptions): ReadChunks {
+  const { slack, awaitsSource, signal } = options;
+  return async (pack, first, count, { into } = {}) => {
+    const descriptor = await store.findPack(pack, { signal });
+    if (!descriptor) throw new CodedError('SWARM_NO_SOURCE', `this seeder has lost the descriptor of pack ${pack}`);
+    const chunks = createChunkSet(descriptor.chunkCount);
+    addRun(chunks, first, count);
+    const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, first);
+    const result = into ?? new Uint8Array(offsetOf(first + count));
+    const onUnstored = (piece: VerifiedPiece): void => {
+      for (const [chunk, bytes] of chunksOfPiece(piece))
+        if (chunk >= first && chunk < first + count) result.set(bytes, offsetOf(chunk));
+    };
+    // The reads of one block overlap. Each has its own copy of the slack, so that their common wait counts once.
+    const own = { ...slack };
+    await withinSlack(clock, own, options, (paced) => {
+      const fetch = (more: Abortable) =>
+        swarm.fetch([{ pack, chunks, descriptor }], { ...paced, ...more, priority: 'urgent', onUnstored });
+      return awaitsSource ? fetch(paced) : unlessNoSource(paced, fetch);
+    }).finally(() => (slack.leftMs = own.leftMs));
+    return result;
+  };
+}
+
+/** The cache as if it had all chunks of its packs. `readForeign` gets the chunks that are in the origin's files. */
+export function readThrough(
+  store: PackStore,
+  { readAbsent, readForeign }: { readonly readAbsent: ReadChunks; readonly readForeign?: ReadChunks },
+): StoredImageDeps['store'] {
+  return {
+    findPack: (...args) => store.findPack(...args),
+    reference: (packs) => store.reference(packs),
+    present: (pack) => store.present(pack),
+    dropChunks: (...args) => store.dropChunks(...args),
+    readable(pack) {
+      const readable = store.readable(pack);
+      return readable && fullChunkSet(readable.chunkCount);
+    },
+    readChunks(pack, first, count, options) {
+      if (!hasRun(store.readable(pack), first, count)) return readAbsent(pack, first, count, options);
+      if (readForeign && store.isInForeignFile?.(pack)) return readForeign(pack, first, count, options);
+      return store.readChunks(pack, first, count, options);
+    },
+  };
+}
+
+/** See `ViewMakerDeps.withHosts`. */
+export function withHosts(deps: HostReadDeps, domain: Domain, { signal }: Abortable): StoredImageDeps['store'] {
+  const options = { signal, slack: createSlack(domain), awaitsSource: false, onBytes() {} };
+  return readThrough(deps.store, { readAbsent: createHostReader(deps, options) });
+}

@@ -1,0 +1,119 @@
+/** Reads an image from the origin, once: to cut it, or to get the chunks of a signed manifest. */
+import type { Manifest, Origin } from '@quarry/content';
+import { getDescriptors } from '@quarry/download';
+import { ingestImage, openSparse, type IngestProgress, type SparseSource } from '@quarry/image';
+import { isCodedError, type BufferPool, type Clock } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import { mapManifest } from './map-manifest.ts';
+import { reserveForCut, type FollowCut } from './room.ts';
+import type { Job, SignedImage, SigningDeps } from './signing-port.ts';
+
+/** Maximum number of requests in a row that bring no byte. Before the n-th, the seeder pauses n times as long. */
+const RESUME = { maxTries: 8, pauseMs: 500 };
+
+/** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_ROOM; as `ingestImage` */
+export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
+  const { image, file, signal, confirm, discardOnFailure, progress } = job;
+  const { ref, domain, imageBytes, hash: expectedHash } = image;
+  checkDemand(job);
+  let followCut: FollowCut | undefined;
+  let newBytes = 0;
+  const pace = async (bytes: number): Promise<void> => {
+    await job.pace?.(bytes);
+    checkDemand(job);
+    await followCut?.({ readBytes: progress.storeBytes, newBytes });
+  };
+  const onProgress = (cut: IngestProgress): void => void (newBytes = cut.newBytes);
+  const options = { signal, discardOnFailure, onProgress, ...(confirm && { confirm }) };
+  const { manifest, report } = await readOrigin(deps, { ...job, pace }, async (source, pool) => {
+    followCut = await reserveForCut(job, progress.leftBytes);
+    return await ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options);
+  }).catch((error: unknown) => {
+    // The ingest reports the errors of `pace` as failures of its source.
+    throw error instanceof Error && error.cause instanceof SeederError ? error.cause : error;
+  });
+  return { manifest, way: 'cut', newBytes: report.newBytes };
+}
+
+/** @throws as `mapManifest` */
+export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
+  const { signal, file } = job;
+  const image = { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
+  await readOrigin(deps, job, (source, pool) => mapManifest(deps, image, source, { signal, file, pool }));
+}
+
+function checkDemand({ demand }: Job): void {
+  if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host waits for it');
+}
+
+/** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
+async function readOrigin<T>(
+  { originReads, compute, clock }: SigningDeps,
+  { origin, image, signal, pace, onProgress, onBytes, isAwaited, progress }: Job,
+  use: (source: SparseSource, pool: BufferPool) => Promise<T>,
+): Promise<T> {
+  const pool = compute.blocks.openPool();
+  // A caller has one read in the queue of the limit. So an awaited image waits behind one other image at most.
+  const caller = isAwaited?.() ? undefined : 'background';
+  const onQueued = (isQueued: boolean): void => {
+    progress.isQueued = isQueued;
+    progress.askedStoreAtMs = isQueued ? undefined : clock.now();
+  };
+  const onSkip = async (count: number): Promise<void> => await pace?.(count);
+  const { bytes, skipped } = await openSparse(resuming(origin, clock, onSkip), image, {
+    signal,
+    pool,
+    onQueued,
+    caller,
+  });
+  const holeBytes = skipped.reduce((sum, { length }) => sum + length, 0);
+  const read = { image: image.ref, doneBytes: holeBytes, totalBytes: image.imageBytes };
+  progress.leftBytes = image.imageBytes - holeBytes;
+  async function* paced(): AsyncGenerator<Uint8Array, void, undefined> {
+    progress.askedStoreAtMs = clock.now();
+    for await (const buffer of bytes) {
+      progress.askedStoreAtMs = undefined;
+      progress.storeBytes += buffer.length;
+      await pace?.(buffer.length);
+      read.doneBytes += buffer.length;
+      onBytes(buffer.length);
+      onProgress?.(read.doneBytes);
+      yield buffer;
+      progress.askedStoreAtMs = clock.now();
+    }
+    progress.askedStoreAtMs = undefined;
+  }
+  originReads.add(read);
+  try {
+    return await use({ bytes: paced(), skipped }, pool);
+  } finally {
+    originReads.delete(read);
+  }
+}
+
+/** An origin whose streams go on after a break, where it has ranges. `onSkip`: see `Origin.open`. */
+function resuming(origin: Origin, clock: Clock, onSkip: (bytes: number) => Promise<void>): Origin {
+  return {
+    ...origin,
+    async *open(image, options = {}) {
+      const { offset = 0, length = image.imageBytes - offset, signal } = options;
+      let doneBytes = 0;
+      for (let tries = 0; ; ) {
+        try {
+          const rest = { offset: offset + doneBytes, length: length - doneBytes };
+          for await (const bytes of origin.open(image, { ...options, ...rest, onSkip })) {
+            doneBytes += bytes.length;
+            tries = 0;
+            yield bytes;
+          }
+          return;
+        } catch (error) {
+          tries += 1;
+          const isBreak = isCodedError(error) && error.canRetry && offset + doneBytes > 0 && doneBytes < length;
+          if (!isBreak || !origin.canRange(image) || tries > RESUME.maxTries) throw error;
+          await clock.sleep(tries * RESUME.pauseMs, { signal });
+        }
+      }
+    },
+  };
+}

@@ -1,0 +1,65 @@
+/** Checks the offer of a host. Its chunks come from hosts and from the cache, and never from the image in Glance. */
+import { imageKeyOf } from '@quarry/content';
+import type { ImageHash, Manifest } from '@quarry/content';
+import { fillFromSwarm } from '@quarry/download';
+import { checkImageHash, withoutThoseInUse } from '@quarry/image';
+import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
+import { addOfferedPacks, requestOffered } from './check-offer.ts';
+import { copyForeignPacks, createForeignReader } from './foreign-chunks.ts';
+import { createHostReader, readThrough } from './host-reads.ts';
+import { tryReserve, usingRoom } from './room.ts';
+import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
+import { withinSlack } from './slack.ts';
+
+/**
+ * Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. After an error, the packs
+ * that the offer has brought are deleted. Undefined if the image has no hash.
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_NO_ROOM; ImageError; the error of `confirm`; the signal's reason
+ */
+export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
+  const { store, catalog, clock } = deps;
+  const { image, slack } = job;
+  const key = imageKeyOf(image);
+  if (!key) return undefined;
+  const wanted = { ...key, domain: image.domain };
+  const manifest = await withinSlack(clock, slack, job, (paced) => requestOffered(deps, offer, wanted, paced));
+  const newPacks = manifest.packs.filter((pack) => store.access(pack) === undefined);
+  const reference = store.reference(manifest.packs);
+  try {
+    await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced));
+    const newBytes = await countMissingBytes(deps, manifest, job);
+    job.progress.leftBytes = newBytes + image.imageBytes;
+    await storeIfFitting(deps, job, manifest, newBytes);
+    await compareHash(deps, job, manifest, key.hash);
+    await job.confirm?.();
+    await signManifest(deps, image, manifest, job);
+    return { manifest, way: 'offered', newBytes };
+  } catch (error) {
+    reference.release();
+    if (!job.signal.aborted) await store.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
+    throw error;
+  } finally {
+    reference.release();
+  }
+}
+
+/** A transfer into the cache is faster than one into memory, and leaves a further source. */
+async function storeIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, newBytes: number): Promise<void> {
+  if (job.demand() === 'kept') await job.room?.reserve(newBytes, { mayEvict: true });
+  else if (!(await tryReserve(job.room, newBytes))) return;
+  const filling = usingRoom(job, newBytes);
+  const { ref } = job.image;
+  for await (const part of describedParts(deps, manifest, job))
+    await withinSlack(deps.clock, job.slack, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
+}
+
+async function compareHash(deps: SigningDeps, job: Job, manifest: Manifest, expectedHash: ImageHash): Promise<void> {
+  const { logger, compute } = deps;
+  const { signal, onBytes, slack } = job;
+  const readAbsent = createHostReader(deps, { signal, onBytes, slack, awaitsSource: true });
+  const readForeign = createForeignReader(deps, job);
+  await copyForeignPacks(deps, job, manifest, readForeign);
+  job.room?.shrink(0);
+  const store = readThrough(deps.store, { readAbsent, readForeign });
+  await checkImageHash({ store, logger, compute }, manifest, { expectedHash, onBytes, signal });
+}

@@ -1,0 +1,34 @@
+import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import type { AbortOptions } from '@quarry/runtime';
+import type { Ownership } from './decide-shares.ts';
+import type { DisplaceImages } from './view-space.ts';
+
+export interface ViewMaker {
+  /**
+   * Keeps a view of a seeded image until the reference is released. A missing view is made as soon as a call gives
+   * `image`, which has the declared format and the owner. Until then, a community image counts as the operator's.
+   */
+  keep(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
+  /**
+   * Begins to make the view of a signed image, unless it has one or was refused. The record and the manifest of that
+   * view stay, and its chunks can be evicted. `mayFetch`: chunks that the cache lacks may come from hosts.
+   */
+  make(image: OriginImage, options: { readonly mayFetch: boolean }): Promise<void>;
+  /** Resolves when the current attempt for this image has ended. */
+  attempted(ref: ImageRef): Promise<void>;
+  /**
+   * Call it before an image is cut. It waits for the view of the image's original (see `waitsFor`). A snapshot that
+   * is cut earlier shares no chunk with a compressed original, so each host would get all of it from the seeder.
+   * Rejects only with the signal's reason.
+   */
+  awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
+  /** Whether an attempt to make the view of this image is queued or runs. False while it waits for a retry. */
+  isMaking(ref: ImageRef): boolean;
+  /**
+   * Deletes views until an image of this size and owner fits into the store. They are made again when there is room. If
+   * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.
+   */
+  giveWay(imageBytes: number, ownership: Ownership): Promise<number>;
+  /** Sets the function that is called for a view of the operator, if the views of users free too little. */
+  onNoRoom(displace: DisplaceImages): void;
+}

@@ -1,0 +1,23 @@
+import type { Demand } from '../signing/signing-port.ts';
+import { isPrivate, type WatchedImage } from '../watch-state.ts';
+import type { Wait } from './waiters.ts';
+
+export interface DemandFacts {
+  readonly image: Pick<WatchedImage, 'domain' | 'isRequested' | 'isAwaited'>;
+  readonly wait: Wait;
+  /** Whether the store has sent a part of the image. */
+  readonly hasBegun: boolean;
+  /** Whether `watch.hours` allows a read now. */
+  readonly mayRead: boolean;
+  /** Whether the image has offers, and the running attempt tries all of them before it reads the store. */
+  readonly triesAllOffers: boolean;
+}
+
+/** Decides what a read of the store may cost now. A private image is read for a waiting host, or once unasked. */
+export function decideDemand({ image, wait, hasBegun, mayRead, triesAllOffers }: DemandFacts): Demand {
+  if (!isPrivate(image) || wait === 'chunks') return 'kept';
+  // A host that has gone without a word does not read the store either, and its user will try again.
+  if (wait === 'signature' || (hasBegun && image.isAwaited)) return 'awaited';
+  if (wait === 'ended' || !(mayRead || hasBegun)) return 'none';
+  return image.isRequested && !triesAllOffers ? 'none' : 'speculative';
+}

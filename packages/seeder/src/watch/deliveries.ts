@@ -1,0 +1,63 @@
+/**
+ * A private image that the seeder has read for a waiting host stays in the cache until a host has it. Otherwise it would
+ * leave the store twice.
+ */
+import { possibleViewRef } from '@quarry/content';
+import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import { within, type Abortable } from '@quarry/runtime';
+import type { Signing, SigningDeps } from '../signing/signing-port.ts';
+
+export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger'> {
+  readonly signing: Signing;
+  /** Whether compute hosts have all private chunks of this signed image or guest view. */
+  readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
+}
+
+export interface Deliveries {
+  /** Keeps the image and its guest view from eviction. */
+  begin(image: OriginImage, manifest: Manifest): void;
+  end(ref: ImageRef): void;
+  /** Asks the tracker which images have arrived, and lets these go. Never rejects. */
+  endFinished(): Promise<void>;
+  endAll(): void;
+  /** The sizes in Glance of the images that are kept. */
+  bytes(): number;
+}
+
+/** A host can die, or keep none of the chunks. So a delivery ends after this time, plus that of its bytes. */
+const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
+const TRACKER_TIMEOUT_MS = 5000;
+
+export function createDeliveries({ signing, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
+  const running = new Map<ImageRef, PackReference & { readonly imageBytes: number }>();
+  const end = (ref: ImageRef): void => {
+    running.get(ref)?.release();
+    running.delete(ref);
+  };
+  const endFinished = async (options: Abortable): Promise<void> => {
+    for (const ref of running.keys()) {
+      const view = possibleViewRef(ref);
+      if ((view && (await isOnHosts(view, options))) || (await isOnHosts(ref, options))) end(ref);
+    }
+  };
+  return {
+    begin(image, manifest) {
+      const { ref, imageBytes } = image;
+      const reference = signing.retain(ref, manifest, image);
+      end(ref);
+      const cancel = clock.after(LONGEST.ms + (1000 * imageBytes) / LONGEST.bytesPerSecond, () => end(ref));
+      const release = (): void => {
+        cancel();
+        reference.release();
+      };
+      running.set(ref, { imageBytes, release });
+    },
+    end,
+    endFinished: () =>
+      within(clock, TRACKER_TIMEOUT_MS, undefined, endFinished).catch((error: unknown) =>
+        logger.debug('cannot find out which images the hosts have received', { error }),
+      ),
+    endAll: () => running.keys().forEach(end),
+    bytes: () => running.values().reduce((sum, { imageBytes }) => sum + imageBytes, 0),
+  };
+}

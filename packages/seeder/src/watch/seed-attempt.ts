@@ -1,0 +1,97 @@
+/** One attempt to sign a queued image. It reports its outcome to the watch table. */
+import { imageKeyOf } from '@quarry/content';
+import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
+import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
+import { isPrivate, type WatchedImage } from '../watch-state.ts';
+import type { WatchTable } from '../watch-table.ts';
+import type { SeedOptions, SeedService } from './seed-service.ts';
+import type { WatchMetrics } from './watch-summary.ts';
+
+export interface AttemptDeps {
+  readonly table: WatchTable;
+  readonly seedService: SeedService;
+  /** The image as last listed, if that is enough to read it. */
+  readonly findListed: (ref: ImageRef) => OriginImage | undefined;
+  /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
+  readonly isComing: (key: ImageKey, abortOptions: Abortable) => Promise<boolean>;
+  /** Called for a private image that other seeders need not read: this one has signed it, or a host reads it. */
+  readonly onHandled: (key: ImageKey) => void;
+  readonly metrics: WatchMetrics;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export interface SeedAttempt extends Omit<SeedOptions, 'minRoomBytes' | 'isAwaited'> {
+  /** The entry of the table when the attempt began. */
+  readonly image: WatchedImage;
+  /** Whether hosts wait, and the store has sent nothing yet. */
+  readonly awaitsStore: () => boolean;
+}
+
+/** Errors of the store, of this host or of the cluster, not of a single image. */
+const NOT_ITS_OWN = /^(ORIGIN_(UNAVAILABLE|UNAUTHORIZED|STALLED|CLOSED|BAD_CREDENTIALS)|STORE_|SEEDER_WITHDRAWN)/;
+const NO_ANSWER = /^ORIGIN_(UNAVAILABLE|STALLED)/;
+/** Minimum time between two warnings about a full cache. */
+const FULL_WARNING_MS = 60_000;
+
+/** The result resolves to whether the outcome is worth saving. */
+export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) => Promise<boolean> {
+  const { table, seedService, metrics, clock, logger } = deps;
+  let warnedAtMs = -Infinity;
+
+  const postpone = (image: WatchedImage, error: CodedError): boolean => {
+    const { ref, name } = image;
+    // A host has made a request meanwhile, so the next attempt may end differently.
+    if (error.code === 'SEEDER_NOT_NEEDED' && table.find(ref) !== image) return false;
+    const { missingBytes, minRoomBytes } = error.details as Partial<Record<string, number>>;
+    const why = { reason: error.message, missingBytes, minRoomBytes, wallMs: clock.wallMs() };
+    for (const displaced of table.postponed(ref, why)) seedService.letGo(displaced);
+    if (error.code === 'SEEDER_NO_ROOM' && clock.now() - warnedAtMs >= FULL_WARNING_MS) {
+      warnedAtMs = clock.now();
+      logger.warn('image not seeded', { image: ref, name, error });
+    }
+    return minRoomBytes !== undefined;
+  };
+
+  return async (attempt) => {
+    const { image, signal } = attempt;
+    try {
+      return await seed(deps, attempt);
+    } catch (error) {
+      if (signal.aborted) return false;
+      if (isCodedError(error) && ['SEEDER_NO_ROOM', 'SEEDER_NOT_NEEDED'].includes(error.code))
+        return postpone(image, error);
+      metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
+      const codes = codesOf(error);
+      const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
+      const awaitsStore = attempt.awaitsStore() && codes.some((code) => NO_ANSWER.test(code));
+      table.failed(image, { message: messageOf(error), isItsOwn, awaitsStore, wallMs: clock.wallMs() });
+      logger.warn('image not seeded', { image: image.ref, name: image.name, error });
+      return true;
+    }
+  };
+}
+
+/** Resolves to false if the image waits for another seeder. */
+async function seed(deps: AttemptDeps, { image, signal, demand, offers, onRead }: SeedAttempt): Promise<boolean> {
+  const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
+  const { ref, name, reason, imageBytes, minRoomBytes } = image;
+  const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
+  if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
+    const key = imageKeyOf(described);
+    if (key && !image.isRequested && (await isComing(key, { signal }))) {
+      table.deferred(ref, clock.wallMs());
+      return false;
+    }
+    const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
+    const way = await seedService.seed(described, { signal, onRead, isAwaited, demand, offers, minRoomBytes });
+    metrics.count('quarry_watch_signed_images_total', 1, { way });
+    logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
+    if (key && isPrivate(image) && way !== 'adopted') onHandled(key);
+  }
+  // A deletion during the read has left the table, so no later list would find the new record.
+  if (table.find(ref)) table.seeded(image, clock.wallMs());
+  else await seedService.drop(image);
+  return true;
+}

@@ -1,0 +1,127 @@
+/**
+ * The images that this seeder has signed and serves. It keeps all chunks of a public image. Of a private one it keeps
+ * only the record, the manifests and the descriptors.
+ */
+import { isOwnRecord } from '@quarry/content';
+import type { ImageRecord, ImageRef, Manifest, ManifestId, OriginImage, PackId } from '@quarry/content';
+import { isComplete } from '../signing/adopt-manifest.ts';
+import type { Signing, SigningDeps } from '../signing/signing-port.ts';
+import { isPrivate } from '../watch-state.ts';
+import type { Deliveries } from './deliveries.ts';
+
+export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker' | 'seededImages'> {
+  readonly signing: Signing;
+}
+
+/**
+ * What the seeder must have of a private image. Each includes those before it.
+ * - `record`: nothing else is checked, because that is cheap enough for each list.
+ * - `descriptors`: also the manifest. A missing guest view is adopted, or made from the cache.
+ * - `view`: a missing guest view is also made from the chunks of hosts.
+ * - `chunks`: they stay for a delivery.
+ */
+export type Need = 'record' | 'descriptors' | 'view' | 'chunks';
+
+export interface ServedImages {
+  ownRecord(ref: ImageRef): Promise<ImageRecord | undefined>;
+  /** Serves an image that this seeder has just signed. */
+  add(image: OriginImage, manifest: Manifest, need: Need): Promise<void>;
+  /**
+   * Serves an image that this seeder has signed before. Resolves to false if a needed part is lost. A missing guest view
+   * is made only with `listed`. Default need: `record`.
+   */
+  readonly keep: (ref: ImageRef, listed?: OriginImage, need?: Need) => Promise<boolean>;
+  /** Allows all of the image to be evicted. */
+  readonly letGo: (ref: ImageRef) => void;
+  readonly close: () => void;
+}
+
+interface Served {
+  readonly manifest: ManifestId;
+  readonly isDescribed: boolean;
+  release(): void;
+}
+
+export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
+  const { store, catalog, signer, signing, viewMaker, seededImages } = deps;
+  const ofPublic = new Map<ImageRef, Served & { readonly packs: readonly PackId[]; isWhole: boolean }>();
+  const ofPrivate = new Map<ImageRef, Served>();
+
+  const remove = (ref: ImageRef): void => {
+    for (const images of [ofPublic, ofPrivate]) {
+      images.get(ref)?.release();
+      images.delete(ref);
+    }
+  };
+  const letGo = (ref: ImageRef): void => {
+    remove(ref);
+    deliveries.end(ref);
+  };
+  const addPublic = (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): void => {
+    const reference = signing.retain(ref, manifest, image);
+    remove(ref);
+    ofPublic.set(ref, {
+      ...reference,
+      manifest: manifest.id,
+      packs: manifest.packs,
+      isWhole: true,
+      isDescribed: !!image,
+    });
+  };
+  const addPrivate = async (ref: ImageRef, manifest: ManifestId, image: OriginImage | undefined, need: Need) => {
+    const entry = { ref };
+    remove(ref);
+    seededImages.add(entry);
+    ofPrivate.set(ref, { manifest, isDescribed: !!image, release: () => void seededImages.delete(entry) });
+    if (image) await viewMaker?.make(image, { mayFetch: need === 'view' || need === 'chunks' });
+  };
+  const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {
+    if (!isPrivate(manifest)) return addPublic(ref, manifest, image);
+    if (image && need === 'chunks') deliveries.begin(image, manifest);
+    await addPrivate(ref, manifest.id, image, need);
+  };
+  const ownRecord: ServedImages['ownRecord'] = async (ref) =>
+    (await catalog.findRecords(ref)).find((record) => isOwnRecord(signer, record));
+  const findServed = (ref: ImageRef, need: Need): Served | undefined => {
+    if (ofPublic.get(ref)?.isWhole) return ofPublic.get(ref);
+    return need === 'record' ? ofPrivate.get(ref) : undefined;
+  };
+  const hasParts = (manifest: Manifest, need: Need): boolean =>
+    isPrivate(manifest) && need !== 'chunks'
+      ? manifest.packs.every((pack) => store.access(pack) !== undefined)
+      : isComplete(deps, manifest);
+
+  // Referenced packs can lose chunks, too: the disk may be bad, or the file that holds them may be deleted.
+  const stopListening = store.onAbsent((pack) => {
+    for (const image of ofPublic.values()) if (image.packs.includes(pack)) image.isWhole = false;
+  });
+  // An image that is purged frees the disk at once.
+  const stopWatching = catalog.onChange((ref, records) => {
+    const image = ofPublic.get(ref) ?? ofPrivate.get(ref);
+    if (image && !records.some(({ manifest }) => manifest === image.manifest)) letGo(ref);
+  });
+
+  return {
+    ownRecord,
+    add: (image, manifest, need) => add(image.ref, manifest, image, need),
+    async keep(ref, listed, need = 'record') {
+      const served = findServed(ref, need);
+      if (served && (served.isDescribed || !listed)) return true;
+      const record = await ownRecord(ref);
+      if (record && isPrivate(record) && need === 'record') {
+        await addPrivate(ref, record.manifest, listed, need);
+        return true;
+      }
+      const manifest = record && (await catalog.findManifest(record.manifest));
+      if (!manifest || !hasParts(manifest, need)) return false;
+      await add(ref, manifest, listed, need);
+      return true;
+    },
+    letGo,
+    close() {
+      stopListening();
+      stopWatching();
+      for (const ref of [...ofPublic.keys(), ...ofPrivate.keys()]) letGo(ref);
+    },
+  };
+}

@@ -1,0 +1,124 @@
+/** Asks Glance about an image that a host has named, and puts its record into the watch table. */
+import { imageLocator, isOfImage } from '@quarry/content';
+import type { ImageRef, PeerId } from '@quarry/content';
+import type { SignAnswer, SignRequest } from '@quarry/download';
+import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
+import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
+import { isCodedError, messageOf, unlessAborted } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import type { WatchTable } from '../watch-table.ts';
+import { entryOf, type ListedEntry } from './image-lister.ts';
+import type { SeedService } from './seed-service.ts';
+
+export interface ShowDeps {
+  readonly glance: Pick<GlanceOrigin, 'showRecord' | 'presenceOf'>;
+  readonly table: WatchTable;
+  readonly seedService: SeedService;
+  /** Whether the seeder lists Glance regularly. */
+  readonly isListing: boolean;
+  /** Called with the current record of an image, before the table gets it. */
+  readonly onShown: (entry: ListedEntry) => void;
+  /** Called when Glance hides an image from this seeder that a host has named. */
+  readonly onHidden: (ref: ImageRef) => void;
+  readonly clock: Clock;
+}
+
+export type Verdict = Omit<SignAnswer, 'workedBytes'>;
+export type Sender = Abortable & { readonly peer: PeerId };
+
+/** Time for which Glance's answer about an image serves all hosts. */
+const ANSWER_MS = 5000;
+const MAX_ANSWERS = 4096;
+/** Maximum number of questions to Glance at once. Each host has one of them at most. */
+const MAX_QUESTIONS = 4;
+/** Pause before the second and last try of a question. */
+const RETRY_MS = 500;
+
+export const GONE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
+
+/** The result resolves to the answer if the table cannot give one. `signal` ends the questions to Glance. */
+export function createImageQuestions(
+  deps: ShowDeps,
+  { signal }: Abortable,
+): (request: SignRequest, from: Sender) => Promise<Verdict | undefined> {
+  const { clock } = deps;
+  const answers = createExpiringMap<string, Promise<Verdict | undefined>>(clock, {
+    keepMs: ANSWER_MS,
+    maxWeight: MAX_ANSWERS,
+  });
+  signal.addEventListener('abort', answers.clear);
+  const ofHost = createKeyedSemaphore(1);
+  const ofAll = createSemaphore(MAX_QUESTIONS);
+
+  return async (request, from) => {
+    const name = `${request.kind} ${imageLocator(request.key)}`;
+    const begin = () =>
+      answers.get(name) ??
+      answers.set(
+        name,
+        ofAll.run(() => showImage(deps, request, { signal })),
+      );
+    return await unlessAborted(answers.get(name) ?? ofHost(from.peer, begin, from), from);
+  };
+}
+
+/** Never rejects. */
+async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abortable): Promise<Verdict | undefined> {
+  try {
+    return await showOnce(deps, request, { signal }).catch(async (error: unknown) => {
+      if (!isCodedError(error) || !error.canRetry) throw error;
+      // One failed request must not send all hosts to Glance.
+      await deps.clock.sleep(RETRY_MS, { signal });
+      return await showOnce(deps, request, { signal });
+    });
+  } catch (error) {
+    return { state: 'refused', reason: `it cannot ask Glance: ${messageOf(error)}` };
+  }
+}
+
+async function showOnce(
+  deps: ShowDeps,
+  { kind, key }: SignRequest,
+  { signal }: Abortable,
+): Promise<Verdict | undefined> {
+  const { glance, table, seedService, clock } = deps;
+  const listing = await findRecord(deps, key.ref, { signal });
+  if (listing) {
+    const entry = entryOf(listing);
+    if (!isOfImage(key)(entry.listed)) return GONE;
+    await showBase(deps, listing.record.baseImage, { signal });
+    deps.onShown(entry);
+    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: kind !== 'follow' && kind !== 'deleted' });
+    return undefined;
+  }
+  if ((await glance.presenceOf(key.ref, { signal })).kind === 'hidden') {
+    deps.onHidden(key.ref);
+    return { state: 'refused', reason: 'Glance does not show this image to its account' };
+  }
+  const known = table.find(key.ref);
+  const isKnown = known !== undefined && isOfImage(key)(known);
+  if (kind === 'deleted' && (isKnown || (await seedService.hasSigned(key)))) {
+    await seedService.drop(key);
+    table.dropped(key.ref);
+  }
+  return GONE;
+}
+
+/** Undefined if Glance does not show the image. */
+async function findRecord({ glance }: ShowDeps, ref: ImageRef, options: Abortable): Promise<GlanceListing | undefined> {
+  const listing = await glance.showRecord(ref, options).catch((error: unknown) => {
+    if (errorCode(error) !== 'ORIGIN_NOT_FOUND' && errorCode(error) !== 'ORIGIN_GONE') throw error;
+  });
+  return listing && !['deleted', 'pending_delete'].includes(listing.record.status) ? listing : undefined;
+}
+
+/** A snapshot is cut after its base image, also if no list has had that yet. */
+async function showBase(deps: ShowDeps, base: ImageRef | undefined, options: Abortable): Promise<void> {
+  const { table, clock } = deps;
+  if (base === undefined || !deps.isListing || table.find(base)) return;
+  const listing = await findRecord(deps, base, options).catch(() => undefined); // the snapshot does not need it
+  if (!listing) return;
+  const entry = entryOf(listing);
+  deps.onShown(entry);
+  table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: false });
+}

@@ -1,0 +1,40 @@
+import type { ImageRef, PeerId } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+
+/** `never`: no host has waited. `ended`: all that did have left, were refused, or have stopped polling. */
+export type Wait = 'never' | 'ended' | 'signature' | 'chunks';
+
+/** The hosts that wait for queued images. */
+export interface Waiters {
+  /** Notes a poll. `needsChunks`: see the request `refill`. */
+  poll(ref: ImageRef, peer: PeerId, needsChunks: boolean): void;
+  leave(ref: ImageRef, peer: PeerId): void;
+  find(ref: ImageRef): Wait;
+  /** Forgets the images that `which` selects. */
+  remove(which: (ref: ImageRef) => boolean): void;
+}
+
+/** A host polls every two seconds. */
+const POLL_LASTS_MS = 30_000;
+
+export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
+  const images = new Map<ImageRef, { readonly polledAtMs: Map<PeerId, number>; needsChunks: boolean }>();
+  return {
+    poll(ref, peer, needsChunks) {
+      const image = images.get(ref) ?? { polledAtMs: new Map<PeerId, number>(), needsChunks };
+      image.polledAtMs.set(peer, clock.now());
+      image.needsChunks ||= needsChunks;
+      images.set(ref, image);
+    },
+    leave: (ref, peer) => void images.get(ref)?.polledAtMs.delete(peer),
+    find(ref) {
+      const image = images.get(ref);
+      if (!image) return 'never';
+      if (image.needsChunks) return 'chunks';
+      return image.polledAtMs.values().some((atMs) => clock.now() - atMs < POLL_LASTS_MS) ? 'signature' : 'ended';
+    },
+    remove(which) {
+      for (const ref of images.keys()) if (which(ref)) images.delete(ref);
+    },
+  };
+}

@@ -1,0 +1,156 @@
+// The store sends an image at most once, and only if a host will use it, however full the seeder's cache is.
+import type { ImageKey } from '@quarry/content';
+import { CodedError } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { CHUNK_BYTES, diskChunks, RED, trueOffer } from '../signing/offering.ts';
+import { openDiskSeeder } from '../test-seeder.ts';
+import { idle, startGlanceSeeder } from './watching-seeder.ts';
+
+const MIB = 2 ** 20;
+const DAY_MS = 86_400_000;
+const IMAGE_BYTES = 4 * CHUNK_BYTES;
+const PUBLIC = { visibility: 'public', owner: 'admin', disk_format: 'raw' };
+const diskOf = (seed: number, bytes = IMAGE_BYTES): Buffer => Buffer.concat(diskChunks(bytes / CHUNK_BYTES, seed));
+
+async function start(storeMaxBytes: number) {
+  const onDisk = await openDiskSeeder({});
+  onTestFinished(onDisk.close);
+  const seeder = await startGlanceSeeder(() => ({ storeMaxBytes }), onDisk);
+  const { watcher, ask, clock } = seeder;
+  return {
+    ...seeder,
+    shelved: (days = 0) => ({ name: 'vm-shelved', created_at: new Date(clock.wallMs() - days * DAY_MS).toISOString() }),
+    /** Lists Glance twice, an hour apart. */
+    list: async (): Promise<void> => {
+      for (const _ of [1, 2]) {
+        await watcher.passNow();
+        await idle(watcher);
+        await clock.advance(DAY_MS / 24);
+      }
+    },
+    /** Polls as a host does. The virtual clock runs while the seeder pauses. */
+    wait: async (key: ImageKey): Promise<string> => {
+      for (;;) {
+        const { state } = await ask({ kind: 'await', key });
+        if (state !== 'working') return state;
+        const progress = seeder.signing.running.get(key.ref);
+        const isPausing = watcher.summary().reads.length === 0 || progress?.askedStoreAtMs !== undefined;
+        await clock.advance(isPausing ? 50 : 0);
+      }
+    },
+  };
+}
+
+test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and stays signed', async (images) => {
+  const { glance, watcher, ask, addHost, store, shelved, list, wait } = await start(images * IMAGE_BYTES);
+  const host = addHost();
+  const keys = [];
+  for (const seed of [1, 2, 3, 4, 5]) {
+    const key = glance.add(diskOf(seed), shelved());
+    const { record } = await trueOffer(host, { ...key, domain: RED }, diskOf(seed));
+    await ask({ kind: 'offer', key, offer: record }, host.peer);
+    await idle(watcher);
+    keys.push(key);
+  }
+  await list();
+  for (const key of keys) expect(await wait(key)).toBe('signed');
+  expect(store.usage()).toMatchObject({ packs: 5, storedBytes: Math.floor(images) * IMAGE_BYTES });
+  expect(glance.use.opened).toEqual([]);
+});
+
+test('unasked, it reads only recent snapshots with a hash, into free room, and none twice', async () => {
+  const { glance, watcher, store, shelved, list } = await start(2 * IMAGE_BYTES);
+  glance.add(diskOf(1), shelved(31));
+  const { ref } = glance.add(diskOf(2), { ...PUBLIC, os_hash_value: null });
+  const recent = [3, 4, 5].map((seed) => glance.add(diskOf(seed), shelved(29)).ref);
+  await list();
+  expect(glance.use.opened).toEqual(recent.slice(0, 2));
+  expect(watcher.table.images().filter(({ problem }) => problem)).toMatchObject([{ ref, problem: 'no-hash' }]);
+  await store.evict(0);
+  await list();
+  expect(glance.use.opened).toEqual(recent);
+});
+
+test('an image that was read for a host stays until a host has it, and the next one is not read meanwhile', async () => {
+  const { glance, watcher, delivered, read, clock, shelved, wait } = await start(1.5 * IMAGE_BYTES);
+  const first = glance.add(diskOf(1), shelved(180));
+  const second = glance.add(diskOf(2), shelved(180));
+  expect([await wait(first), await wait(second)]).toEqual(['signed', 'refused']);
+  expect(watcher.table.find(second.ref)?.problem).toBe('no-room');
+  expect((await read(first.ref)).equals(diskOf(1))).toBe(true);
+  delivered.add(first.ref);
+  await clock.advance(10_000);
+  expect([await wait(second), await wait(first)]).toEqual(['signed', 'signed']);
+  expect(glance.use.opened).toEqual([first.ref, second.ref]);
+});
+
+test.for([1, 2])('of two waiting hosts %i leave, and the image is read only for one that stays', async (leaving) => {
+  const { glance, watcher, ask, shelved, list } = await start(Infinity);
+  const gate = Promise.withResolvers<void>();
+  glance.faults.readWaitsFor = gate.promise;
+  await ask({ kind: 'await', key: glance.add(diskOf(1)) }); // this read has the only place
+  await expect.poll(() => glance.use.opened).toHaveLength(1);
+  const key = glance.add(diskOf(2), shelved());
+  for (const host of ['a', 'b'])
+    expect(await ask({ kind: 'await', key }, host)).toMatchObject({ aheadBytes: 2 * IMAGE_BYTES, storeBytes: 0 });
+  for (const host of ['a', 'b'].slice(0, leaving)) await ask({ kind: 'leave', key }, host);
+  gate.resolve();
+  await idle(watcher);
+  await list();
+  expect(glance.use.opened.includes(key.ref)).toBe(leaving === 1);
+});
+
+test('hosts wait for as long as the store does not answer', async () => {
+  const { glance, watcher, ask, clock, wait } = await start(Infinity);
+  const key = glance.add(diskOf(1));
+  glance.faults.read = new CodedError('ORIGIN_UNAVAILABLE', 'HTTP 503');
+  await ask({ kind: 'await', key });
+  for (let seconds = 0; seconds < 300; seconds += 10) {
+    await idle(watcher);
+    expect(await ask({ kind: 'await', key })).toMatchObject({ state: 'working', awaitsStore: true });
+    await clock.advance(10_000);
+  }
+  delete glance.faults.read;
+  expect(await wait(key)).toBe('signed');
+});
+
+test.for([
+  { hasRanges: true, breaksAfter: [1, 0, 0, 70_000, 5, 100_000], lostBytes: 0 },
+  { hasRanges: false, breaksAfter: [70_000, 100_000], lostBytes: 170_000 },
+])('a broken read goes on where the store has ranges: $hasRanges', async ({ lostBytes, ...link }) => {
+  const { glance, read, wait } = await start(Infinity);
+  Object.assign(glance.link, link);
+  const key = glance.add(diskOf(1));
+  expect(await wait(key)).toBe('signed');
+  expect(glance.link.sentBytes).toBe(IMAGE_BYTES + lostBytes);
+  expect((await read(key.ref)).equals(diskOf(1))).toBe(true);
+});
+
+test.for([
+  { dataMib: 1, stage: 'seeded' },
+  { dataMib: 48, stage: 'skipped' },
+])('a public raw image needs room only for its $dataMib MiB of data, and is read once', async ({ dataMib, stage }) => {
+  const { glance, watcher, list } = await start(6 * MIB);
+  const { ref } = glance.add(Buffer.concat([diskOf(1, dataMib * MIB)], 48 * MIB), PUBLIC);
+  await list();
+  expect(watcher.table.find(ref)?.stage).toBe(stage);
+  expect(glance.use.opened).toEqual([ref]);
+});
+
+test('at the first start, snapshots are cut after their base image', async () => {
+  const { glance, store, shelved, list } = await start(Infinity);
+  const base = glance.add(diskOf(1), PUBLIC);
+  for (const seed of [2, 3, 4])
+    glance.add(Buffer.concat([diskOf(1), diskOf(seed)]), { ...shelved(), owner: `p${seed}`, base_image_ref: base.ref });
+  await list();
+  expect(store.usage().storedBytes).toBe(4 * IMAGE_BYTES);
+});
+
+test('community images leave room for a snapshot that a host waits for', async () => {
+  const { glance, list, wait } = await start(4 * IMAGE_BYTES);
+  for (const seed of [1, 2, 3, 4, 5]) glance.add(diskOf(seed), { visibility: 'community' });
+  await list();
+  expect(await wait(glance.add(diskOf(6)))).toBe('signed');
+  await list();
+  expect(glance.use.opened).toHaveLength(4);
+});
