@@ -2,6 +2,7 @@
 # Installs what the whole test suite needs beyond Node and npm, on Debian or Ubuntu:
 #
 #   glance-api, python3-glanceclient   a real Glance for the integration tests to drive
+#   ceph-mon, ceph-osd, python3-rbd    a real Ceph, as the store of that Glance
 #   keystone                           a real Keystone, which tells that Glance whose token it is and of which project
 #   uwsgi-core, uwsgi-plugin-python3   the server that Debian's Keystone runs under
 #   python3-nova                       Nova's own image code, the client that must not see a difference
@@ -28,7 +29,7 @@ set -euo pipefail
 packages=(
   glance-api python3-glanceclient keystone uwsgi-core uwsgi-plugin-python3 python3-nova
   python3-setuptools btrfs-progs nginx-light qemu-utils e2fsprogs chromium curl openssl
-  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs
+  prometheus lintian binutils rpm systemd ansible-core aria2 xfsprogs ceph-mon ceph-osd python3-rbd
 )
 [ $# -eq 0 ] || packages=("$@") # benchmarks/install-peers.sh needs fewer
 

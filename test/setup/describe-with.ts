@@ -7,6 +7,8 @@ import { callLibc } from '../../packages/runtime/src/linux/libc.ts';
 const PACKAGES = {
   'ansible-core': 'ansible-playbook',
   binutils: 'strip',
+  'ceph-mon': 'ceph-mon',
+  'ceph-osd': 'ceph-osd',
   chromium: 'chromium',
   e2fsprogs: 'mke2fs',
   'glance-api': 'glance-api',
@@ -17,9 +19,13 @@ const PACKAGES = {
   'perl-base': '/usr/bin/perl',
   prometheus: 'promtool',
   python3: '/usr/bin/python3',
+  'python3-boto3': '/usr/lib/python3/dist-packages/boto3',
   'python3-nova': '/usr/lib/python3/dist-packages/nova/image/glance.py',
+  'python3-rbd': '/var/lib/dpkg/info/python3-rbd.list', // the name of its module depends on the platform
   'python3-setuptools': '/usr/lib/python3/dist-packages/setuptools',
+  'python3-swiftclient': '/usr/lib/python3/dist-packages/swiftclient',
   'qemu-utils': 'qemu-img',
+  radosgw: 'radosgw',
   rpm: 'rpmbuild',
   systemd: 'systemd-socket-activate',
   'uwsgi-core': 'uwsgi',

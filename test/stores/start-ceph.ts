@@ -1,0 +1,109 @@
+/** A real Ceph from Debian's packages, on loopback: one monitor, one OSD in memory, and no authentication. */
+import { execFile } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { connect } from 'node:net';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { promisify } from 'node:util';
+import type { Lifecycle } from '@quarry/runtime';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { serviceEnvironment } from '../glance/glance-config.ts';
+import { spawnService } from '../openstack/spawn-service.ts';
+
+export interface Ceph {
+  readonly configFile: string;
+  /** Bytes that the OSD has sent to its clients so far, by its own counter. */
+  sentBytes(): Promise<number>;
+  /** Starts radosgw, which speaks S3 and Swift, and resolves to its URL. The user is `glance`, and all keys are `test`. */
+  startRadosgw(): Promise<string>;
+}
+
+/** Ceph's commands wait for ever if a daemon is missing. */
+const COMMAND_TIMEOUT_MS = 240_000;
+/** An answer of an admin socket begins with its length. */
+const LENGTH_BYTES = 4;
+
+/** Resolves when the pool `images` accepts RBD images. The lifecycle stops all daemons. Does not need root. */
+export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph> {
+  const configFile = join(dir, 'ceph.conf');
+  const environment = { CEPH_CONF: configFile };
+  const run = async (line: string): Promise<void> => {
+    const [command = '', ...args] = line.split(' ');
+    const env = { ...serviceEnvironment(dir), ...environment };
+    await promisify(execFile)(command, args, { cwd: dir, env, timeout: COMMAND_TIMEOUT_MS });
+  };
+  /** Resolves at the first line of the log. The next command waits until the daemon works. */
+  const start = async (command: string, ...words: string[]): Promise<void> => {
+    const logFile = join(dir, `${command}.log`);
+    const args = ['-d', ...words];
+    const daemon = await spawnService({ command, args, dir, environment, logFile, readyWords: 'ceph version' });
+    lifecycle.onClose(command, () => daemon.stop());
+  };
+
+  const clusterId = randomUUID();
+  const osdId = randomUUID();
+  const monitor = `v2:127.0.0.1:${await findFreePort()}`;
+  for (const name of ['mon', 'osd', 'rgw']) await mkdir(join(dir, name), { recursive: true });
+  await writeFile(configFile, configOf(dir, clusterId, monitor));
+  await run(`monmaptool --create --addv a [${monitor}] --fsid ${clusterId} monmap`);
+  await run('ceph-mon -i a --mkfs --monmap monmap');
+  await start('ceph-mon', '-i', 'a');
+  await run(`ceph-osd -i 0 --mkfs --osd-uuid ${osdId} --no-mon-config`);
+  await run(`ceph osd new ${osdId}`);
+  await start('ceph-osd', '-i', '0', '--no-mon-config');
+  await run('ceph osd pool create images 4');
+  await run('rbd pool init images');
+
+  return {
+    configFile,
+    async sentBytes() {
+      const socket = connect(join(dir, 'osd.asok'));
+      socket.write('{"prefix":"perf dump","logger":"osd"}\0');
+      const answer = (await buffer(socket)).subarray(LENGTH_BYTES).toString();
+      return (JSON.parse(answer) as { osd: { op_out_bytes: number } }).osd.op_out_bytes;
+    },
+    async startRadosgw() {
+      const user = '--uid glance --secret test';
+      await run(`radosgw-admin user create ${user} --display-name glance --access-key test`);
+      await run(`radosgw-admin subuser create ${user} --subuser glance:swift --access full --key-type swift`);
+      const address = `127.0.0.1:${await findFreePort()}`;
+      await start('radosgw', '-n', 'client.rgw', '--rgw-frontends', `beast endpoint=${address}`);
+      await run(`curl -fs --retry 200 --retry-delay 1 --retry-connrefused http://${address}`);
+      return `http://${address}`;
+    },
+  };
+}
+
+function configOf(dir: string, clusterId: string, monitor: string): string {
+  return `[global]
+fsid = ${clusterId}
+mon host = ${monitor}
+auth cluster required = none
+auth service required = none
+auth client required = none
+ms mon client mode = crc
+run dir = ${dir}
+crash dir = ${dir}
+log file = ${dir}/$name.log
+mon cluster log file = ${dir}/cluster.log
+mon data = ${dir}/mon
+mon data avail crit = 1
+osd data = ${dir}/osd
+osd objectstore = memstore
+memstore device bytes = 4294967296
+osd pool default size = 1
+osd pool default pg num = 4
+osd pool default pg autoscale mode = off
+osd crush chooseleaf type = 0
+[osd]
+public addr = 127.0.0.1
+cluster addr = 127.0.0.1
+admin socket = ${dir}/osd.asok
+osd class load list = *
+osd class default list = *
+[client.rgw]
+rgw data = ${dir}/rgw
+rgw thread pool size = 16
+`;
+}

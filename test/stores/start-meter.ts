@@ -1,0 +1,56 @@
+import { once } from 'node:events';
+import { createServer, request as sendRequest, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { systemClock as clock } from '@quarry/runtime';
+
+/** A proxy in front of Glance that counts, slows down and breaks downloads of image data. */
+export interface Meter {
+  readonly url: string;
+  /** Image data that has passed so far. */
+  sentBytes: number;
+  /** Each new download takes the first entry, and breaks after that number of bytes. */
+  breaksAfterBytes: number[];
+  /** Maximum rate of each download. */
+  bytesPerSecond: number;
+  close(): void;
+}
+
+export async function startMeter(glanceUrl: string): Promise<Meter> {
+  const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
+    const { method, headers, url = '' } = request;
+    const upstream = sendRequest(glanceUrl + url, { method, headers, agent: false }, (answer) => {
+      const status = answer.statusCode ?? 502;
+      response.writeHead(status, answer.rawHeaders);
+      const isDownload = method === 'GET' && url.endsWith('/file') && status < 300;
+      if (isDownload) relay(meter, answer, response).catch(() => response.destroy());
+      else answer.pipe(response);
+    });
+    upstream.on('error', () => response.destroy());
+    response.on('close', () => upstream.destroy());
+    request.pipe(upstream);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const meter: Meter = {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    sentBytes: 0,
+    breaksAfterBytes: [],
+    bytesPerSecond: Infinity,
+    close: () => server.close().closeAllConnections(),
+  };
+  return meter;
+}
+
+async function relay(meter: Meter, answer: IncomingMessage, response: ServerResponse): Promise<void> {
+  const startMs = clock.now();
+  const maxBytes = meter.breaksAfterBytes.shift() ?? Infinity;
+  let sentBytes = 0;
+  for await (const block of answer as AsyncIterable<Buffer>) {
+    sentBytes += block.length;
+    meter.sentBytes += block.length;
+    await new Promise((resolve) => response.write(block, resolve));
+    if (sentBytes >= maxBytes) return void response.destroy();
+    const earlyMs = startMs + (1000 * sentBytes) / meter.bytesPerSecond - clock.now();
+    if (earlyMs > 0) await clock.sleep(earlyMs);
+  }
+  response.end();
+}

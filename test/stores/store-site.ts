@@ -1,0 +1,110 @@
+import { expect, onTestFinished } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
+import { createGlanceClient } from '../glance/glance-client.ts';
+import { createCluster, type Member } from '../integration/support/cluster.ts';
+import type { GatewayNode } from '../integration/support/gateway-node.ts';
+import { until } from '../integration/support/until.ts';
+import { startMeter, type Meter } from './start-meter.ts';
+import type { Store } from './start-store.ts';
+
+export const MIB: number = 2 ** 20;
+
+export interface Image {
+  readonly id: string;
+  readonly bytes: Buffer;
+}
+
+type Fields = Readonly<Record<string, string>>;
+
+/** The daemons and images of one test. They are removed when the test ends. */
+export interface StoreSite {
+  readonly meter: Meter;
+  startSeeder(...flags: string[]): Promise<Member>;
+  /** Resolves when both hosts know each other and the seeder. */
+  startHosts(seeder: Member): Promise<readonly [GatewayNode, GatewayNode]>;
+  /** Uploads a raw image, to Glance or through the gateway of a host. It is private unless `fields` say otherwise. */
+  upload(bytes: Buffer, fields?: Fields, host?: GatewayNode): Promise<Image>;
+  /** Creates a second image with the location of the first. Glance computes no hash for it. */
+  register(image: Image, fields: Fields): Promise<Image>;
+  /** Whole MiB during the work: `sent` by Glance, and `read` from Ceph. For the file store both are the same. */
+  measure(work: () => Promise<unknown>): Promise<{ readonly sent: number; readonly read: number }>;
+}
+
+export async function openStoreSite({ glance, ceph }: Store): Promise<StoreSite> {
+  const cluster = await createCluster();
+  const meter = await startMeter(glance.url);
+  const ids: string[] = [];
+  const urlOf = (id: string): string => `${glance.url}/v2/images/${id}`;
+  onTestFinished(async () => {
+    await cluster.stop();
+    meter.close();
+    // RBD refuses a deletion until Glance has noticed that its reader is gone.
+    for (const id of ids) await until(async () => (await statusOf(urlOf(id), { method: 'DELETE' })) !== 409);
+  });
+  const create = async (url: string, fields: Fields, data: { readonly bytes?: Buffer }): Promise<string> => {
+    const more = { owner: 'alpha', visibility: 'private', ...fields };
+    const { id } = await createGlanceClient(url).createImage({ name: 'image', diskFormat: 'raw', more, ...data });
+    ids.push(id);
+    return id;
+  };
+  const readBytes = async (): Promise<number> => (await ceph?.sentBytes()) ?? meter.sentBytes;
+
+  return {
+    meter,
+    startSeeder: (...flags) =>
+      cluster.startSeeder([], ['--origin=glance', `--origin-url=${meter.url}`, '--watch=5s', '--min-free=0', ...flags]),
+    startHosts(seeder) {
+      // Unlike startGatewayNode, this keeps the default timeouts: they decide when a host turns to the store.
+      const start = async (name: string): Promise<GatewayNode> => {
+        const address = `127.0.0.1:${await findFreePort()}`;
+        const flags = [`--bootstrap=${seeder.address}`, `--gateway=${address}`, `--glance=${meter.url}`];
+        const host = await cluster.startNode(name, [...flags, '--min-free=0']);
+        await until(async () => (await host.client.call(showStatus)).members === 3);
+        return { ...host, url: `http://${address}` };
+      };
+      return Promise.all([start('first'), start('second')]);
+    },
+    async upload(bytes, fields = {}, host?) {
+      return { id: await create((host ?? glance).url, fields, { bytes }), bytes };
+    },
+    async register(image, fields) {
+      const { direct_url: url } = (await (await fetch(urlOf(image.id))).json()) as { direct_url: string };
+      const id = await create(glance.url, fields, {});
+      const body = JSON.stringify([{ op: 'add', path: '/locations/-', value: { url, metadata: { store: 'main' } } }]);
+      const headers = { 'content-type': 'application/openstack-images-v2.1-json-patch' };
+      expect(await statusOf(urlOf(id), { method: 'PATCH', headers, body })).toBe(200);
+      return { id, bytes: image.bytes };
+    },
+    async measure(work) {
+      const sentBefore = meter.sentBytes;
+      const readBefore = await readBytes();
+      await work();
+      const read = Math.round(((await readBytes()) - readBefore) / MIB);
+      return { sent: Math.round((meter.sentBytes - sentBefore) / MIB), read };
+    },
+  };
+}
+
+export async function statusOf(url: string, request: RequestInit): Promise<number> {
+  const answer = await fetch(url, request);
+  await answer.arrayBuffer();
+  return answer.status;
+}
+
+/** All these hosts download the image at the same time, and must get its bytes. */
+export async function download(hosts: readonly GatewayNode[], { id, bytes }: Image): Promise<void> {
+  const downloadOn = async ({ url }: GatewayNode): Promise<void> => {
+    const answer = await fetch(`${url}/v2/images/${id}/file`);
+    expect(bytes.equals(Buffer.from(await answer.arrayBuffer())), `the bytes of HTTP ${answer.status}`).toBe(true);
+  };
+  await Promise.all(hosts.map(downloadOn));
+}
+
+export function awaitStage({ client }: Member, stage: 'seeded' | 'skipped', { id }: Image): Promise<void> {
+  return until(async () => {
+    const { images } = await client.call(showWatch, { stage, limit: 100 });
+    return images.some(({ ref }) => ref === id);
+  });
+}
