@@ -28,7 +28,7 @@ const times =
 const gains = tableOf(
   ['', 'Nova and Glance alone', 'with Quarry'],
   ['**unshelve 300 instances** on 25 hosts (the picture)', 'mission', versus('direct', 'makespanSeconds', seconds)],
-  ['… bytes from the store', 'mission', versus('direct', 'originBytes', formatBytes)],
+  ['… bytes from the store meanwhile', 'mission', versus('direct', 'originBytes', formatBytes)],
   [
     '**unshelve one instance** in OpenStack: image of 2 GiB, 128 MiB changed',
     'unshelve',

@@ -48,7 +48,7 @@ describeWithNetwork('the storm of the README, with a tenth of its instances', ()
       expect(contestant).toMatchObject({ right: 30, wrongBytes: 0 });
       expect(contestant?.ratio).toBeGreaterThanOrEqual(1);
     }
-    // Glance alone sends 30 snapshots. Quarry reads less than three of them, whatever their number is.
-    expect(quarry?.originBytes).toBeLessThan((3 / 30) * (direct?.originBytes ?? 0));
+    // Glance alone sends 30 snapshots. In the whole day, Quarry reads less than three of them, whatever their number is.
+    expect(quarry?.dayStoreBytes).toBeLessThan((3 / 30) * (direct?.dayStoreBytes ?? 0));
   });
 });

@@ -1,5 +1,5 @@
 /**
- * One stream for two readers. The first gets every byte as fast as it asks. What the second has not taken yet waits in
+ * One stream for two readers. The first gets every byte as fast as it asks. Bytes that the second has not read wait in
  * memory, and beyond `maxAheadBytes` in temporary files. If those are full or slow, the first reader waits. If one such
  * wait lasts `stallMs`, the second reader is dropped, and the first goes on alone.
  *

@@ -139,6 +139,16 @@ reset_cloud() {
   use_mode "$1"
 }
 
+# Prints the bytes from the store so far: all that the controller has sent, and what its seeder has read to sign images.
+store_bytes() {
+  local read_bytes packets header_bytes=66
+  read_bytes=$(on controller quarry status --metrics |
+    awk '$1 == "quarry_watch_read_bytes_total" { bytes = $2 } END { if (NR == 0) exit 1; printf "%.0f", bytes }') || return
+  # Without the headers of packets, because the acknowledgements of an upload are no data from the store.
+  packets=$(on controller cat /sys/class/net/eth0/statistics/tx_packets)
+  echo $(($(link_bytes controller tx) - packets * header_bytes + read_bytes))
+}
+
 # Prints the current time in the form that node_log accepts.
 log_position() { date +@%s.%6N; }
 node_log() { on "$1" journalctl -u quarry-node -o cat --since "$2"; }

@@ -1,25 +1,23 @@
-import { rm } from 'node:fs/promises';
-import { join } from 'node:path';
-import { evictPacks, showMetrics, showStatus } from '@quarry/daemon';
+import { showMetrics } from '@quarry/daemon';
 import type { Abortable } from '@quarry/runtime';
 import type { Storm, StormUnshelve } from '@quarry/scenario';
 import type { Attempt, Contestant, ProcessFault, Stage } from '../contestant.ts';
 import { curl, curlArguments, deleteRequest, startCurl, unshelveRequests } from '../glance/nova-requests.ts';
-import type { NovaRequest, ReadyCurl } from '../glance/nova-requests.ts';
-import { MAX_PROMPT_HOSTS, placeOf } from '../network/storm-network.ts';
-import type { Place } from '../network/storm-network.ts';
+import type { ReadyCurl } from '../glance/nova-requests.ts';
+import { placeOf } from '../network/storm-network.ts';
 import { accountOf, type Via } from '../quarry/account-of.ts';
 import { awaitLogged } from '../quarry/await-logged.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
 import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
+import { fileReadBytesOf } from '../quarry/file-store-seeder.ts';
 import { gatewayUrl, stallSecondsFor } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
 import { startCluster } from '../quarry/start-cluster.ts';
 import type { StormCluster } from '../quarry/start-cluster.ts';
-import { pollUntilSolved, within } from '../toolkit/timeouts.ts';
-import { chunksOf, writeRuns } from '../source-images.ts';
+import { uploadWarmUpImages, warmUp } from '../quarry/warm-up.ts';
+import { within } from '../toolkit/timeouts.ts';
 
 /** A daemon that is still stalled does not answer. */
 const ACCOUNT_MS = 30_000;
@@ -29,7 +27,7 @@ export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant 
   const client = via === 'file' ? 'and "quarry fetch"' : 'with a gateway';
   return {
     name: 'quarry',
-    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that read Glance’s store by path`,
+    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that serve Glance’s files in place`,
     needs: ['curl'],
     prepare: (stage) => prepare(stage, bundle, via),
   };
@@ -41,6 +39,7 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
   const clients = via === 'gateway' ? startClients(stage) : undefined;
   const fetchRssMiB = new Map<number | undefined, number>();
   const savedBefore = await savedBytesOf(cluster, stage);
+  const readBefore = await fileReadBytesOf(cluster.seeders, stage);
   const describeCost = await watchDaemonCost(() => cluster.processes());
   let startMs = Infinity;
   return {
@@ -62,9 +61,16 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
     account: (abortOptions) =>
       within(ACCOUNT_MS, 'a daemon did not report its downloads', abortOptions, async (late) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, late)) - savedBefore);
+        const fileReadBytes = Math.max(0, (await fileReadBytesOf(cluster.seeders, late)) - readBefore);
+        const otherStoreBytes = cluster.eveningBytes + fileReadBytes;
         const cost = [...(await describeCost()), ...describeSharing(stage.storm)];
         const account = await accountOf(stage, cluster, startMs, late, via);
-        return { ...account, originSavedBytes, explanation: [...(account.explanation ?? []), ...cost] };
+        return {
+          ...account,
+          originSavedBytes,
+          otherStoreBytes,
+          explanation: [...(account.explanation ?? []), ...cost],
+        };
       }),
   };
 }
@@ -85,18 +91,21 @@ async function savedBytesOf({ seeders }: StormCluster, abortOptions: Abortable):
 }
 
 /** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
-export async function prepareCluster(stage: Stage, bundle: string | undefined, via: Via): Promise<StormCluster> {
+export async function prepareCluster(
+  stage: Stage,
+  bundle: string | undefined,
+  via: Via,
+): Promise<StormCluster & { readonly eveningBytes: number }> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
   const plan = planHoldings(storm);
   // If the storm has no seeder, the preparation may still need one.
   const isSeederTemporary = storm.origin.seeders === 0 && needsSeeder(plan);
-  const warmUpImages: string[] = [];
-  for (let image = 0; image < imagesFor(storm); image += 1) warmUpImages.push(await uploadSmallImage(stage, image));
+  const warmUpImages = await uploadWarmUpImages(stage);
   const seeded = [...seededImages(storm).flatMap((image) => glance.id(image) ?? []), ...warmUpImages];
-  // A seeder that is given no image reads all images of Glance.
-  if (seeded.length === 0) seeded.push(await uploadSmallImage(stage, 0));
+  // Hosts will upload these snapshots. A seeder that watches would read the copies that Glance has for other contestants.
+  for (const { image } of plan.shelves) await deleteImage(stage, image);
   const cluster = await startCluster(stage, {
     bundle,
     hasOrigin: via === 'file',
@@ -109,9 +118,14 @@ export async function prepareCluster(stage: Stage, bundle: string | undefined, v
     await warmUp(stage, cluster, warmUpImages, via);
     note(`all hosts are warm after ${seconds()}`);
   }
-  await bringHoldings(stage, cluster, plan);
+  const eveningBytes = await bringHoldings(stage, cluster, plan);
   if (isSeederTemporary) await Promise.all(cluster.seeders.splice(0).map((seeder) => seeder.kill()));
-  return cluster;
+  return { ...cluster, eveningBytes };
+}
+
+async function deleteImage({ network, glance, signal }: Stage, image: number): Promise<void> {
+  const words = curlArguments([deleteRequest(glance.requireId(image))], { url: glance.url, token: glance.token });
+  await curl(network.origin, words, { signal });
 }
 
 /** Seeders make the guest views of qcow2 images in the background. In a cloud that is done long before a storm. */
@@ -189,74 +203,4 @@ async function inflictFault(
     case 'slowCpu':
       return false;
   }
-}
-
-/** With many hosts each image would take ten minutes, and the result depends mostly on this machine anyway. */
-const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_PROMPT_HOSTS ? 0 : 2);
-const MAX_CHUNKS = 128;
-/** Packs of storms have small numbers. */
-const FIRST_PACK = 1 << 30;
-const emptyWithinMs = (nodes: number): number => 60_000 + 1000 * nodes;
-const POLL_MS = 500;
-/** Time for the tracker to hear that the chunks are gone. */
-const QUIET_MS = 1000;
-
-/** A quarter of the largest image, up to 8 MiB. */
-function chunksFor({ images }: Storm): number {
-  const sizes = images.map(({ runs }) => chunksOf(runs));
-  return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
-}
-
-/** Uploads the n-th small public image to Glance, and returns its id. @throws StormError STORM_PART_FAILED */
-async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
-  const { storm, network, glance, directory, signal } = stage;
-  const file = join(directory, `warm-up-${image}.img`);
-  const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
-  await writeRuns(file, [run], { seed: 0, signal });
-  const json = { name: `warm-up-${image}`, disk_format: 'raw', container_format: 'bare', visibility: 'public' };
-  const create: NovaRequest = { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
-  const options = { url: glance.url, token: glance.token, file, printsLast: true };
-  const created = await curl(network.origin, curlArguments([create], options), { signal });
-  const { id } = JSON.parse(created) as { readonly id: string };
-  const upload: NovaRequest = { method: 'PUT', path: `/v2/images/${id}/file`, file: 'sent' };
-  await curl(network.origin, curlArguments([upload], options), { signal });
-  return id;
-}
-
-/**
- * All hosts unshelve these images, which are then deleted. In a real cluster daemons have run for weeks, but a new
- * daemon needs 3 s of CPU time to compile its code; 40 of them on two cores need a minute. The links have their limits
- * meanwhile, because the tracker remembers the speeds that it has measured.
- * Resolves when no host has chunks of these images.
- * @throws StormError STORM_PART_FAILED
- */
-async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[], via: Via): Promise<void> {
-  const { network, glance, clock, signal } = stage;
-  const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
-  await network.shape({ signal });
-  for (const id of ids) {
-    const words = curlArguments(unshelveRequests(id), options);
-    const download = async (place: Place, host: number): Promise<void> => {
-      if (via === 'gateway') return void (await curl(place, words, { signal }));
-      const file = join(stage.directory, `warm-up-of-${host}.img`);
-      await runFetch(stage, cluster, { host, id, file }, { signal });
-      await rm(file);
-    };
-    await Promise.all(network.hosts.map(download));
-  }
-  await network.unshape({ signal });
-  const [first] = network.hosts;
-  if (!first) return;
-  for (const id of ids) await curl(first, curlArguments([deleteRequest(id)], options), { signal });
-  // A node that was still writing when the image was deleted may have kept some chunks.
-  const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
-  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
-    for (const node of holders) {
-      if ((await node.client.call(showStatus, {}, { signal })).store.presentBytes === 0) holders.delete(node);
-      else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });
-    }
-    const names = [...holders].map(({ name }) => name).join(', ');
-    return holders.size === 0 ? undefined : `these nodes still have chunks of a deleted image: ${names}`;
-  });
-  await clock.sleep(QUIET_MS, { signal });
 }

@@ -7,6 +7,7 @@ import { showStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
+import { fileReadBytesOf, fileStoreWords } from '../quarry/file-store-seeder.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
@@ -24,8 +25,8 @@ export interface DemoCloud {
   readonly hosts: readonly DemoHost[];
   /** The public image in Glance. */
   readonly originalId: string;
-  /** All bytes that Glance and the seeder have sent so far, including messages. */
-  readonly storeBytes: () => number;
+  /** All bytes that Glance and the seeder have sent so far, with messages, and the seeder's reads of Glance's files. */
+  readonly storeBytes: () => Promise<number>;
 }
 
 export interface DemoHost {
@@ -80,12 +81,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   };
   const seeder = await start('seeder', [
     'seed',
-    '--origin=glance-store',
-    `--origin-path=${storeDirectory}`,
-    `--origin-url=${urlOf(glancePort)}`,
-    `--origin-token-file=${tokenFile}`,
-    '--watch=1m',
-    '--guest-views=false',
+    ...fileStoreWords({ glanceUrl: urlOf(glancePort), storeDirectory, tokenFile }),
     // With so few hosts, the second copy would often be on the host that unshelves.
     '--shelved-copies=1',
     `--link-rate=${linkBytesPerSecond * 8}bit/s`,
@@ -111,7 +107,9 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     return statuses.every(({ members }) => members > hosts.length) ? undefined : 'The nodes did not find each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  return { glance, seeder, hosts, originalId, storeBytes: () => link.stats().downstreamBytes };
+  const storeBytes = async (): Promise<number> =>
+    link.stats().downstreamBytes + (await fileReadBytesOf([seeder], { signal }));
+  return { glance, seeder, hosts, originalId, storeBytes };
 }
 
 /** Resolves to the port of an empty Glance. */

@@ -20,7 +20,7 @@ export interface StormSummary {
 export interface DemoResult {
   /** Until the last image was complete. */
   readonly seconds: number;
-  /** Bytes that crossed the link of the store. */
+  /** Bytes from the store in the whole day, from the first shelve to the last unshelve. */
   readonly storeBytes: number;
   readonly wrongBytes: number;
   readonly hosts: readonly HostSummary[];
@@ -105,6 +105,7 @@ export function demoText(report: DemoReport): string {
     step('without Quarry', withoutQuarry),
     step('with Quarry', withQuarry, withoutQuarry),
     '',
+    'The bytes are those of the whole day: the shelves in the evening, and the unshelves in the morning.',
     `${report.wrongBytes} wrong bytes: each snapshot was compared with the disk that was shelved.`,
   ].join('\n');
 }

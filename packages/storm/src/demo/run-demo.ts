@@ -64,7 +64,10 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
     const stage: Stage = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
 
     note(`Each host starts ${INSTANCES_PER_HOST} instances of one public image, and shelves them …`);
+    await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.originalId, '/dev/null', { signal })));
+    const bytesBefore = await stage.storeBytes();
     const snapshots = await shelveAll(stage, disks);
+    const eveningBytes = (await stage.storeBytes()) - bytesBefore;
     note(`Now all ${count} instances are unshelved, each on another host.`);
     const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
     const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
@@ -74,7 +77,7 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
       imageBytes: sizeOf(snapshots),
       linkBytesPerSecond,
       withoutQuarry,
-      withQuarry,
+      withQuarry: { ...withQuarry, storeBytes: eveningBytes + withQuarry.storeBytes },
       wrongBytes: withoutQuarry.wrongBytes + withQuarry.wrongBytes,
     };
   } finally {
@@ -88,7 +91,6 @@ async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<rea
   const snapshots: Snapshot[] = [];
   const shelveOn = async ({ gateway }: DemoHost, index: number): Promise<void> => {
     const target = hosts[(index + 1) % HOSTS] as DemoHost;
-    await gateway.download(originalId, '/dev/null', { signal });
     for (const disk of disks.filter((_, number) => number % HOSTS === index))
       snapshots.push({ ...disk, target, id: await gateway.shelve(disk, originalId, { signal }) });
   };
@@ -110,7 +112,7 @@ async function unshelveAll(
   const copyOf = ({ path }: Snapshot): string => `${path}.unshelved`;
   const byHost = hosts.map((host) => snapshots.filter(({ target }) => target === host));
   const received = new Map<Snapshot, HostSummary>();
-  const bytesBefore = storeBytes();
+  const bytesBefore = await storeBytes();
   const startMs = clock.now();
   let isComplete = false;
   const summary = (): StormSummary => ({
@@ -130,7 +132,12 @@ async function unshelveAll(
   }
   const last = summary();
   show(last);
-  const result = { seconds: last.seconds, storeBytes: storeBytes() - bytesBefore, hosts: last.hosts, wrongBytes: 0 };
+  const result = {
+    seconds: last.seconds,
+    storeBytes: (await storeBytes()) - bytesBefore,
+    hosts: last.hosts,
+    wrongBytes: 0,
+  };
   for (const snapshot of snapshots) {
     result.wrongBytes += await countWrongBytes(snapshot.path, copyOf(snapshot), { signal });
     await rm(copyOf(snapshot));

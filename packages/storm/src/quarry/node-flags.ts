@@ -1,5 +1,6 @@
 import type { Storm } from '@quarry/scenario';
 import { MAX_PROMPT_HOSTS } from '../network/storm-network.ts';
+import { fileStoreWords } from './file-store-seeder.ts';
 
 /** Address of the gateway on each host: Nova's `[glance] endpoint_override`. */
 const gatewayAddress = '127.0.0.1:9292';
@@ -15,6 +16,8 @@ export interface ClusterPlan {
   readonly storeDirectory: string;
   readonly keyFile: string;
   readonly tokenFile: string;
+  /** Rules of the seeders. Undefined: the default rules. */
+  readonly policyFile?: string | undefined;
   /** Nodes have Glance as their origin, with a token of their own. `quarry fetch` needs that. */
   readonly hasOrigin?: boolean | undefined;
 }
@@ -67,12 +70,12 @@ export function seederWords(
   cluster: ClusterPlan,
   { index, images, ...plan }: DaemonPlan & { readonly index: number; readonly images: readonly string[] },
 ): readonly string[] {
-  const { storm, glanceUrl, storeDirectory, tokenFile } = cluster;
+  const { storm, policyFile } = cluster;
   return [
     ['seed', ...images],
     commonWords(cluster, plan, PORT + index * PORTS_PER_SEEDER),
-    ['--origin', 'glance-store', '--origin-path', storeDirectory, '--origin-url', glanceUrl],
-    ['--origin-token-file', tokenFile],
+    fileStoreWords(cluster),
+    policyFile === undefined ? [] : ['--watch-policy', policyFile],
     ['--link-rate', rateText(storm.origin.bytesPerSecond), '--drain', DRAIN],
     storm.zones.length > 1 ? ['--zone', 'store'] : [],
   ].flat();

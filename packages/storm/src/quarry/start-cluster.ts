@@ -67,6 +67,7 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     storeDirectory: glance.storeDirectory,
     keyFile: join(directory, 'cluster.key'),
     tokenFile: join(directory, 'token'),
+    policyFile: await writePolicy(stage),
     hasOrigin: options.hasOrigin,
   };
   await writeFile(plan.tokenFile, glance.token, { mode: 0o600 });
@@ -147,6 +148,17 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   isComplete = true;
   await awaitCluster(stage, [...seeders, ...nodes.filter((node) => node !== undefined)]);
   return { nodes, seeders, bundle, startNode, processes: () => [...running.values()] };
+}
+
+/**
+ * Keeps the seeders from reading images early that must be unread when the storm begins. Resolves to the file with
+ * these rules, or to undefined if the storm has no such image.
+ */
+async function writePolicy({ storm, directory }: Pick<Stage, 'storm' | 'directory'>): Promise<string | undefined> {
+  if (!storm.images.some(({ isUnread }) => isUnread)) return undefined;
+  const file = join(directory, 'policy.toml');
+  await writeFile(file, '[[rule]]\nname = "all"\naction = "on-request"\n');
+  return file;
 }
 
 /** Written before a command to give it a host name of its own. The console then shows the names of the storm. */

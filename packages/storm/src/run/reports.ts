@@ -93,11 +93,12 @@ function ratioText(ratio: number): string {
 
 /** Explains the figures of a contestant in the table. */
 function summary(contestant: ContestantResult, { boundSeconds, shelved }: StormResult): string[] {
-  const { right, finished, expectedToFinish, originBytes, originPlainBytes } = contestant;
+  const { right, finished, expectedToFinish, originBytes, originPlainBytes, dayStoreBytes } = contestant;
   const wire = formatBytes(originBytes);
   const plain = formatBytes(originPlainBytes);
   return [
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
+    `${formatBytes(dayStoreBytes)} came from the store in the whole day, with the shelves and all reads of its files`,
     ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []

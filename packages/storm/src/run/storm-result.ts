@@ -51,6 +51,8 @@ export interface ContestantResult extends StormFigures {
   readonly boundSeconds: number;
   /** Makespan divided by T*. Infinity (in JSON: null) if an unshelve that T* includes did not finish. */
   readonly ratio: number;
+  /** Bytes from the store in the whole day: `originBytes`, the evening's shelves, and the seeders' reads of files. */
+  readonly dayStoreBytes: number;
   /** `originBytes` as it would be without compression. */
   readonly originPlainBytes: number;
   /** `originPlainBytes` divided by the unique bytes. */

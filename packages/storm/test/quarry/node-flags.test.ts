@@ -18,6 +18,14 @@ test('a scenario without a limit on reads has that of a real host', () => {
   );
 });
 
+test('a seeder has the settings of the README', () => {
+  const settings = readFileSync(join(root, 'deploy/seeder.toml'), 'utf8');
+  const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
+  const flags = pairs(seederWords({ ...of, storm }, { ...at, index: 0, images: [] }));
+  for (const [key, flag] of Object.entries({ kind: '--origin', inPlace: '--in-place', everyMs: '--watch' }))
+    expect(flags).toContain(`${flag} ${new RegExp(`^# ${key} = "?([\\w-]+)`, 'm').exec(settings)?.[1]}`);
+});
+
 test('a node has a gateway for the storm’s Glance, and trusts the seeders', () => {
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
   const words = nodeWords({ ...of, storm }, { ...at, host: 3 });

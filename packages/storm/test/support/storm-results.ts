@@ -14,6 +14,7 @@ export function made(more: Partial<ContestantResult> = {}): ContestantResult {
     p50Seconds: 14.9,
     p99Seconds: 15.2,
     originBytes: 34_000_000,
+    dayStoreBytes: 35_000_000,
     originAmplification: 34_000_000 / 33_554_432,
     wrongBytes: 0,
     cpuSecondsPerGb: 12,

@@ -1,0 +1,90 @@
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { evictPacks, showStatus } from '@quarry/daemon';
+import type { Storm } from '@quarry/scenario';
+import type { Stage } from '../contestant.ts';
+import { curl, curlArguments, deleteRequest, unshelveRequests, type NovaRequest } from '../glance/nova-requests.ts';
+import { MAX_PROMPT_HOSTS, type Place } from '../network/storm-network.ts';
+import { chunksOf, writeRuns } from '../source-images.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import type { Via } from './account-of.ts';
+import { runFetch } from './fetch-command.ts';
+import { gatewayUrl } from './node-flags.ts';
+import type { StormCluster } from './start-cluster.ts';
+
+/** With many hosts each image would take ten minutes, and the result depends mostly on this machine anyway. */
+const imagesFor = ({ hosts }: Storm): number => (hosts.length > MAX_PROMPT_HOSTS ? 0 : 2);
+const MAX_CHUNKS = 128;
+/** Packs of storms have small numbers. */
+const FIRST_PACK = 1 << 30;
+const emptyWithinMs = (nodes: number): number => 60_000 + 1000 * nodes;
+const POLL_MS = 500;
+/** Time for the tracker to hear that the chunks are gone. */
+const QUIET_MS = 1000;
+
+/** A quarter of the largest image, up to 8 MiB. */
+function chunksFor({ images }: Storm): number {
+  const sizes = images.map(({ runs }) => chunksOf(runs));
+  return Math.min(MAX_CHUNKS, Math.ceil(Math.max(...sizes) / 4));
+}
+
+/** Resolves to the ids of the images for `warmUp`. @throws StormError STORM_PART_FAILED */
+export async function uploadWarmUpImages(stage: Stage): Promise<readonly string[]> {
+  const ids: string[] = [];
+  while (ids.length < imagesFor(stage.storm)) ids.push(await uploadSmallImage(stage, ids.length));
+  return ids;
+}
+
+/** Uploads the n-th small public image to Glance, and returns its id. @throws StormError STORM_PART_FAILED */
+async function uploadSmallImage(stage: Stage, image: number): Promise<string> {
+  const { storm, network, glance, directory, signal } = stage;
+  const file = join(directory, `warm-up-${image}.img`);
+  const run = { pack: FIRST_PACK + image, firstChunk: 0, chunkCount: chunksFor(storm) };
+  await writeRuns(file, [run], { seed: 0, signal });
+  const json = { name: `warm-up-${image}`, disk_format: 'raw', container_format: 'bare', visibility: 'public' };
+  const create: NovaRequest = { method: 'POST', path: '/v2/images', body: { type: 'application/json', json } };
+  const options = { url: glance.url, token: glance.token, file, printsLast: true };
+  const created = await curl(network.origin, curlArguments([create], options), { signal });
+  const { id } = JSON.parse(created) as { readonly id: string };
+  const upload: NovaRequest = { method: 'PUT', path: `/v2/images/${id}/file`, file: 'sent' };
+  await curl(network.origin, curlArguments([upload], options), { signal });
+  return id;
+}
+
+/**
+ * All hosts unshelve these images, which are then deleted. In a real cluster daemons have run for weeks, but a new
+ * daemon needs 3 s of CPU time to compile its code; 40 of them on two cores need a minute. The links have their limits
+ * meanwhile, because the tracker remembers the speeds that it has measured.
+ * Resolves when no host has chunks of these images.
+ * @throws StormError STORM_PART_FAILED
+ */
+export async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly string[], via: Via): Promise<void> {
+  const { network, glance, clock, signal } = stage;
+  const options = { url: gatewayUrl, token: glance.token, file: '/dev/null' };
+  await network.shape({ signal });
+  for (const id of ids) {
+    const words = curlArguments(unshelveRequests(id), options);
+    const download = async (place: Place, host: number): Promise<void> => {
+      if (via === 'gateway') return void (await curl(place, words, { signal }));
+      const file = join(stage.directory, `warm-up-of-${host}.img`);
+      await runFetch(stage, cluster, { host, id, file }, { signal });
+      await rm(file);
+    };
+    await Promise.all(network.hosts.map(download));
+  }
+  await network.unshape({ signal });
+  const [first] = network.hosts;
+  if (!first) return;
+  for (const id of ids) await curl(first, curlArguments([deleteRequest(id)], options), { signal });
+  // A node that was still writing when the image was deleted may have kept some chunks.
+  const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
+  await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
+    for (const node of holders) {
+      if ((await node.client.call(showStatus, {}, { signal })).store.presentBytes === 0) holders.delete(node);
+      else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });
+    }
+    const names = [...holders].map(({ name }) => name).join(', ');
+    return holders.size === 0 ? undefined : `these nodes still have chunks of a deleted image: ${names}`;
+  });
+  await clock.sleep(QUIET_MS, { signal });
+}
