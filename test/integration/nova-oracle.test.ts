@@ -3,6 +3,7 @@
 //   QUARRY_ORACLE_SEED=1 QUARRY_ORACLE_SEQUENCES=200 QUARRY_ORACLE_MODE=lazy npm test -- nova-oracle
 //
 // start-hosts.ts explains the modes. Without QUARRY_ORACLE_MODE, each of them plays its sequences.
+// In the mode `joined`, and with QUARRY_ORACLE_FULL=1 in all modes, the cache of the seeder is always full.
 // Each sequence has its own seed: the first one has QUARRY_ORACLE_SEED, and the others count up from there.
 import { createHash } from 'node:crypto';
 import { join } from 'node:path';
@@ -122,7 +123,8 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
     beforeAll(async () => {
       const { cloud, api } = novaAlone;
       const cluster = startedInMode(await createCluster());
-      const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
+      const flags = mode === 'joined' || process.env.QUARRY_ORACLE_FULL ? ['--store-size', '1KiB'] : [];
+      const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, flags });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
       const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
       withQuarry = { ...novaAlone, seeder, hosts: [await create('host-0'), await create('host-1')] };

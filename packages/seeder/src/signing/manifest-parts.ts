@@ -2,7 +2,7 @@ import type { Manifest, PackId } from '@quarry/content';
 
 /** The pack index of an extent of zeros. */
 const ZEROS = -1;
-/** That is 32 GiB of chunks, whose descriptors take 18 MiB of memory. */
+/** A part has up to 32 GiB of chunks, whose descriptors take 18 MiB of memory. */
 const PACKS_PER_PART = 128;
 
 /** The manifest with zeros in place of the chunks of all other packs. */

@@ -65,7 +65,7 @@ export interface SignOptions extends AbortOptions {
   readonly offers?: readonly Offer[] | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
-  /** It can change while the image is signed. Default: `kept`. */
+  /** The demand can change while the image is signed. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
   /** Default: there is room for any image. */
   readonly room?: Reservation | undefined;

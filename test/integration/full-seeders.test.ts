@@ -1,0 +1,71 @@
+// Two seeders with the README's settings and no room at all. The store sends nothing for snapshots that hosts offer.
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
+import { diskImage } from '../../packages/image/test/support/any-image.ts';
+import { describeWithGlance } from '../glance/describe-with-glance.ts';
+import { createGlanceClient } from '../glance/glance-client.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { createCluster } from './support/cluster.ts';
+import { hasSigned, startGatewayNode, type GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
+import { until } from './support/until.ts';
+
+const BASE = diskImage(48, 0);
+const SNAPSHOTS = [1, 2, 3, 4, 5, 6].map((seed) => Buffer.concat([BASE, diskImage(24, seed)]));
+
+async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined): Promise<void> {
+  const answer = await fetch(`${node.url}/v2/images/${id}/file`);
+  expect(bytes?.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
+}
+
+/** The bytes of Glance's files that a seeder has read for itself, or has sent. */
+async function storeBytesOf(seeder: Seeder): Promise<number> {
+  const { client } = seeder.member();
+  const sent = /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];
+  return (await client.call(showWatch, {})).readBytes + Number(sent ?? 0);
+}
+
+describeWithGlance('two full seeders', () => {
+  test('sign each offer once, keep no chunk of it, and each serves what the other has signed', async () => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    const glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    onTestFinished(() => glance.stop());
+    const fields = { name: 'base', diskFormat: 'raw', more: { visibility: 'public' }, bytes: BASE } as const;
+    const base = (await createGlanceClient(glance.url).createImage(fields)).id;
+    const origin = ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--in-place', '--watch', '1m'];
+    const flags = [...origin, '--store-size', '1KiB'];
+    const first = await startGlanceSeeder(cluster, glance.url, { flags });
+    const second = await startGlanceSeeder(cluster, glance.url, { name: 'b', flags: [...flags, ...first.joining] });
+    const seeders = [first, second];
+    const haveViews = async (ids: readonly string[]): Promise<void> => {
+      for (const seeder of seeders) for (const id of ids) await until(() => seeder.hasView(id));
+    };
+    const startHost = (name: string) =>
+      startGatewayNode(cluster, name, glance.url, [...first.joining, ...second.joining]);
+    const shelving = await startHost('shelving');
+    await haveViews([base]);
+    await until(async () => (await shelving.client.call(showStatus)).members === 3);
+    await expectOn(shelving, base, BASE);
+    const before = await Promise.all(seeders.map(storeBytesOf));
+
+    const ids: string[] = [];
+    for (const bytes of SNAPSHOTS)
+      ids.push((await createGlanceClient(shelving.url).createImage({ name: 'vm', diskFormat: 'raw', bytes })).id);
+    await Promise.all([haveViews(ids), hasSigned(shelving, ids)]);
+    const [ofFirst, ofSecond] = await Promise.all([first.countSigned(), second.countSigned()]);
+    expect(ofFirst.offered + ofSecond.offered).toBe(ids.length);
+    expect(await Promise.all(seeders.map(storeBytesOf))).toEqual(before);
+    for (const seeder of seeders) expect((await seeder.member().client.call(showStatus)).store.storedBytes).toBe(0);
+
+    await (ofFirst.offered > ofSecond.offered ? first : second).kill();
+    const unshelving = await startHost('unshelving');
+    await until(async () => (await unshelving.client.call(showStatus)).members === 3);
+    for (const [index, id] of ids.entries()) await expectOn(unshelving, id, SNAPSHOTS[index]);
+    const log = await readAccessLog(glance);
+    expect([base, ...ids].flatMap((id) => readsOfImageData(log, id))).toEqual([]);
+  });
+});
