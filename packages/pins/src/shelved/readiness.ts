@@ -175,7 +175,10 @@ async function* readGroups(
 }
 
 /** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
-async function readNeeds(deps: ReadinessDeps, ref: ImageRef): Promise<UsedChunks | undefined> {
+export async function readNeeds(
+  deps: Pick<ReadinessDeps, 'store' | 'catalog' | 'trust'>,
+  ref: ImageRef,
+): Promise<UsedChunks | undefined> {
   const [record] = await findSigned(deps, ref);
   const manifest = record && (await deps.catalog.findManifest(record.manifest));
   return manifest && usedChunks(manifest, (pack) => deps.store.present(pack)?.chunkCount);
