@@ -1,8 +1,8 @@
 import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain } from '@quarry/content';
 import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
-import type { ProgressSource, Swarm } from '@quarry/content';
+import type { ProgressSource, SignatureWait, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
-import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
+import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { ClusterRead } from './cluster-read.ts';
 import { limitedOrigin, type OriginReader } from './direct/limited-origin.ts';
 import { Driver, type DriverDeps } from './driver.ts';
@@ -26,6 +26,7 @@ export interface DownloadDeps
 
 export interface OpenOptions
   extends AbortOptions,
+    Pick<SignatureWait, 'client'>,
     Pick<FetchListener, 'onCounts'>,
     Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
   /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
@@ -74,7 +75,8 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
       const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
         // A host that cannot store the image gains nothing from a seeder.
         if ((await deps.hasRoom?.(image.imageBytes)) === false) return false;
-        await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, stallMs: numbers.originStallMs });
+        const wait = { stallMs: numbers.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
+        await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, ...wait });
         return true;
       };
       const cluster: ClusterPort = {
@@ -142,21 +144,18 @@ export async function findManifest(
   return (await findImage(deps, ref, { signal, searchMs, described, domain })).found;
 }
 
-/** Asks the seeders to sign the image and to make its guest view, and finds the view then. Undefined: there is none. */
+/**
+ * Asks the seeders to sign the image and to make its guest view, and finds the view then. Undefined: there is none.
+ * @throws as `Swarm.awaitSignature`
+ */
 export async function findViewWhenSigned(
   deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
   image: ImageKey & { readonly domain: Domain | undefined },
-  { signal }: AbortOptions,
+  wait: SignatureWait,
 ): Promise<FoundManifest | undefined> {
   const { ref, imageBytes, hash } = image;
-  const { originStallMs: stallMs, searchMs } = downloadDefaults;
-  try {
-    await deps.swarm.awaitSignature({ ref, imageBytes, hash }, { signal, stallMs, awaitsView: true });
-  } catch (error) {
-    if (errorCode(error) === 'SWARM_NOT_SIGNED') return undefined;
-    throw error;
-  }
-  return await findGuestView(deps, image, { signal, searchMs });
+  await deps.swarm.awaitSignature({ ref, imageBytes, hash }, { ...wait, awaitsView: true });
+  return await findGuestView(deps, image, { signal: wait.signal, searchMs: downloadDefaults.searchMs });
 }
 
 /**

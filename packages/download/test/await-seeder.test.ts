@@ -1,12 +1,12 @@
 // A download of an image that no seeder has signed yet, with the real states and the real polling on a virtual clock.
-import type { PeerId } from '@quarry/content';
+import type { PeerId, WaitingClient } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { diskImage } from '../../image/test/support/any-image.ts';
 import { collect } from '../../image/test/support/streams.ts';
-import { awaitSignature, MAX_WAIT_MS } from '../src/images/await-signature.ts';
-import type { SignAnswer } from '../src/images/sign-messages.ts';
+import { awaitSignature } from '../src/images/await-signature.ts';
+import type { SignAnswer, SignRequest } from '../src/images/sign-messages.ts';
 import { downloadDefaults } from '../src/options.ts';
 import { manualNode, opened, originWith, seederOf, STALL_MS, targetOf } from './support/open-images.ts';
 
@@ -14,6 +14,7 @@ const image = diskImage(4, 1);
 const { originStallMs } = downloadDefaults;
 /** A host notices a change at its next poll, and the end of a stall at a later one. */
 const POLL_MS = 2000;
+const LONG_MS = 20 * 60_000;
 const runs = { numRuns: propertyRuns(5) };
 
 /** The answer of a seeder at this time after the download began. `lost`: this call fails. `dead`: it has left. */
@@ -27,8 +28,8 @@ const worksUntil =
   (atMs) =>
     atMs < endMs ? working(atMs) : after;
 
-/** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. */
-async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true } = {}) {
+/** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. The store hangs for `hangsMs`. */
+async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true, hangsMs = 0 } = {}) {
   const node = manualNode(await seederOf(image));
   const { clock } = node;
   const beganMs = clock.now();
@@ -36,11 +37,13 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
   const answerOf = (peer: PeerId): ReturnType<Seeder> => (seeders[Number(peer)] as Seeder)(elapsedMs());
   const peers = seeders.map((_, at) => String(at) as PeerId);
   const asked = new Set<PeerId>();
+  const left: PeerId[] = [];
   const calls = {
     clock,
     nameOf: String,
     seedersFor: () => peers.filter((peer) => answerOf(peer) !== 'dead'),
-    async askSeeder(peer: PeerId): Promise<SignAnswer> {
+    async askSeeder(peer: PeerId, { kind }: SignRequest): Promise<SignAnswer> {
+      if (kind === 'leave') left.push(peer);
       asked.add(peer);
       const answer = answerOf(peer);
       if (typeof answer === 'string') throw new Error('connection reset');
@@ -65,25 +68,29 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
     return node.reads.openOriginRead(options);
   };
   const deps = { ...node, swarm, reads: { openOriginRead }, hasRoom: async () => hasRoom };
-  const options = { origin: originWith(image), awaitsSeeder: true };
+  const client: WaitingClient = {
+    wait: (work) => work(new AbortController()),
+    probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => true),
+  };
+  const options = { origin: originWith(image), awaitsSeeder: true, client };
   let isOver = false;
   const reading = opened(deps, targetOf(image), options)
     .then(({ bytes }) => collect(bytes))
     .finally(() => (isOver = true));
-  while (!isOver && elapsedMs() < 2 * MAX_WAIT_MS) await clock.advance(1000);
+  while (!isOver && elapsedMs() < 2 * LONG_MS) await clock.advance(1000);
   expect(isOver && (await reading).equals(image)).toBe(true);
-  return { originAtMs, asked: asked.size, storedBytes: node.store.usage().presentBytes };
+  return { originAtMs, left, asked: asked.size, storedBytes: node.store.usage().presentBytes };
 }
 
 test('waits while the seeder makes progress, and does not try the origin meanwhile or right after', async () => {
-  const signMs = fc.nat(MAX_WAIT_MS - POLL_MS);
+  const signMs = fc.nat(LONG_MS / 4);
   const stepMs = fc.integer({ min: 1, max: originStallMs - 2 * POLL_MS });
   const property = fc.asyncProperty(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
     const seeder: Seeder = (atMs) => (atMs < endMs ? working(Math.floor(atMs / eachMs)) : SIGNED);
     const { originAtMs, asked, storedBytes } = await download([seeder, () => REFUSED], { swarmMs });
     expect([originAtMs, asked <= 1, storedBytes]).toEqual([undefined, true, image.length]);
   });
-  await fc.assert(property, { ...runs, examples: [[MAX_WAIT_MS - POLL_MS, 1, STALL_MS - 1000]] });
+  await fc.assert(property, { ...runs, examples: [[LONG_MS, 1, STALL_MS - 1000]] });
 });
 
 test('keeps waiting if some calls to a busy seeder are lost', async () => {
@@ -114,10 +121,28 @@ test.for(failures)('waits for the next seeder when the first $what', async ({ af
   expect([originAtMs, asked]).toEqual([undefined, 2]);
 });
 
-test.for([1, 3])('reads the origin after eight minutes if %i seeders work for ever', async (count) => {
-  const { originAtMs } = await download(Array.from({ length: count }, () => working));
-  expect(originAtMs).toBeGreaterThanOrEqual(8 * 60_000);
-  expect(originAtMs).toBeLessThanOrEqual(8 * 60_000 + POLL_MS);
+test('leaves a seeder that has an hour of other work, and asks no second one', async () => {
+  const busy: Seeder = (atMs) => ({ ...working(1e5 * atMs), aheadBytes: 1e5 * (3_600_000 - atMs) });
+  const { originAtMs, left, asked } = await download([busy, working]);
+  expect([left, asked]).toEqual([['0'], 1]);
+  expect(originAtMs).toBeLessThan(10_000);
+});
+
+test('does not take a seeder that waits for an offer for a slow one', async () => {
+  const seeder: Seeder = (atMs) => (atMs < 90_000 ? { ...working(atMs), aheadBytes: 1e9 } : SIGNED);
+  expect(await download([seeder])).toMatchObject({ originAtMs: undefined, left: [] });
+});
+
+const awaitsStore: Seeder = (atMs) => (atMs < 200_000 ? { ...working(atMs), awaitsStore: true } : SIGNED);
+
+test('waits with the seeder for a store that hangs', async () => {
+  expect(await download([awaitsStore], { hangsMs: 190_000 })).toMatchObject({ originAtMs: undefined, left: [] });
+});
+
+test('leaves if the store answers this host and not the seeder', async () => {
+  const { originAtMs, left } = await download([awaitsStore]);
+  expect(left).toEqual(['0']);
+  expect(originAtMs).toBeLessThanOrEqual(originStallMs + 3 * POLL_MS);
 });
 
 test('reads the origin after the stall time if the seeder reports a signature that no host has', async () => {

@@ -142,7 +142,7 @@ describe('where an image comes from', () => {
       if (awaitsView) await ingestImage(seeder, source);
     };
     const deps = { ...node, swarm: { ...node.swarm, awaitSignature } };
-    const found = await findViewWhenSigned(deps, { ...key, domain: publicDomain }, {});
+    const found = await findViewWhenSigned(deps, { ...key, domain: publicDomain }, { stallMs: 1000 });
     expect([found?.record.ref, found?.manifest.imageBytes]).toEqual([source.ref, image.length]);
   });
 

@@ -177,7 +177,15 @@ function createHandlers(
   permits: UploadPermits,
 ): Handlers {
   const load = createHostLoad(deps);
-  const parts = { ...deps, upstream, numbers, load, preparations: new Map(), downloads: new Map() };
+  const parts = {
+    ...deps,
+    upstream,
+    numbers,
+    load,
+    preparations: new Map(),
+    endedWaits: new Map(),
+    downloads: new Map(),
+  };
   return {
     show(exchange) {
       const accept = (): void => {

@@ -66,6 +66,8 @@ export interface HandlerDeps extends GatewayDeps {
   readonly load: HostLoad;
   /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
   readonly preparations: Map<string, Preparation>;
+  /** Why a download has stopped waiting for a seeder, by `downloadKey`. */
+  readonly endedWaits: Map<string, unknown>;
   /** Running downloads that may be Nova's. The value is a promise while the other downloads of the image must wait. */
   readonly downloads: Map<Exchange, Promise<void> | undefined>;
 }

@@ -1,3 +1,4 @@
+import { unlessAborted } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
 import { asGlance, bytes, FILE, isData, start, until } from './support/file-gateway.ts';
 import { openBroken } from './support/memory-images.ts';
@@ -68,6 +69,13 @@ describe('a download that Glance allowed before the token expired', () => {
     const answer = await answered;
     expect(answer).toMatchObject({ status: 200, isWhole: true });
     expect(answer.body.equals(bytes)).toBe(true);
+  });
+
+  it('stops waiting for a seeder while the token is still good', async () => {
+    const { gateway } = await startCloud(5);
+    gateway.images.onAwaitSignature = (_, options) => unlessAborted(new Promise(() => {}), options);
+    expect((await query(gateway.url, FILE, { headers: TOKEN })).body.equals(bytes)).toBe(true);
+    expect(gateway.served).toMatchObject([{ reason: 'SWARM_NOT_SIGNED' }]);
   });
 
   it.each([

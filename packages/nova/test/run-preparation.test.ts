@@ -1,6 +1,6 @@
-import { createVirtualClock } from '@quarry/runtime';
+import { createVirtualClock, type Abortable } from '@quarry/runtime';
 import { expect, test } from 'vitest';
-import { planMsFor, searchInTime } from '../src/prepare/run-preparation.ts';
+import { planMsFor, runPreparation, searchInTime, type RunOptions } from '../src/prepare/run-preparation.ts';
 
 test.each([
   { stallMs: 30_000, searchMs: 10_000, searches: 1 },
@@ -14,4 +14,14 @@ test.each([
     searches += 1;
   });
   expect(searches).toBe(given.searches);
+});
+
+test.for([false, true])('a preparation of two hours ends early only if the cache is lost: %s', async (isLost) => {
+  const clock = createVirtualClock();
+  const { signal } = new AbortController();
+  const deps = { clock, planMs: 60_000, storeLoss: () => (isLost ? AbortSignal.abort() : signal) };
+  const work = { place: (options: Abortable) => clock.sleep(7_200_000, options), onFailed() {} };
+  const running = runPreparation(deps, { signal } as RunOptions, work);
+  await clock.advance(7_200_000);
+  expect(await running).toBe(!isLost);
 });

@@ -4,7 +4,7 @@
 
 # MiB that the guest has changed, and the ways that are compared with Nova alone.
 : "${TIMING_SIZES:=128,2048}"
-TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared whole lacking}
+TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared at-once whole lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
@@ -52,6 +52,7 @@ time_task() {
 
 # measure_way WAY IMAGE CHANGED_MIB: prints the milliseconds of the shelve, of the unshelve, and of "server start".
 # The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the original image.
+# "at-once" is like "prepared" too, but the unshelve begins without waiting for the seeder's signature.
 measure_way() {
   local id since shelve_ms unshelve_ms start_ms
   {
@@ -60,7 +61,7 @@ measure_way() {
     stop_guest "$id"
     change_disk "$id" c1 "$3"
     shelve_ms=$(time_task "$id" shelve "$id")
-    [ "$1" = off ] || await_view "$(shelved_image "$id")"
+    [ "$1" = off ] || [ "$1" = at-once ] || await_view "$(shelved_image "$id")"
     since=$(log_position)
     unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
     settle "$id" ACTIVE
@@ -102,7 +103,10 @@ timings() {
   on_each "${COMPUTES[*]}" wait_for_node
   await_view "$image"
   for way in $TIMING_WAYS; do
-    use_warm_mode "${way/lacking/prepared}"
+    case $way in
+      lacking | at-once) use_warm_mode prepared ;;
+      *) use_warm_mode "$way" ;;
+    esac
     for mib in ${TIMING_SIZES//,/ }; do
       times=$(measure_way "$way" "$image" "$mib")
       print_times "$way" "$mib" "$times" "${alone[$mib]}"

@@ -88,17 +88,35 @@ export interface Swarm {
   /**
    * Asks the seeders to read an image and sign its manifest, and waits while a seeder makes progress. Resolves when
    * the record can be found. Rejects with SWARM_NOT_SIGNED, whose message has the reason of each seeder.
-   * `stallMs`: how long a seeder may make no progress. `awaitsView`: also waits while it makes the guest view.
    */
-  awaitSignature(
-    image: ImageKey,
-    options: AbortOptions & { readonly stallMs: number; readonly awaitsView?: boolean },
-  ): Promise<void>;
+  awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
    * Reports that no host has some chunks of a signed manifest. A seeder that has the same image with another manifest
    * then serves both. May be called often.
    */
   reportNoSource(record: ImageRecord): void;
+}
+
+export interface SignatureWait extends AbortOptions {
+  /** How long a seeder may make no progress. */
+  readonly stallMs: number;
+  /** Also wait while the seeder makes the guest view. */
+  readonly awaitsView?: boolean;
+  /** With a client, the wait also ends if the origin would be much quicker. */
+  readonly client?: WaitingClient | undefined;
+  /** The limit on reads from the origin. Default: none. */
+  readonly limitBytesPerSecond?: number | undefined;
+}
+
+/** A client that waits for the signature of an image, and can get that image from the origin instead. */
+export interface WaitingClient {
+  /**
+   * Runs the wait, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects with that code at once
+   * if the same action of the client has given up before.
+   */
+  wait(work: (options: Abortable) => Promise<void>): Promise<void>;
+  /** Requests the first byte of the image, and resolves to whether the store answers. Never rejects. */
+  probeStore(options: Abortable): Promise<boolean>;
 }
 
 /** The limit on reads from the origin, which all hosts share. */

@@ -6,7 +6,7 @@
 import type { ImageRange } from '@quarry/image';
 import { stateDefaults } from '../states.ts';
 
-/** What the requests for one image have shown so far. */
+/** The results of the requests for one image so far. */
 export interface RequestHistory {
   /** Whether the origin can begin in the middle. Undefined before the first request for a range. */
   readonly hasRanges: boolean | undefined;

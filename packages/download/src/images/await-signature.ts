@@ -1,8 +1,10 @@
-import type { ImageKey, PeerId, Swarm } from '@quarry/content';
+import type { ImageKey, PeerId, SignatureWait } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
-import { formatDuration, messageOf } from '@quarry/runtime';
-import type { Clock } from '@quarry/runtime';
+import { errorCode, formatDuration, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { decideWait } from './decide-wait.ts';
 import type { SeederCalls } from './images-port.ts';
+import { firstProgress, nextProgress, type SeederProgress } from './seeder-progress.ts';
 
 export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'askSeeder'> {
   readonly clock: Clock;
@@ -10,58 +12,112 @@ export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'as
   readonly nameOf: (peer: PeerId) => string;
 }
 
-type WaitOptions = Parameters<Swarm['awaitSignature']>[1];
+/** Why a host stops waiting for a seeder. `isFinal`: it does not ask the next one. */
+interface Ending {
+  readonly reason: string;
+  readonly isFinal?: boolean;
+}
 
 /** The pause between two polls doubles, so a small image is found soon, and a storm does not keep the seeder busy. */
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
-/** Maximum wait for all seeders. A proxy may close connections that are silent for ten minutes. */
-export const MAX_WAIT_MS: number = 8 * 60_000;
+/** Time for which a host measures the seeder's speed before it decides whether to wait. */
+const MEASURE_MS = 5000;
 
 /** See `Swarm.awaitSignature`. All hosts ask the seeders in the same order, so only one seeder reads the image. */
-export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: WaitOptions): Promise<void> {
-  const untilMs = deps.clock.now() + MAX_WAIT_MS;
+export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
+  if (!options.client) return await awaitSeeders(deps, key, options);
+  await options.client.wait((ofClient) => {
+    const signal = options.signal ? AbortSignal.any([options.signal, ofClient.signal]) : ofClient.signal;
+    return awaitSeeders(deps, key, { ...options, signal });
+  });
+}
+
+async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
   const reasons: string[] = [];
   for (const seeder of deps.seedersFor(key.ref)) {
     const name = deps.nameOf(seeder);
-    const reason = await awaitSeeder(deps, seeder, key, { ...options, untilMs });
-    if (reason === undefined) return;
-    reasons.push(`seeder ${name}: ${reason}`);
+    const ending = await awaitSeeder(deps, seeder, key, options);
+    if (!ending) return;
+    reasons.push(`seeder ${name}: ${ending.reason}`);
+    if (ending.isFinal) break;
   }
   const reason = reasons.join('; ') || 'no seeder is connected';
   throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, { canRetry: true });
 }
 
-/** Resolves to undefined when the seeder has signed the image, or to the reason why this host stops waiting. */
+/** Resolves to undefined when the seeder has signed the image. */
 async function awaitSeeder(
   { clock, seedersFor, askSeeder }: AwaitSignatureDeps,
   seeder: PeerId,
   key: ImageKey,
-  { signal, stallMs, untilMs, awaitsView = false }: WaitOptions & { readonly untilMs: number },
-): Promise<string | undefined> {
-  let workedBytes: number | undefined;
-  let movedAtMs = clock.now();
+  options: SignatureWait,
+): Promise<Ending | undefined> {
+  const { signal, stallMs, awaitsView = false } = options;
+  const ended = new AbortController();
+  const isStoreSilent = watchStore(clock, options, ended);
+  let progress = firstProgress(clock.now());
   let kind: 'await' | 'follow' = 'await';
-  for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
-    let problem = `it has made no progress for ${formatDuration(stallMs)}`;
-    try {
-      const answer = await askSeeder(seeder, { kind, key }, { signal });
-      if (answer.state === 'signed' && awaitsView && kind === 'await') {
-        kind = 'follow';
-        continue;
+  let ending: Ending | undefined;
+  try {
+    for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
+      let reason = `it has made no progress for ${formatDuration(stallMs)}`;
+      try {
+        const answer = await askSeeder(seeder, { kind, key }, { signal });
+        if (answer.state === 'signed' && awaitsView && kind === 'await') {
+          kind = 'follow';
+          progress = { ...progress, movedAtMs: clock.now() };
+          continue;
+        }
+        if (answer.state === 'signed') return undefined;
+        if (answer.state !== 'working') return { reason: answer.reason };
+        const wasMeasured = progress.workedMs >= MEASURE_MS;
+        progress = nextProgress(progress, answer, clock.now());
+        if (!wasMeasured && progress.workedMs >= MEASURE_MS) ending = compareWithOrigin(progress, key, options);
+      } catch (error) {
+        // One lost call to a busy seeder must not send all hosts to the origin.
+        signal?.throwIfAborted();
+        reason = `it does not answer: ${messageOf(error)}`;
+        if (!seedersFor(key.ref).includes(seeder)) return { reason };
       }
-      if (answer.state === 'signed') return undefined;
-      if (answer.state !== 'working') return answer.reason;
-      if (answer.workedBytes !== workedBytes) movedAtMs = clock.now();
-      workedBytes = answer.workedBytes;
-    } catch (error) {
-      // One lost call to a busy seeder must not send all hosts to the origin.
-      signal?.throwIfAborted();
-      problem = `it does not answer: ${messageOf(error)}`;
-      if (!seedersFor(key.ref).includes(seeder)) return problem;
+      if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress)) ending = { reason };
+      if (!ending) await clock.sleep(pauseMs, { signal });
     }
-    if (clock.now() - movedAtMs >= stallMs) return problem;
-    if (clock.now() >= untilMs) return `it needs more than ${formatDuration(MAX_WAIT_MS)}`;
-    await clock.sleep(pauseMs, { signal });
+    return ending;
+  } finally {
+    ended.abort(new Error('the wait for the seeder has ended'));
+    // After the signature this host still needs the chunks that the seeder keeps for it.
+    const isLeaving = kind === 'await' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
+    if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also lapses without polls
   }
+}
+
+function compareWithOrigin(
+  { answer, bytesPerSecond: seederBytesPerSecond }: SeederProgress,
+  { imageBytes }: ImageKey,
+  { client, limitBytesPerSecond = Infinity }: SignatureWait,
+): Ending | undefined {
+  if (!client || decideWait({ ...answer, imageBytes, seederBytesPerSecond, limitBytesPerSecond }) === 'wait') return;
+  const waitMs = (1000 * (answer?.aheadBytes ?? 0)) / seederBytesPerSecond;
+  return { reason: `it needs about ${formatDuration(waitMs)}, and Glance is quicker`, isFinal: true };
+}
+
+/** Returns a test for a stalled seeder: whether it waits for a store that does not answer this host either. */
+function watchStore(clock: Clock, { client, stallMs }: SignatureWait, { signal }: Abortable) {
+  let silentUntilMs: number | undefined;
+  const probe = async (): Promise<void> => {
+    const beganMs = clock.now();
+    silentUntilMs = Infinity;
+    while (!(await client?.probeStore({ signal }))) await clock.sleep(stallMs, { signal });
+    // A store that has just recovered is about to answer the seeder too.
+    const isRecovery = clock.now() - beganMs >= MAX_PAUSE_MS;
+    silentUntilMs = clock.now() + (isRecovery ? stallMs : MAX_PAUSE_MS);
+  };
+  let probedStallAtMs: number | undefined;
+  return ({ answer, answeredAtMs, movedAtMs }: SeederProgress): boolean => {
+    if (!client || !answer?.awaitsStore || clock.now() - answeredAtMs >= stallMs) return false;
+    if (movedAtMs !== probedStallAtMs && silentUntilMs !== Infinity) probe().catch(() => {}); // only the abort rejects
+    probedStallAtMs = movedAtMs;
+    return clock.now() < (silentUntilMs ?? 0);
+  };
 }

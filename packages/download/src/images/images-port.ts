@@ -73,7 +73,10 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
    * the two call `onTombstoned`, including this one. Only the tombstones of a seeder count.
    */
   publishTombstone(key: ImageKey): Promise<void>;
-  /** Keeps the tokens of a caller in memory for ten minutes. A search sends them to a seeder if it needs the secret. */
+  /**
+   * Keeps the tokens of a caller in memory while it waits for a seeder, and for ten more minutes. A search sends them to
+   * a seeder if it needs the secret.
+   */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
   /** Whether a known tombstone covers the record. For a key: whether the image has a tombstone. */
   hasTombstone(image: ImageRecord | ImageKey): boolean;

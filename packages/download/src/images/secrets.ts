@@ -18,6 +18,8 @@ export interface Secrets {
   find(key: ImageKey, options: AbortOptions): Promise<Uint8Array | undefined>;
   /** Keeps a secret that a seeder has sent. */
   keep(key: ImageKey, secret: Uint8Array): void;
+  /** Keeps the secret and the caller's tokens for longer, because a download still waits for the image. */
+  renew(key: ImageKey): void;
   /** See `ClusterImages.noteCaller`. */
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
   /** See `digestOfContent`. Undefined: this host lacks the manifest of the record, or one of its descriptors. */
@@ -32,7 +34,7 @@ export interface SecretSources {
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
 }
 
-/** A download may wait eight minutes for a seeder, and look for the image then. */
+/** The time counts from the request of a download, or from the end of its wait for a seeder. */
 const MEMORY = { keepMs: 600_000, maxWeight: 4096 };
 /** A busy seeder must not send all hosts to Glance, so it gets more time than a search. */
 const TIMEOUT_MS = 50_000;
@@ -108,6 +110,13 @@ export function createSecrets(
       return known.get(imageLocator(image));
     },
     keep: (key, secret) => void known.set(imageLocator(asImage(key)), secret),
+    renew(key) {
+      if (closing.aborted) return;
+      const secret = known.get(imageLocator(key));
+      const tokens = callers.get(key.ref);
+      if (secret) known.set(imageLocator(key), secret);
+      if (tokens) callers.set(key.ref, tokens);
+    },
     noteCaller: (ref, tokens) => {
       if (!closing.aborted) callers.set(ref, tokens);
     },

@@ -29,6 +29,8 @@ const REQUEST_LIMIT = { burst: 1024, perSecond: 128 };
 const CHECKS = { keepMs: 60_000, maxWeight: 4096 };
 /** Maximum number of running and waiting checks of one peer. They outlast their calls, so no limit on calls covers them. */
 const MAX_PENDING_CHECKS = 8 * MAX_TOKEN_CHECKS;
+/** A download that has left counts for this time too, because it now uses the store's link. */
+const WAITING = { keepMs: 60_000, maxWeight: 4096 };
 const NOTHING = new Uint8Array();
 /** Minimum time between two reports that a manifest has no source. */
 const REPORT_EVERY_MS = 2000;
@@ -79,6 +81,7 @@ export function createSeederCalls(
     const signal = options.signal ? AbortSignal.any([options.signal, closing]) : closing;
     const own = seeder === network.peerId ? ownHandlers() : undefined;
     if (own) return await own.onSignRequest(request, { peer: seeder, signal, hasSignedContent: async () => false });
+    if (request.kind === 'await' || request.kind === 'follow') secrets.renew(request.key);
     const ofContent = request.offer && (await secrets.ofContent(request.offer));
     const proof = ofContent && makeImageProof(ofContent, network.peerId, seeder);
     const answer = signAnswer.decode(await call(seeder, { sign: { ...request, proof } }, { signal }));
@@ -172,6 +175,7 @@ export function serveSeederCalls(
     return !!proof && !!ofContent && isImageProof(proof, ofContent, peer, network.peerId);
   };
 
+  const waiters = createExpiringMap<string, true>(context.clock, WAITING);
   const answerSign = async (sign: SignRequest, peer: PeerId, { signal }: Abortable): Promise<Uint8Array> => {
     const hasSignedContent = (): Promise<boolean> => provesSignedContent(sign, peer);
     const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedContent });
@@ -181,7 +185,10 @@ export function serveSeederCalls(
       .replaceAll(/\p{Cc}/gu, ' ')
       .slice(0, MAX_REASON_LENGTH)
       .toWellFormed();
-    return signAnswer.encode({ ...answer, reason, secret });
+    const isWaiting = answer.state === 'working' && sign.kind === 'await';
+    if (isWaiting) waiters.set(`${peer} ${sign.key.ref}`, true);
+    const waitingDownloads = isWaiting ? waiters.values().length : undefined;
+    return signAnswer.encode({ ...answer, reason, secret, waitingDownloads });
   };
 
   const stop = network.handle(
@@ -197,6 +204,7 @@ export function serveSeederCalls(
     },
   );
   return () => {
+    waiters.clear();
     stop();
     checks.clear();
   };

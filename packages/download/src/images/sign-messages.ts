@@ -40,6 +40,8 @@ export interface SignAnswer {
   readonly storeBytes?: number | undefined;
   /** With `working`: the seeder waits for an answer of the store, for this image or for one ahead of it. */
   readonly awaitsStore?: boolean | undefined;
+  /** With `working`: the number of downloads that have lately waited for this seeder, including this one. */
+  readonly waitingDownloads?: number | undefined;
   /** The secret of the image, for a host that has offered the manifest which the seeder has signed. */
   readonly secret?: Uint8Array | undefined;
 }
@@ -77,6 +79,7 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   aheadBytes: [5, pb.optional(pb.uint())],
   storeBytes: [6, pb.optional(pb.uint())],
   awaitsStore: [7, pb.optional(pb.bool)],
+  waitingDownloads: [8, pb.optional(pb.uint())],
 });
 
 /** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */

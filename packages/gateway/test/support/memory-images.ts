@@ -70,8 +70,10 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
     },
     open(image, { offset, length, signal, awaitsSeeder, onTrouble, follow, ...options }) {
       const awaitSignature = async (abortOptions: Abortable): Promise<boolean> => {
-        awaited.push(image);
-        await memory.onAwaitSignature(image, abortOptions);
+        await options.client?.wait(async (ofClient) => {
+          awaited.push(image);
+          await memory.onAwaitSignature(image, { signal: AbortSignal.any([abortOptions.signal, ofClient.signal]) });
+        });
         return true;
       };
       const cluster: ClusterPort = {

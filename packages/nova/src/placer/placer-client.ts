@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import process from 'node:process';
-import { messageOf, unlessAborted } from '@quarry/runtime';
-import { BUILT, PlacerError } from './placer.ts';
+import { formatDuration, messageOf, unlessAborted } from '@quarry/runtime';
+import { BUILT, PlacerError, SILENCE_MS } from './placer.ts';
 import type { PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
 
 /** An `import` would load Node's own undici. */
@@ -14,7 +14,8 @@ type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
  * If the bytes to write cannot be read, their error is thrown.
  */
-export function createPlacerClient({ socketPath }: { readonly socketPath: string }): Placer {
+export function createPlacerClient(settings: { readonly socketPath: string; readonly silenceMs?: number }): Placer {
+  const { socketPath, silenceMs = SILENCE_MS } = settings;
   const call = async <Result>(
     path: string,
     fields: Readonly<Record<string, string | number | boolean | undefined>>,
@@ -36,6 +37,9 @@ export function createPlacerClient({ socketPath }: { readonly socketPath: string
     request.on('error', () => {}); // `answerOf` reports errors before the answer, and later ones do not matter
     const stop = (): void => void request.destroy(signal?.reason);
     signal?.addEventListener('abort', stop, { once: true });
+    // Nova waits only for calls with a signal. The others may wait for a placer that restarts.
+    const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
+    if (signal) request.setTimeout(silenceMs, onSilence);
     let unreadable: { readonly error: unknown } | undefined;
     send(request, bytes).catch((error: unknown) => {
       unreadable = { error };

@@ -1,7 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import process from 'node:process';
 import { messageOf, type Logger } from '@quarry/runtime';
-import { badRequest, BUILT, PlacerError } from './placer.ts';
+import { badRequest, BUILT, PlacerError, SILENCE_MS } from './placer.ts';
 import type { BaseFile, NewDisk, PlaceOptions, Placer } from './placer.ts';
 
 /** An `import` would load Node's own undici. */
@@ -53,10 +53,14 @@ async function* freeing(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Ar
 }
 
 /** Answers the daemon. A request ends when its connection closes. */
-export function createPlacerServer(placer: Placer, logger: Logger): Server {
+export function createPlacerServer(placer: Placer, logger: Logger, heartbeatMs: number = SILENCE_MS / 6): Server {
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const left = new AbortController();
     response.on('close', () => left.abort(new PlacerError('PLACER_UNREACHABLE', 'the daemon closed the connection')));
+    response.setTimeout(heartbeatMs, () => {
+      if (!response.headersSent) response.writeProcessing();
+      else if (!response.writableEnded) response.write(' '); // JSON may begin with spaces
+    });
     const [path = '', query = ''] = (request.url ?? '').split('?');
     const options = { signal: left.signal, onBuilt: () => void response.write(`${BUILT}\n`) };
     try {

@@ -149,8 +149,8 @@ export interface PlaceOptions extends AbortOptions {
   readonly onBuilt?: (() => void) | undefined;
 }
 
-/** Timeout for a preparation. A proxy may close connections that are silent for ten minutes. */
-export const PREPARE_MS: number = 8 * 60_000;
+/** A placer that sends nothing for this time has stalled. One that works on a request sends heartbeats. */
+export const SILENCE_MS = 60_000;
 
 /** The line that stands for `onBuilt` in an answer. */
 export const BUILT = 'built';

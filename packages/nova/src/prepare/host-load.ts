@@ -13,7 +13,7 @@ interface CountedRequest extends Disposable {
 }
 
 const MS_PER_OTHER_REQUEST = 1000;
-/** A plan has up to three steps, and a proxy may close connections that are silent for ten minutes. */
+/** A step that takes this much longer has stalled, however busy the host is. */
 const MAX_ADDED_MS = 150_000;
 
 /** `aloneMs`: the timeout for a request that has the host to itself. */

@@ -1,12 +1,12 @@
-import type { ImageRef } from '@quarry/content';
+import type { ImageRef, SignatureWait } from '@quarry/content';
 import { findGuestView, findViewWhenSigned, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import type { Abortable } from '@quarry/runtime';
+import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import type { BaseOutlook, DiskOutlook } from '../placer/placer.ts';
 import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import { searchInTime } from './run-preparation.ts';
+import { searchInTime, STEPS_PER_STALL, type TimedStep } from './run-preparation.ts';
 
 /** The client of a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
@@ -56,28 +56,35 @@ export async function clearStaleDisks(
 export async function planDisk(
   deps: PreparerDeps,
   image: GlanceImage,
-  { caller, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
-  options: Abortable,
+  { caller, client, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
+  { signal, step }: Abortable & { readonly step: TimedStep },
 ): Promise<DiskPlan> {
   const { instance = '', original: named } = downloadOf(image);
-  const [details, original] = await Promise.all([
-    deps.nova?.show(instance, caller, options),
-    named === undefined ? undefined : findAllowed(named as ImageRef, options),
-  ]);
+  const details = await step(async (options) => await deps.nova?.show(instance, caller, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new Error(reason);
-  const view = await awaitView(deps, image, options);
+  const view = await awaitView(deps, image, { client, signal });
   if (!view) throw new Error('no seeder has made its guest view');
   if (view.manifest.imageBytes > maxDiskBytesOf(details)) throw new Error('its disk is larger than that of the flavor');
+  // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
+  const original = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
   return { image, view, instance, original };
 }
 
-/** Finds the guest view of an image, and has a seeder make it if there is none. Undefined if no seeder does. */
+/**
+ * Finds the guest view of an image. If there is none, it waits while a seeder works towards it. Undefined if the seeder
+ * has signed the image without a view. Rejects with the reason if the wait ends earlier.
+ */
 export async function awaitView(
   deps: PreparerDeps,
   image: GlanceImage,
-  options: Abortable,
+  { client, signal }: Abortable & Pick<SignatureWait, 'client'>,
 ): Promise<FoundManifest | undefined> {
-  const found = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...options }));
-  return found ?? (await findViewWhenSigned(deps, image, options));
+  const found = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, signal }));
+  if (found) return found;
+  const wait = { client, stallMs: STEPS_PER_STALL * deps.planMs, limitBytesPerSecond: deps.originLimit?.(), signal };
+  return await findViewWhenSigned(deps, image, wait).catch((cause: unknown) => {
+    if (errorCode(cause) !== 'SWARM_NOT_SIGNED') throw cause;
+    throw new Error(`no seeder has made its guest view: ${messageOf(cause)}`, { cause });
+  });
 }

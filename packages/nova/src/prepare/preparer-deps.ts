@@ -23,6 +23,8 @@ export type PreparerDeps = ImageFileDeps &
     readonly isBroughtWithoutView: (image: ImageRef, view: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
+    /** The limit on reads from Glance in bytes per second. Default: none. */
+    readonly originLimit?: () => number;
     /** See `planMsFor`. */
     readonly planMs: number;
   };

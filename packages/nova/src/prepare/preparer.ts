@@ -14,7 +14,7 @@ import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 import { refuseStaleDisk } from './refuse-stale-disk.ts';
-import { runPreparation, searchInTime, type RunOptions } from './run-preparation.ts';
+import { runPreparation, searchInTime, type RunOptions, type TimedStep } from './run-preparation.ts';
 
 interface Plan {
   readonly image: GlanceImage;
@@ -58,7 +58,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     clients.set(image.ref, { ...client, isRunning: true });
     using counted = load.enter();
     const startedAtMs = clock.now();
-    return await runPreparation(clock, options, {
+    return await runPreparation(deps, options, {
       async place(placing) {
         const place = async (file: BaseFile, newDisk?: NewDisk): Promise<void> => {
           using _alone = options.excludeOthers();
@@ -84,12 +84,13 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     image: GlanceImage,
     requester: Requester & { readonly request: string },
     disks: DiskOutlook | undefined,
-    { timeoutMs, ...options }: TimedOptions,
+    { timeoutMs, signal }: TimedOptions,
   ): Promise<Preparation | 'placed' | undefined> {
     const { ref, diskFormat } = image;
     const { request } = requester;
     const { instance } = downloadOf(image);
-    const outlook = await placer.lookAtBase({ image: ref, request, diskFormat, instance }, options);
+    const step: TimedStep = (work) => within(clock, timeoutMs, signal, work);
+    const outlook = await step((options) => placer.lookAtBase({ image: ref, request, diskFormat, instance }, options));
     if (outlook.stage === 'placed') return 'placed';
     if (outlook.stage === 'cached') return undefined;
     const client = clients.get(ref);
@@ -100,18 +101,18 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
     if (outlook.isDownloading) throw new Error(outlook.obstacle);
     const planMs = timeoutMs();
-    setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + planMs }, MAX_CLIENTS);
+    setRecent(clients, ref, { request, isRunning: false, endMs: Infinity }, MAX_CLIENTS);
 
     const obstacle =
       findHostObstacle(deps, outlook) ?? (failures.has(ref) ? 'an earlier attempt has failed' : undefined);
-    const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => ({
-      image,
-      run: (runOptions) => run({ ...found, image, request }, runOptions),
-    });
+    const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => {
+      setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + timeoutMs() }, MAX_CLIENTS);
+      return { image, run: (runOptions) => run({ ...found, image, request }, runOptions) };
+    };
     try {
       if (disks?.isSpawning && !declines.hasDisk(ref)) {
         refuse(obstacle ?? disks.obstacle);
-        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: outlook.host }, options);
+        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: outlook.host }, { step, signal });
         return asPreparation({ disk, view: disk.view, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
@@ -120,7 +121,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     // The image may still get a base file without a disk.
     try {
       refuse(obstacle);
-      return asPreparation(await planBase({ ...deps, planMs }, image, outlook, options));
+      return asPreparation(await step((options) => planBase({ ...deps, planMs }, image, outlook, options)));
     } catch (error) {
       clients.delete(ref);
       return declines.base(image, error);
@@ -150,9 +151,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       const request = requester.caller.headers['x-openstack-request-id'];
       if (request === undefined) return undefined;
       try {
-        return await within(clock, timeoutMs, signal, (options) =>
-          plan(image, { ...requester, request }, disks, { ...options, timeoutMs }),
-        );
+        return await plan(image, { ...requester, request }, disks, { signal, timeoutMs });
       } catch (error) {
         signal.throwIfAborted();
         return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);

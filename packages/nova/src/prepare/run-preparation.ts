@@ -1,14 +1,20 @@
 import type { Preparation } from '@quarry/gateway';
-import { within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { PREPARE_MS } from '../placer/placer.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
 
 export type RunOptions = Parameters<Preparation['run']>[0];
 
-/** Default timeout for each step before Nova gets the metadata. */
-const PLAN_MS = 10_000;
+/** Runs a question to the placer, Nova or Glance within its timeout. The size of the image must not matter for it. */
+export type TimedStep = <T>(work: (options: Abortable) => Promise<T>) => Promise<T>;
+
+/** Minimum timeout for a `TimedStep`. */
+const MIN_STEP_MS = 10_000;
+/** The gateway's stall time is this many timeouts of a step. */
+export const STEPS_PER_STALL = 3;
 /** A search in the cluster that takes this long has run into one of its timeouts. */
 const LATE_SEARCH_MS = 5000;
+
+type RunDeps = Pick<PreparerDeps, 'clock' | 'storeLoss' | 'planMs'>;
 
 interface Work {
   /** Has the placer replace Nova's download. Nova opens its file after `onBuilt`. */
@@ -17,35 +23,56 @@ interface Work {
   onFailed(error: unknown, isCut: boolean): void;
 }
 
-/** Does the work within the time limit, and keeps the laws of `Preparation.run`. */
-export async function runPreparation(clock: Clock, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {
+/**
+ * Does the work, and keeps the laws of `Preparation.run`. The work may take any time: fetches and calls to the placer end
+ * their own stalls, and this function ends those of the cache.
+ */
+export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: RunOptions, work: Work): Promise<boolean> {
+  const stalled = new AbortController();
+  const stopWatching = watchCache(deps, (reason) => stalled.abort(reason));
   let hasBegun = false;
   const onBuilt = (): void => {
     hasBegun = true;
+    stopWatching();
     beginAnswer();
   };
   try {
-    await within(clock, PREPARE_MS, signal, (abortOptions) => work.place({ ...abortOptions, onBuilt }));
+    await work.place({ onBuilt, signal: AbortSignal.any([signal, stalled.signal]) });
     return true;
   } catch (error) {
     const isCut = hasBegun || signal.aborted;
     work.onFailed(error, isCut);
     if (isCut) throw error;
     return false;
+  } finally {
+    stopWatching();
   }
+}
+
+/** Calls `onStall` if the cache cannot be used for the stall time. Returns the function that stops the watch. */
+function watchCache({ clock, storeLoss, planMs }: RunDeps, onStall: (reason: unknown) => void): () => void {
+  let lostChecks = 0;
+  const check = (): void => {
+    const loss = storeLoss?.();
+    lostChecks = loss?.aborted ? lostChecks + 1 : 0;
+    if (lostChecks > STEPS_PER_STALL) onStall(loss?.reason);
+    else cancel = clock.after(planMs, check);
+  };
+  let cancel = clock.after(planMs, check);
+  return () => cancel();
 }
 
 /** The timeout for each step of a plan. An operator who allows downloads more time also allows it to their plans. */
 export function planMsFor({ stallMs }: { readonly stallMs: number }): number {
-  return Math.max(PLAN_MS, stallMs / 3);
+  return Math.max(MIN_STEP_MS, stallMs / STEPS_PER_STALL);
 }
 
 /** Repeats a search that has timed out while the plan has time: on a busy host, the answer may only be late. */
 export async function searchInTime<T>(
-  { clock, planMs = PLAN_MS }: { readonly clock: Clock; readonly planMs?: number },
+  { clock, planMs = MIN_STEP_MS }: { readonly clock: Clock; readonly planMs?: number },
   search: () => Promise<T | undefined>,
 ): Promise<T | undefined> {
-  const lastMs = clock.now() + planMs - PLAN_MS;
+  const lastMs = clock.now() + planMs - MIN_STEP_MS;
   for (;;) {
     const beganMs = clock.now();
     const found = await search();

@@ -59,6 +59,7 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
     isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
+    originLimit: () => node.swarm.originLimit(),
     planMs: planMsFor(node.config.gateway),
   });
 }

@@ -1,10 +1,11 @@
 import process from 'node:process';
-import { createPlacerServer, openPlacer, PREPARE_MS, readNovaConfig, refused } from '@quarry/nova/placer';
+import { createPlacerServer, openPlacer, readNovaConfig, refused } from '@quarry/nova/placer';
 import type { PlacerDeps } from '@quarry/nova/placer';
 import { findInheritedSocket, messageOf, parseListenFds, trustHostAuthorities, untilAborted } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
+import { coreSettings } from '../../config/settings.ts';
 import { removeStaleSocket, listenForGroup } from '../../control/sockets.ts';
 
 /** `FileDescriptorName=` of the socket's systemd unit. */
@@ -64,7 +65,7 @@ export async function runPlacer(
   logger.info('ready', { instancesPath: nova.instancesPath });
   await untilAborted(signal);
   // An interrupted request can fail Nova's action. In a socket of systemd, new requests wait for the next placer.
-  stopLater(PREPARE_MS);
+  stopLater(coreSettings['gateway.drainMs'].default);
   await new Promise((resolve) => server.close(resolve));
   await placer.close();
 }

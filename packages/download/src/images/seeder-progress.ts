@@ -1,0 +1,38 @@
+/** What a host learns from the answers of a seeder for which it waits. */
+import type { SignAnswer } from './sign-messages.ts';
+
+export interface SeederProgress {
+  readonly answer: SignAnswer | undefined;
+  readonly answeredAtMs: number;
+  /** When the seeder last made progress, or when the wait began. */
+  readonly movedAtMs: number;
+  /** Total time in which the seeder has worked, and its highest speed between two answers. */
+  readonly workedMs: number;
+  readonly bytesPerSecond: number;
+}
+
+/** A seeder that waits for the limit or for an offer adds single bytes to `workedBytes`. They show no speed. */
+const MIN_WORK_BYTES = 16 * 1024;
+/** `workedBytes` grows in steps, so a shorter time than this would show too high a speed. */
+const MIN_SAMPLE_MS = 1000;
+
+export function firstProgress(nowMs: number): SeederProgress {
+  return { answer: undefined, answeredAtMs: nowMs, movedAtMs: nowMs, workedMs: 0, bytesPerSecond: 0 };
+}
+
+export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: number): SeederProgress {
+  const movedAtMs = hasMoved(before.answer, answer) ? nowMs : before.movedAtMs;
+  const next = { ...before, answer, answeredAtMs: nowMs, movedAtMs };
+  const bytes = answer.workedBytes - (before.answer ?? answer).workedBytes;
+  if (bytes < MIN_WORK_BYTES) return next;
+  const elapsedMs = nowMs - before.answeredAtMs;
+  const bytesPerSecond = Math.max(before.bytesPerSecond, (1000 * bytes) / Math.max(MIN_SAMPLE_MS, elapsedMs));
+  return { ...next, workedMs: before.workedMs + elapsedMs, bytesPerSecond };
+}
+
+/** While the seeder waits for the store, its work on other images does not bring this one nearer. */
+function hasMoved(before: SignAnswer | undefined, answer: SignAnswer): boolean {
+  if (!before) return true;
+  if (!answer.awaitsStore) return answer.workedBytes !== before.workedBytes;
+  return answer.aheadBytes !== before.aheadBytes || answer.storeBytes !== before.storeBytes;
+}

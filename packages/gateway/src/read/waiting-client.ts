@@ -1,0 +1,70 @@
+/** How long a client of the gateway can wait for a seeder. See `WaitingClient`. */
+import type { ImageRef, WaitingClient } from '@quarry/content';
+import { CodedError, errorCode, setRecent, type Abortable } from '@quarry/runtime';
+import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
+import { endToEndHeaders } from '../headers.ts';
+import { tokenExpires } from '../token-expiry.ts';
+
+/** Maximum number of ended waits that are remembered. */
+const MAX_ENDED_WAITS = 1024;
+
+export function waitingClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): WaitingClient {
+  const { endedWaits } = deps;
+  const key = downloadKey(exchange);
+  const notSigned = (reason: string): CodedError =>
+    new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref} (${reason})`, { canRetry: true });
+  const remember = (error: unknown): void => {
+    if (key !== undefined) setRecent(endedWaits, key, error, MAX_ENDED_WAITS);
+  };
+  return {
+    async wait(work) {
+      if (key !== undefined && endedWaits.has(key)) throw endedWaits.get(key);
+      const ending = new AbortController();
+      const signal = AbortSignal.any([exchange.signal, ending.signal]);
+      tokenExpires(deps, exchange.request.rawHeaders, { signal }).then(
+        () => ending.abort(notSigned("the client's token expires soon")),
+        () => {}, // the wait has ended first
+      );
+      try {
+        await work({ signal });
+      } catch (error) {
+        // After a timeout of Nova or of a proxy, Nova repeats its request with the same id.
+        if (exchange.signal.aborted) remember(notSigned('the client has stopped waiting'));
+        else if (errorCode(error) === 'SWARM_NOT_SIGNED') remember(error);
+        throw error;
+      } finally {
+        ending.abort(new Error('the wait has ended'));
+      }
+    },
+    probeStore: (options) =>
+      requestFirstByte(deps, exchange, ref, options).catch((error: unknown) => {
+        deps.logger.debug('the store does not answer', { image: ref, error });
+        return false;
+      }),
+  };
+}
+
+/** Resolves to false if Glance reports a failure of its own. A refusal is an answer, which the client should get. */
+async function requestFirstByte(
+  { upstream }: HandlerDeps,
+  { request }: Exchange,
+  ref: ImageRef,
+  { signal }: Abortable,
+): Promise<boolean> {
+  const headers = endToEndHeaders(request.rawHeaders, ['content-length', 'content-range', 'range']);
+  const query = (range: readonly string[]) =>
+    upstream.request({ method: 'GET', path: `/v2/images/${ref}/file`, rawHeaders: [...headers, ...range], signal });
+  let answer = await query(['Range', 'bytes=0-0']);
+  if (answer.status === 400) {
+    upstream.discardAnswer(answer); // Glance reports that its store has no ranges without asking the store
+    answer = await query([]);
+  }
+  try {
+    if (answer.status >= 300) return answer.status < 500;
+    // Glance may send the headers before it has asked the store.
+    await answer.body[Symbol.asyncIterator]().next();
+    return true;
+  } finally {
+    answer.body.destroy();
+  }
+}

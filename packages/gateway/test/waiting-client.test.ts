@@ -1,0 +1,56 @@
+import { connect } from 'node:net';
+import { CodedError, unlessAborted } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import type { PreparedDisks } from '../src/index.ts';
+import { asGlance, bytes, FILE, image, start, until, withData } from './support/file-gateway.ts';
+import { answerAsGlance, ID } from './support/glance-images.ts';
+import { reply } from './support/scripted-glance.ts';
+import { query } from './support/start-gateway.ts';
+
+const SHOW = `/v2/images/${ID}`;
+const headers = { 'X-OpenStack-Request-ID': 'req-nova' };
+
+test('an action that has given up its prepared disk does not wait for the same signature, but the next one does', async () => {
+  const plan: PreparedDisks['plan'] = async (_, { client }) => {
+    const stalled = new CodedError('SWARM_NOT_SIGNED', 'the seeder has stalled');
+    await expect(client?.wait(() => Promise.reject(stalled))).rejects.toBe(stalled);
+  };
+  const { gateway } = await start(asGlance, { preparedDisks: { plan } });
+  await query(gateway.url, SHOW, { headers });
+  expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
+  expect(gateway.images.awaited).toHaveLength(0);
+  await query(gateway.url, FILE, { headers: { 'X-OpenStack-Request-ID': 'req-next' } });
+  expect(gateway.images.awaited).toHaveLength(1);
+});
+
+test('a request that Nova repeats after its timeout does not wait again', async () => {
+  const { gateway } = await start();
+  const ended = Promise.withResolvers<void>();
+  gateway.images.onAwaitSignature = (_, options) =>
+    unlessAborted(new Promise<void>(() => {}), options).finally(ended.resolve);
+  const socket = connect(gateway.port, '127.0.0.1');
+  socket.write(`GET ${FILE} HTTP/1.1\r\nHost: g\r\nX-OpenStack-Request-ID: req-nova\r\n\r\n`);
+  await until(() => gateway.images.awaited.length === 1);
+  socket.destroy();
+  await ended.promise;
+  expect((await query(gateway.url, FILE, { headers })).body.equals(bytes)).toBe(true);
+});
+
+test.for([
+  { what: 'has ranges', glance: asGlance, answers: true },
+  { what: 'has no ranges', glance: answerAsGlance(image, { hasRanges: false }), answers: true },
+  { what: 'fails', glance: withData((request) => reply(request, '503 Unavailable', [])), answers: false },
+  {
+    what: 'sends no data after the headers',
+    glance: withData(({ socket }) => void socket.end('HTTP/1.1 206 Partial Content\r\nContent-Length: 1\r\n\r\n')),
+    answers: false,
+  },
+])('a store that $what answers the host: $answers', async ({ glance, answers }) => {
+  let result: boolean | undefined;
+  const plan: PreparedDisks['plan'] = async (_, { client, signal }) => {
+    result = await client?.probeStore({ signal });
+  };
+  const { gateway } = await start(glance, { preparedDisks: { plan } });
+  await query(gateway.url, SHOW, { headers });
+  expect(result).toBe(answers);
+});
