@@ -80,10 +80,10 @@ export function createImageFiles(
       run(image, signal, async (job) => {
         const found = await findFiles(parts, job);
         if (found.some(({ condition }) => condition === 'intact')) return;
-        const newcomers = firstPlaces(job).filter((newcomer) => absentPlaces(newcomer) !== undefined);
-        if (newcomers.length === 0) return;
+        const newcomers = () => firstPlaces(job).filter((newcomer) => absentPlaces(newcomer) !== undefined);
+        if (newcomers().next().done) return;
         await withFillingFile(job, found, async (path) => {
-          for (const newcomer of newcomers) await assignFile(newcomer, path);
+          for (const newcomer of newcomers()) await assignFile(newcomer, path);
         });
       }),
     linkImage: (image, { signal } = {}) =>
@@ -167,16 +167,17 @@ interface PlacedPack {
   readonly positions: number[];
 }
 
-function firstPlaces({ image, packs }: ImageJob): PlacedPack[] {
-  return Array.from(Map.groupBy(image.runs, (run) => run.descriptor.id).values(), (runs) => {
+/** Yields one pack at a time, because the positions of all chunks of 1 TiB would take 128 MiB. */
+function* firstPlaces({ image, packs }: ImageJob): Generator<PlacedPack> {
+  for (const runs of Map.groupBy(image.runs, (run) => run.descriptor.id).values()) {
     const { descriptor } = runs[0] as (typeof runs)[number];
     const positions = Array.from({ length: descriptor.chunkCount }, () => NOWHERE);
     for (const run of runs.toReversed()) {
       const shift = run.offset - chunkOffset(descriptor, run.first);
       for (const chunk of chunksOfRun(run)) positions[chunk] = shift + chunkOffset(descriptor, chunk);
     }
-    return { pack: packs.get(descriptor.id) as KnownPack, descriptor, positions };
-  });
+    yield { pack: packs.get(descriptor.id) as KnownPack, descriptor, positions };
+  }
 }
 
 /** Present chunks stay where they are. Returns undefined if the pack has a source, or no absent chunk of the image. */

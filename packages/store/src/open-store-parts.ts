@@ -64,7 +64,11 @@ export async function openPackStoreParts(deps: PackStorePartsDeps, settings: Sto
     },
   });
   const descriptors = createDescriptorFiles({ packs, cacheBytes: settings.descriptorCacheBytes });
-  const known = createPackTable({ wallMs: () => clock.wallMs(), onTouch: () => recency.noteUse() });
+  const known = createPackTable({
+    wallMs: () => clock.wallMs(),
+    onTouch: () => recency.noteUse(),
+    isProtected: (id) => protections.isProtected(id),
+  });
   const recency = createRecency({ clock, logger, database, takeTouched: () => known.takeTouched() }, settings);
   const batcher = createSyncBatcher({ clock, logger, flush: () => marks.flush() }, settings);
   const exclusively = <T>(work: () => Promise<T>): Promise<T> => batcher.exclusively(work);

@@ -2,6 +2,7 @@ import type { Domain, PackId } from '@quarry/content';
 import { StoreError } from './errors.ts';
 import { KnownPack } from './known-pack.ts';
 import { PackTotals } from './pack-totals.ts';
+import { isFilling } from './pack-source.ts';
 import { storedBytesOf } from './present-chunks.ts';
 import type { PackContent, PresentChunks } from './present-chunks.ts';
 
@@ -51,7 +52,7 @@ export interface PackTable {
   /** Whether the source of the pack is a `linked` file. */
   isLinked(pack: KnownPack): boolean;
   presentBytes(): number;
-  /** Disk space of the present chunks of a pack, without those in a `linked` file. */
+  /** Disk space of the present chunks of a pack, without those in a `linked` file or in one that a caller fills. */
   storedBytesOf(pack: KnownPack): number;
   /** The sum of `storedBytesOf`. */
   storedBytes(): number;
@@ -59,7 +60,11 @@ export interface PackTable {
 
 const NO_CONTENT: PackContent = { presentBytes: 0, source: undefined };
 
-export function createPackTable(deps: { readonly wallMs: () => number; readonly onTouch: () => void }): PackTable {
+export function createPackTable(deps: {
+  readonly wallMs: () => number;
+  readonly onTouch: () => void;
+  readonly isProtected: (id: PackId) => boolean;
+}): PackTable {
   const byId = new Map<PackId, KnownPack>();
   const hidden = new Map<PackId, KnownPack>();
   const byNumber = new Map<number, KnownPack>();
@@ -73,9 +78,13 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
   let lastNumber = 0;
   const findAny = (id: PackId): KnownPack | undefined => byId.get(id) ?? hidden.get(id);
   const isLinked = ({ presence: { source } }: KnownPack): boolean => source !== undefined && linked.has(source.path);
-  const unlinkedBytesOf = (pack: KnownPack): number =>
-    storedBytesOf(pack.presence) - (isLinked(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0);
   const inFile = (path: string): KnownPack[] => [...(totals.bySource.get(path) ?? [])];
+  // A file that is being filled is about to be linked. If it counted, one large file would evict the whole cache.
+  const isArriving = ({ id, presence }: KnownPack): boolean => isFilling(presence.source) && deps.isProtected(id);
+  const unlinkedBytesOf = (pack: KnownPack): number => {
+    const placedBytes = isLinked(pack) || isArriving(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0;
+    return Math.max(0, storedBytesOf(pack.presence) - placedBytes);
+  };
   return {
     find: (id) => byId.get(id),
     findAny,
@@ -147,7 +156,7 @@ export function createPackTable(deps: { readonly wallMs: () => number; readonly 
     storedBytesOf: unlinkedBytesOf,
     storedBytes() {
       let bytes = totals.storedBytes;
-      for (const { presence } of linked.values().flatMap(inFile)) bytes -= presence.source?.placedBytes ?? 0;
+      for (const pack of totals.inImageFiles) bytes -= storedBytesOf(pack.presence) - unlinkedBytesOf(pack);
       for (const pack of hidden.values()) bytes -= unlinkedBytesOf(pack);
       return bytes;
     },

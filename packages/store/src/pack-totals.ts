@@ -10,6 +10,8 @@ export class PackTotals<Pack> {
   storedBytes = 0;
   /** The packs that have chunks in files of the store. */
   readonly stored: Set<Pack> = new Set();
+  /** The packs with places in an image file of the store. */
+  readonly inImageFiles: Set<Pack> = new Set();
   /** The packs by the path of their source. */
   readonly bySource: Map<string, Set<Pack>> = new Map();
 
@@ -18,6 +20,8 @@ export class PackTotals<Pack> {
     this.storedBytes += storedBytesOf(after) - storedBytesOf(before);
     if (storedBytesOf(after) > 0) this.stored.add(pack);
     else this.stored.delete(pack);
+    if (after.source?.placedBytes) this.inImageFiles.add(pack);
+    else this.inImageFiles.delete(pack);
     if (before.source?.path === after.source?.path) return;
     if (before.source) this.#leave(pack, before.source.path);
     if (after.source) this.#enter(pack, after.source.path);

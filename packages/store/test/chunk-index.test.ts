@@ -131,7 +131,7 @@ async function ownIndex(change: (database: Database) => Partial<Database>): Prom
 }> {
   const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
   const database = await openDatabase(`${temporary.directory}/other-index`, { ...sizes, logger: silentLogger });
-  const known = createPackTable({ wallMs: () => 0, onTouch: () => {} });
+  const known = createPackTable({ wallMs: () => 0, onTouch: () => {}, isProtected: () => false });
   const warnings: string[] = [];
   const index = createChunkIndex({
     database: { ...database, ...change(database) },

@@ -61,6 +61,15 @@ const presentOf = ({ descriptor }: SamplePack): number[] => [
 ];
 const inodeOf = async (path: string): Promise<number> => (await stat(path)).ino;
 
+test('an unfinished file counts for the budget only after its caller has left it', async () => {
+  const { packs } = subject.store;
+  const reference = packs.reference([one.descriptor.id, two.descriptor.id]);
+  await fetchAll();
+  expect(packs.usage().storedBytes).toBe(two.chunk(12).length);
+  reference.release();
+  expect(packs.usage().storedBytes).toBe(one.bytes.length + two.bytes.length);
+});
+
 test('only the chunk that the image lacks counts for the budget, and only it is evicted', async () => {
   await fetchAll();
   await take();

@@ -78,7 +78,7 @@ export interface PackStore {
   /**
    * Adds the packs of an image, and begins its file. From now on, absent chunks of the image are written at their places
    * in it, unless their pack already has chunks in another image file. Present chunks stay where they are. Idempotent.
-   * Missing in stores without files.
+   * These chunks count for no budget while their pack is referenced or pinned. Missing in stores without files.
    */
   beginImage?(image: StoredImage, abortOptions?: AbortOptions): Promise<void>;
   /**
