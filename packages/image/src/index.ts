@@ -27,6 +27,8 @@ export {
   withoutThoseInUse,
   type RemovedImage,
 } from './remove-image.ts';
+export { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, selectRanges } from './select-chunks.ts';
+export type { ChunkTest } from './select-chunks.ts';
 export { checkImageHash, readStoredImage, writeStoredImage, type StoredImageDeps } from './stored-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export { createImageHasher } from './threads/image-hasher.ts';

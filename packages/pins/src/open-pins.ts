@@ -8,6 +8,7 @@ import { PinService } from './host/pin-service.ts';
 import type { PinServiceDeps } from './host/pin-service.ts';
 import { createRehearsalWork } from './host/rehearsal-work.ts';
 import type { RehearsalDeps } from './host/rehearsal-work.ts';
+import { sparingStore } from './host/sparing-store.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
@@ -19,15 +20,15 @@ export async function openPins(
   lifecycle: Lifecycle,
 ): Promise<{ readonly pins: PinService; readonly requestPins: RequestPins }> {
   const localWork = createLocalWork(deps);
-  const imageWork = createImageWork(deps);
+  const sparing = { ...deps, swarm: sparingStore(deps.swarm) };
   const works: PinServiceDeps['works'] = {
     operator: localWork,
     rule: localWork,
-    prefetch: imageWork,
-    shelve: createSnapshotWork(deps),
-    drain: imageWork,
+    prefetch: createImageWork(deps),
+    shelve: createSnapshotWork(sparing),
+    drain: createImageWork(sparing),
     lazy: createLazyWork(deps, lifecycle),
-    rehearsal: createRehearsalWork(deps, lifecycle),
+    rehearsal: createRehearsalWork(sparing, lifecycle),
   };
   const pins = new PinService({ ...deps, works });
   lifecycle.onClose('pins', () => pins.close());

@@ -1,12 +1,12 @@
 // A seeder keeps a guest view exactly while a host needs it.
-import type { PeerId } from '@quarry/content';
+import { fullChunkSet, type PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { createLazyPins } from '../src/cluster/lazy-pins.ts';
 import type { LazyPin } from '../src/cluster/lazy-pins.ts';
-import { createWorld, DAY_MS, imageOf, wanted } from './pin-world.ts';
+import { createWorld, DAY_MS, imageOf, PACK_CHUNKS, packId, wanted } from './pin-world.ts';
 import type { Host } from './pin-world.ts';
 
 const view = await imageOf('guest-view:web', [4, 5]);
@@ -82,7 +82,7 @@ test('the pin of a silent host runs out, but not in the first hour of a seeder, 
   expect([seeder.content(), seeder.state.outlived]).toEqual([{}, []]);
 });
 
-test('a host learns soon that no seeder keeps its view, reports that, and pins it when a seeder has it again', async () => {
+test('a host learns soon that no seeder keeps its private view, and reports only the loss of a kept one', async () => {
   const { seeder, a, clock, counts, startDaemon } = await start();
   await seeder.stop();
   const pin = startDaemon(a).keep();
@@ -91,12 +91,29 @@ test('a host learns soon that no seeder keeps its view, reports that, and pins i
   await seeder.store.evict(0);
   await seeder.start();
   await clock.advance(600_000);
-  expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
+  expect([await pin.isKept(), counts.reports]).toEqual([false, 0]);
   await seeder.download(view);
   await clock.advance(20_000);
   counts.reports = 0;
   await clock.advance(60_000);
   expect([await pin.isKept(), counts.reports]).toEqual([true, 0]);
+
+  await seeder.stop();
+  for (const reason of (await seeder.store.pins()).keys()) await seeder.store.unpin(reason);
+  await seeder.store.evict(0);
+  await seeder.start();
+  await clock.advance(60_000);
+  expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
+});
+
+test('a view is not kept if the seeder evicts a chunk of it while it saves the pin', async () => {
+  const { seeder, a, isKept } = await start();
+  const pin = seeder.store.pin.bind(seeder.store);
+  seeder.store.pin = async (...args) => {
+    await seeder.store.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
+    await pin(...args);
+  };
+  expect(await isKept(a)).toBe(false);
 });
 
 test('a host that the seeder does not know yet learns within 2 s that its view is kept', async () => {

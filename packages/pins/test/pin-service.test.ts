@@ -222,3 +222,16 @@ describe('space', () => {
     ]);
   });
 });
+
+test.for(['prefetch', 'shelve', 'drain', 'rehearsal'] as const)(
+  'a pin of a snapshot that only Glance has fails, and only a prefetch makes a seeder read it: %s',
+  async (owner) => {
+    const world = createWorld();
+    const requester = await world.add('seeder');
+    const host = await world.add(owner === 'drain' ? 'seeder-2' : 'a');
+    host.state.isSourceLost = true;
+    const statuses = await requester.request(host, { add: [wanted(owner, await imageOf('evicted', [4]))] });
+    expect(statuses).toMatchObject([{ state: 'failed', reason: expect.stringContaining('a pin cannot read Glance') }]);
+    expect(host.state.noSourceReports).toBe(owner === 'prefetch' ? 1 : 0);
+  },
+);

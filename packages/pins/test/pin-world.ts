@@ -118,6 +118,9 @@ export function createWorld() {
       /** What a download does before it stores chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
       runningImages: [] as ImageRef[],
+      /** Whether only Glance has the chunks. */
+      isSourceLost: false,
+      noSourceReports: 0,
       storedChunks: 0,
       unstoredChunks: 0,
       outlived: [] as readonly string[],
@@ -134,9 +137,13 @@ export function createWorld() {
       findRecords: async () => [],
       findManifest: async (id) => manifests.get(id),
       findDescriptor: async (pack) => sampleOf(pack).descriptor,
-      reportNoSource() {},
+      reportNoSource: () => void (state.noSourceReports += 1),
       async fetch(wants, options) {
         await state.beforeFetch(options?.signal);
+        if (state.isSourceLost) {
+          options?.onNoSource?.();
+          throw new SwarmError('SWARM_NO_SOURCE', 'no host has the chunks');
+        }
         for (const { pack, chunks } of wants) await fetchChunks(pack, chunks, options);
         const sums = { wantedBytes: 0, fetchedBytes: 0, wireBytes: 0, badChunks: 0, durationMs: 0 };
         return { ...sums, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };

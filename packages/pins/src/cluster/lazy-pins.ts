@@ -1,5 +1,5 @@
 /** Pins the guest view of each incomplete lazy file on the seeders, and renews these pins. */
-import type { ImageRecord, PeerId } from '@quarry/content';
+import { publicDomain, type ImageRecord, type PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import { MAX_MEMBER_LIFE_MS, nameOfPin } from '../pin.ts';
@@ -98,18 +98,22 @@ async function renewUntilReleased(deps: LazyPinsDeps, view: PinnedView, { signal
   const { clock } = deps;
   const { pin, keepingSeeders, firstAnswer } = view;
   const answerByMs = clock.now() + FIRST_ANSWER_MS;
+  // A report can make a seeder read a private image from the store again. If no seeder has ever kept the view, the file
+  // does not become lazy, and this host reads the store itself.
+  let mayReport = pin.record.domain === publicDomain;
   // The request is not aborted by a release, because the removal could then overtake it.
   const renew = async (seeder: PeerId): Promise<void> => {
     const answer = await deps.requestPins(seeder, { add: [pin], waitMs: MAX_WAIT_MS }, {});
     if (findStatus(answer, pin)?.state !== 'complete') return void keepingSeeders.delete(seeder);
     keepingSeeders.add(seeder);
+    mayReport = true;
     firstAnswer.resolve();
   };
   for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
     // A seeder with another manifest of the view can keep this one only after it has copied the chunks.
-    if (!isKept && !signal.aborted) deps.reportNoSource(pin.record);
+    if (!isKept && mayReport && !signal.aborted) deps.reportNoSource(pin.record);
     if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
     const isDone = isAnswered && isKept;
     await sleepUnlessAborted(clock, isDone ? RENEW_MS : pauseMs, { signal });

@@ -3,13 +3,13 @@ import { asImage, type Manifest, type PackId } from '@quarry/content';
 import { listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
-import type { ImageRange } from '@quarry/image';
+import { bytesInRanges, type ImageRange } from '@quarry/image';
 import { createSemaphore, createTokenBucket } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
 import { findPinNeeds } from './describe-pinned.ts';
 import type { DescribeDeps } from './describe-pinned.ts';
-import { bytesInRanges, rangesInPacks } from './pin-work.ts';
+import { rangesInPacks } from './pin-work.ts';
 import type { PinWork } from './pin-work.ts';
 
 export interface FillDeps extends DescribeDeps {

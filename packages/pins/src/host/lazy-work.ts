@@ -39,6 +39,8 @@ export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
       if (isForeign) await copying.run(() => copyForeignPacks(deps, packs, closing), job);
       await job.save(packs);
       if (packs.some((pack) => !store.present(pack))) throw refusal('the image was deleted');
+      // The cache may have evicted chunks until the pin was saved, and their packs stay known.
+      if (await findListed(catalog, job.pin)) await findWholeView(deps, job);
       return undefined;
     },
     async cleanUp({ pin, packs }, others) {

@@ -65,8 +65,3 @@ export async function needsOf(manifest: Manifest, descriptors: ReadonlyMap<PackI
   for (const [pack, set] of chunks) meanChunkBytes.set(pack, plainBytesOf(descriptorOf(pack), set) / countChunks(set));
   return { chunks, meanChunkBytes };
 }
-
-/** The size of the ranges together. */
-export function bytesInRanges(ranges: readonly ImageRange[]): number {
-  return ranges.reduce((sum, { from, to }) => sum + to - from, 0);
-}

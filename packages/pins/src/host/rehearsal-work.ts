@@ -8,14 +8,14 @@ import { possibleViewRef } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PackWant } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
 import type { Downloads, RunningDownload } from '@quarry/download/records';
-import { withoutThoseInUse } from '@quarry/image';
+import { bytesInRanges, withoutThoseInUse } from '@quarry/image';
 import { createSemaphore, errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, progressOf } from './decide-space.ts';
 import { describePinned } from './describe-pinned.ts';
 import type { DescribeDeps, DescribedPin } from './describe-pinned.ts';
 import type { SavedPin } from './pin-table.ts';
-import { bytesInRanges, rangesInPacks } from './pin-work.ts';
+import { rangesInPacks } from './pin-work.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 
 export interface RehearsalDeps extends DescribeDeps {

@@ -1,6 +1,6 @@
 /** One pin on its host, from the request to the removal. */
 import type { ImageRecord, PackId } from '@quarry/content';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { codesOf, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { PinProgress, PinState, PinStatus } from '../pin.ts';
 import type { PinNeeds, Reservation } from './decide-space.ts';
@@ -22,6 +22,8 @@ const FIRST_RETRY_MS = 10_000;
 const MAX_RETRY_MS = 3_600_000;
 /** A renewal is saved only if it moves the end by more than this part of the time that is left. */
 const MIN_SAVED_CHANGE = 1 / 64;
+const NO_SOURCE =
+  'no host or seeder has sent the missing chunks, and a pin cannot read Glance. Nova can still get the image from there';
 
 export class RunningPin {
   readonly key: string;
@@ -141,7 +143,7 @@ export class RunningPin {
       if (this.#failures === 0) logger.warn('cannot complete a pin. Quarry tries again later', { owner, image, error });
       this.retryAtMs = clock.now() + Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures);
       this.#failures += 1;
-      this.#setState('failed', messageOf(error));
+      this.#setState('failed', codesOf(error).includes('SWARM_NO_SOURCE') ? NO_SOURCE : messageOf(error));
     }
   }
 
