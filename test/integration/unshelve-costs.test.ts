@@ -1,7 +1,7 @@
 // Counts the work of one unshelve on a host that has the original image. No count depends on the speed of the machine.
 // Each has a lower bound too: it shows that the counter works, and makes a change that saves work lower the number.
-import { randomBytes, randomUUID } from 'node:crypto';
-import { copyFile, readFile, writeFile } from 'node:fs/promises';
+import { randomUUID } from 'node:crypto';
+import { copyFile, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { runToEnd } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
@@ -11,7 +11,7 @@ import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
 import type { Member } from './support/cluster.ts';
 import { missingForFuse } from './support/fuse-host.ts';
-import { startUnshelveSite } from './support/unshelve-site.ts';
+import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
 import { until } from './support/until.ts';
 
 const MIB = 2 ** 20;
@@ -22,11 +22,6 @@ const SIZES = [
   { originalMiB: 96, changedMiB: 8, diskGiB: 20 },
   { originalMiB: 16, changedMiB: 24, diskGiB: 1 },
 ];
-
-async function writeRandom(disk: string, offsetMiB: number, lengthMiB: number): Promise<void> {
-  await writeFile(`${disk}.data`, randomBytes(lengthMiB * MIB));
-  await runToEnd(['qemu-io', '-f', 'qcow2', '-c', `write -s ${disk}.data ${offsetMiB}M ${lengthMiB}M`, disk]);
-}
 
 async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
   process.signal('SIGUSR2');

@@ -141,6 +141,8 @@ export interface Preparation {
      * its file after `beginAnswer`, this client is Nova.
      */
     readonly excludeOthers: () => Disposable;
+    /** Reads the image from Glance with the client's token. The preparation applies the limit. */
+    readonly origin: GlanceOrigin;
     readonly signal: AbortSignal;
   }): Promise<boolean>;
 }

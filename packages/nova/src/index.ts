@@ -12,6 +12,6 @@ export { createNovaFileNames } from './nova-file-names.ts';
 export { createPlacerClient } from './placer/placer-client.ts';
 export type { Placer } from './placer/placer.ts';
 export { createLinkService } from './prepare/link-service.ts';
-export type { PreparerObserver } from './prepare/preparer-deps.ts';
+export type { PreparerObserver, PreparerRoom } from './prepare/preparer-deps.ts';
 export { createPreparer } from './prepare/preparer.ts';
 export { planMsFor } from './prepare/run-preparation.ts';

@@ -6,9 +6,8 @@ import { domain, guestViewRef, imageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
-import { createDownloadTable } from '@quarry/download/records';
-import { createCompute, ingestImage } from '@quarry/image';
-import { createSeededRandom, createFileNames, systemClock } from '@quarry/runtime';
+import { ingestImage } from '@quarry/image';
+import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -21,7 +20,6 @@ import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
 import { createOriginals } from '../src/prepare/originals.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
-import type { PreparerDeps } from '../src/prepare/preparer-deps.ts';
 import {
   createNovaHost,
   instance,
@@ -31,11 +29,11 @@ import {
   placerDeps,
 } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
+import { preparerDepsOf } from './support/preparer-deps.ts';
 
 const CLUSTER = 65536;
 const MIB = 2 ** 20;
 const { signal } = new AbortController();
-const compute = createCompute({ maxThreads: 0 });
 const project = domain('project:p1');
 
 /** The original image: data and zeros, cluster by cluster. */
@@ -139,29 +137,20 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const contents = new Map([[view.manifest.id, disk]]);
     if (original) contents.set((await publish(originalId, original)).manifest.id, original);
     const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
-    const deps: PreparerDeps = {
-      ...node,
-      clock: systemClock,
-      downloads: createDownloadTable({ clock: systemClock }),
-      compute,
+    const deps = preparerDepsOf(node, {
       placer,
-      fileNames: createFileNames(),
-      nova: undefined,
       lazyFiles: {
         async open({ manifest: { id: name } }, { directory }) {
           writeFileSync(join(lazyMountPath(directory), name), contents.get(name) ?? '');
           return { name };
         },
       },
-      isBroughtWithoutView: async () => false,
-      observer: { placedBase() {}, preparedDisk() {}, declined() {} },
       settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
-      planMs: 100_000,
-    };
+    });
     const plan = { image: imageOf(snapshot), view, instance, original: isGone ? undefined : imageOf(originalId) };
     return await placeDisk(
       { ...deps, originals: createOriginals(deps) },
-      { ...plan, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
+      { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
       (file, newDisk) => placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() }),
       { signal },
     );

@@ -1,6 +1,6 @@
 // Real Glance, Nova's own code, a seeder, a host that shelves, and a host that prepares disks. It ends with the test.
-import { randomUUID } from 'node:crypto';
-import { mkdir, mkdtemp, realpath, rm } from 'node:fs/promises';
+import { randomBytes, randomUUID } from 'node:crypto';
+import { mkdir, mkdtemp, realpath, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle } from '@quarry/runtime';
@@ -19,6 +19,8 @@ interface SiteOptions {
   readonly nodeFlags: readonly string[];
   /** Whether `quarry files` runs. That needs root. */
   readonly hasFuse?: boolean;
+  /** Further flags of the host that prepares disks. */
+  readonly hostFlags?: readonly string[];
 }
 
 export interface Shelved {
@@ -29,7 +31,7 @@ export interface Shelved {
   readonly path: string;
 }
 
-export async function startUnshelveSite({ nodeFlags, hasFuse = false }: SiteOptions) {
+export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [] }: SiteOptions) {
   const lifecycle = createLifecycle();
   const { signal } = new AbortController();
   const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
@@ -61,7 +63,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false }: SiteOpti
   const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
   const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
   const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
-  const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags]);
+  const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags, ...hostFlags]);
   await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
   const compute = nova.at(node.url, identity, { DEFAULT: { instances_path: instances } });
   return {
@@ -90,4 +92,10 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false }: SiteOpti
       await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, path], { signal, prefix });
     },
   };
+}
+
+/** Writes new data into a qcow2 disk. */
+export async function writeRandom(disk: string, offsetMiB: number, lengthMiB: number): Promise<void> {
+  await writeFile(`${disk}.data`, randomBytes(lengthMiB * 2 ** 20));
+  await runToEnd(['qemu-io', '-f', 'qcow2', '-c', `write -s ${disk}.data ${offsetMiB}M ${lengthMiB}M`, disk]);
 }

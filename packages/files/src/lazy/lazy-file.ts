@@ -10,18 +10,18 @@ import { asImage, findFormats } from '@quarry/content';
 import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
-import { dataBytesOf, type ImageRange } from '@quarry/image';
+import { dataBytesOf, findAbsentRanges, type ImageRange } from '@quarry/image';
 import { codesOf, createSemaphore, errorCode, exists, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
 import { findHoles } from './find-holes.ts';
-import type { KeptView, LazyFilesDeps } from './lazy-deps.ts';
+import type { LazyFilesDeps } from './lazy-deps.ts';
 import { restorePacks, savePacks } from './lazy-packs.ts';
 import type { IdleOptions, LinkService } from './lazy-port.ts';
-import { isHere, missingRangesOf } from './lazy-progress.ts';
 import { LAZY_PIN_PREFIX, lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
+import { createSeederPins, type SeederPins } from './seeder-pins.ts';
 
 export interface LazyFileDeps extends LazyFilesDeps {
   readonly states: LazyStates;
@@ -56,6 +56,7 @@ export class LazyFile {
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
+  readonly #seederPins: SeederPins;
   /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
@@ -70,7 +71,6 @@ export class LazyFile {
   #hasReplacedLinks = false;
   /** When the first round since the last chunk failed for lack of a source. */
   #noSourceSinceMs: number | undefined;
-  #keptView: KeptView | undefined;
   /** Whether the catalog has had the record. Only then a missing record means that the image was deleted. */
   #wasListed: boolean;
   #waking = new AbortController();
@@ -80,13 +80,13 @@ export class LazyFile {
     this.#deps = deps;
     this.state = state;
     this.#name = state.view.manifest.id;
+    this.#seederPins = createSeederPins(deps, state.view);
     this.#wasListed = state.owners.size > 0;
   }
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
-    // No seeder keeps the chunks of an idle file that has a copy.
     if (this.isIdle && !this.#open().has(range)) {
       await this.#takeFromCopy([range], options).catch((error: unknown) =>
         this.#deps.logger.debug('a read of a lazy file needs other hosts', { path: this.state.copy, error }),
@@ -122,17 +122,21 @@ export class LazyFile {
     const { view, directory, owners } = this.state;
     const others = this.state.idleOwners.filter((other) => other !== label);
     const idleOwners = idle ? [...others, label] : others;
-    const copy = idle?.isLocal ? idle.copy : this.state.copy;
+    const { copy, base } = idle ?? this.state;
+    const isKept = async (): Promise<boolean> =>
+      this.isComplete || ((await this.#seederPins.request({ ...idle, base })?.isKept(options)) ?? true);
+    // An owner that is refused must not start the download of an idle file.
+    if (owners.size > 0 && !(await isKept())) return false;
     this.#isAnnouncing = true;
     using _announcing = { [Symbol.dispose]: () => void (this.#isAnnouncing = false) };
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
-    await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy });
+    await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy, base });
     const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs, holes: findHoles(view.manifest) };
     const writing = this.#deps.fileNames.replace(
       lazyInfoPath(directory, this.#name),
       Buffer.from(JSON.stringify(info)),
     );
-    const beginning = this.isComplete || this.#begin(options, idle).then((kept) => kept?.isKept(options) ?? true);
+    const beginning = this.isComplete || this.#begin(options, idle).then(isKept);
     await Promise.allSettled([writing, beginning]);
     await writing;
     return await beginning;
@@ -319,19 +323,15 @@ export class LazyFile {
   }
 
   /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
-  async #begin(options: Abortable, owner?: IdleOptions): Promise<KeptView | undefined> {
-    const { store, images } = this.#deps;
-    const { view } = this.state;
-    // An idle file that can be filled from this host asks no seeder, which might have to copy the image to keep it.
-    const hasAll = owner?.isLocal === true || this.state.copy !== undefined || isHere(store, view.manifest);
-    if (!(this.isIdle && hasAll)) this.#keptView ??= images.keep(view);
+  async #begin(options: Abortable, owner?: IdleOptions): Promise<void> {
+    const { view, base } = this.state;
+    this.#seederPins.request({ ...owner, base });
     await this.#pinHere(options);
     await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;
     const descriptorOf = await (idle ?? this.#open()).describe(undefined, options);
     if (!idle) await this.#saving.run(() => savePacks(this.#deps, this.state, descriptorOf));
     this.#wasListed = true;
     this.#hasBegun = true;
-    return this.#keptView;
   }
 
   /** A seeder that has lost the view requests its manifest and descriptors from this host. So the store needs both. */
@@ -352,7 +352,7 @@ export class LazyFile {
     this.#download ??= this.#deps.downloads.begin({ image, via: 'lazy', totalBytes: dataBytesOf(manifest) });
     if (this.#idleFile) this.#download.follow(this.#idleFile);
     const file = this.#download.follow(this.#open());
-    await this.#takeFromCopy(missingRangesOf(file), { signal }).catch((error: unknown) => {
+    await this.#takeFromCopy(findAbsentRanges(this.#deps.store, manifest), { signal }).catch((error: unknown) => {
       signal.throwIfAborted();
       this.#deps.logger.warn('a lazy file needs other hosts after all', { image, path: this.state.copy, error });
     });
@@ -385,8 +385,7 @@ export class LazyFile {
     for (const file of files) await file?.close();
     await this.#noteDeletion();
     await store.unpin(this.#pinReason());
-    this.#keptView?.release();
-    this.#keptView = undefined;
+    this.#seederPins.release();
     if (!this.state.isDeleted) return;
     // The pin has kept the chunks from the deletion. `forget` finds them by the record.
     await listImage(this.#deps, view, {});

@@ -1,4 +1,5 @@
 import type { ImageRecord, Manifest } from '@quarry/content';
+import type { ImageRange } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { LazyReaders } from '../protocol/reader-report.ts';
 
@@ -25,9 +26,11 @@ interface OpenOptions extends LazyOwner, AbortOptions {
 }
 
 export interface IdleOptions {
-  /** Before the caller makes its link, each chunk is in the store or in `copy`. So no seeder has to keep them. */
-  readonly isLocal: boolean;
-  /** The path of a raw file that has some of the chunks at their offsets, and stays as long as the link. */
+  /** The caller brings these ranges into the store before it makes its link. So no seeder has to keep them. */
+  readonly arriving?: readonly ImageRange[] | undefined;
+  /** The view of the base image. If it has all chunks that this host lacks, a seeder keeps only that view. */
+  readonly base?: GuestView | undefined;
+  /** The path of a raw file that has some chunks at their offsets. It saves traffic, and may disappear at any time. */
   readonly copy?: string | undefined;
 }
 
@@ -96,6 +99,7 @@ export interface LinkService {
 /**
  * Files that can be read before their chunks are on this host. Laws:
  * - A read of an incomplete file returns verified bytes of the view, or nothing.
+ * - `open` succeeds only if each chunk is pinned on this host or on a seeder.
  * - A file becomes complete by itself, also after a restart and after its image was deleted. If all its owners
  *   are idle, it only stays able to do that.
  * - A file remains while it has an owner. An owner ends when its link was replaced or removed.

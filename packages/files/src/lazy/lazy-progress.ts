@@ -1,7 +1,6 @@
 import { fixed64k, hasChunk } from '@quarry/content';
 import type { Manifest, PackStore } from '@quarry/content';
-import type { ImageFile } from '@quarry/download';
-import { dataBytesOf, type ImageRange } from '@quarry/image';
+import { dataBytesOf } from '@quarry/image';
 
 /** How many bytes of the image are in the store, without zeros. */
 export function progressOf(
@@ -23,18 +22,4 @@ export function progressOf(
 export function isHere(store: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
   const { doneBytes, totalBytes } = progressOf(store, manifest);
   return doneBytes === totalBytes;
-}
-
-/** The clusters of a guest view that the store lacks. */
-export function missingRangesOf(file: Pick<ImageFile, 'manifest' | 'has'>): ImageRange[] {
-  const { imageBytes } = file.manifest;
-  const ranges: { from: number; to: number }[] = [];
-  for (let from = 0; from < imageBytes; from += fixed64k.maxBytes) {
-    const to = Math.min(imageBytes, from + fixed64k.maxBytes);
-    if (file.has({ from, to })) continue;
-    const last = ranges.at(-1);
-    if (last?.to === from) last.to = to;
-    else ranges.push({ from, to });
-  }
-  return ranges;
 }

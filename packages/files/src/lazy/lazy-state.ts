@@ -18,6 +18,8 @@ export interface LazyState {
   readonly owners: ReadonlyMap<string, number>;
   /** The labels that do not need the complete file yet. */
   readonly idleOwners: readonly string[];
+  /** See `IdleOptions.base`. */
+  readonly base?: GuestView | undefined;
   /** See `IdleOptions.copy`. */
   readonly copy?: string | undefined;
   /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
@@ -61,11 +63,13 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
       return (await Promise.all(reads)).filter((state) => state !== undefined);
     },
     async save(state) {
-      const { view, owners, directory: _directory, ...rest } = state;
-      const [record, manifest] = [encodeImageRecord(view.record), encodeManifest(view.manifest)].map((bytes) =>
-        Buffer.from(bytes).toString('base64'),
-      );
-      const text = JSON.stringify({ ...rest, owners: [...owners], record, manifest });
+      const { view, base, owners, directory: _directory, ...rest } = state;
+      const text = JSON.stringify({
+        ...rest,
+        ...encodeView(view),
+        base: base && encodeView(base),
+        owners: [...owners],
+      });
       await fileNames.replace(pathOf(state), Buffer.from(text));
     },
     remove: (state) => fileNames.remove(pathOf(state)),
@@ -87,8 +91,12 @@ async function listStates(directory: string): Promise<string[]> {
   return files.flatMap((file) => /^(\w+)[.]state$/.exec(file)?.[1] ?? []);
 }
 
+const viewSchema = v.object({ record: v.string(), manifest: v.string() });
+type SavedView = v.InferOutput<typeof viewSchema>;
+
 const fileSchema = v.object({
-  ...v.entriesFromList(['record', 'manifest'], v.string()),
+  ...viewSchema.entries,
+  base: v.optional(viewSchema),
   owners: v.nullish(v.array(v.tuple([v.string(), v.number()])), []),
   idleOwners: v.optional(v.array(v.string()), []),
   copy: v.optional(v.string()),
@@ -97,8 +105,18 @@ const fileSchema = v.object({
 });
 
 function parse(text: string): Omit<LazyState, 'directory'> {
-  const { owners, idleOwners, copy, isDeleted, isAbandoned, ...saved } = fromJson(fileSchema)(text);
+  const { record, manifest, base, owners, ...rest } = fromJson(fileSchema)(text);
+  return { ...rest, view: decodeView({ record, manifest }), base: base && decodeView(base), owners: new Map(owners) };
+}
+
+function encodeView({ record, manifest }: GuestView): SavedView {
+  return {
+    record: Buffer.from(encodeImageRecord(record)).toString('base64'),
+    manifest: Buffer.from(encodeManifest(manifest)).toString('base64'),
+  };
+}
+
+function decodeView(saved: SavedView): GuestView {
   const record = decodeImageRecord(Buffer.from(saved.record, 'base64'));
-  const manifest = decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest);
-  return { view: { record, manifest }, owners: new Map(owners), idleOwners, copy, isDeleted, isAbandoned };
+  return { record, manifest: decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest) };
 }

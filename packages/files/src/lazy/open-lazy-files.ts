@@ -103,7 +103,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
           if (file.isIdle && !idle) await checkRoom(deps, directory, [...incomplete(), file]);
           await listen();
           const isKept = await file.add({ label, timeoutMs, idle }, options);
-          if (!isKept && !known) checkIsHere(deps, view);
+          if (!isKept) checkIsHere(deps, view);
           if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more

@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { beforeAll, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
+import type { IdleOptions } from '../../src/lazy/lazy-port.ts';
 import { CHUNK, numbers, publishView } from './sample-view.ts';
 import type { View } from './sample-view.ts';
 import { createLazyHost } from './lazy-host.ts';
@@ -118,7 +119,7 @@ test.for([false, true])('an idle file is filled only if its link is used: %s', a
     directory,
     label: 'base',
     timeoutMs: 1000,
-    idle: { isLocal: false },
+    idle: {},
   });
   expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
   await host.restart();
@@ -139,8 +140,11 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, isKept: false });
   const options = { directory, label: 'base', timeoutMs: 1000 };
-  await expect(host.daemon.files.open(view, { ...options, idle: { isLocal: false } })).rejects.toThrow('no seeder');
-  const { name } = await host.daemon.files.open(view, { ...options, idle: { isLocal: true } });
+  await expect(host.daemon.files.open(view, { ...options, idle: {} })).rejects.toThrow('no seeder');
+  const { name } = await host.daemon.files.open(view, {
+    ...options,
+    idle: { arriving: [{ from: 0, to: view.bytes.length }] },
+  });
   for (let at = 0; at < view.bytes.length; at += CHUNK) await host.read(name, at, CHUNK);
   expect(world.references).toBe(0);
   await host.restart();
@@ -154,20 +158,52 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
 });
 
+test('a snapshot that the seeder has evicted is lazy only if its changes arrive, and its base image is kept', async () => {
+  const snapshot = await publishView(seeder, 'snapshot', [...numbers(100, 78), 501, 502], 'project:a');
+  await using host = await createLazyHost(seeder);
+  const { world, directory } = host;
+  const openIdle = (idle: IdleOptions | undefined) =>
+    host.daemon.files.open(snapshot, { directory, label: 'base', timeoutMs: 1000, idle });
+  const refusal = { code: 'LAZY_NO_PEERS' };
+  const arriving = [{ from: 78 * CHUNK, to: 80 * CHUNK }];
+  const copy = join(host.root, 'original');
+  await writeFile(copy, plain.bytes);
+  world.evicted.add(snapshot.manifest.id);
+  const unsafe = [{ arriving, copy }, { base: plain }, { base: plain, arriving: [{ from: 0, to: 79 * CHUNK }] }];
+  for (const idle of unsafe) await expect(openIdle(idle)).rejects.toMatchObject(refusal);
+  world.isKept = false;
+  await expect(openIdle({ arriving, base: plain })).rejects.toMatchObject(refusal);
+  await expectNothingKept(host);
+
+  world.isKept = true;
+  const { name } = await openIdle({ arriving, base: plain });
+  await expect(openIdle(undefined), 'the changes have not arrived yet').rejects.toMatchObject(refusal);
+  await host.read(name, 78 * CHUNK, 2 * CHUNK);
+  await host.restart({ whileStopped: async () => world.requested.clear() });
+  await until(async () => expect(world.references).toBe(1));
+  expect(await host.daemon.files.list()).toEqual([]);
+
+  Object.assign(world, { mayFill: true, isLinkUsed: true });
+  await untilGone(host);
+  expect([...world.requested]).toEqual([plain.manifest.id]);
+  expect((await readFile(join(host.root, 'base'))).equals(snapshot.bytes)).toBe(true);
+  await expectNothingKept(host);
+});
+
 test.for([false, true])('an idle file takes what a local copy has. That is damaged: %s', async (isDamaged) => {
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
-  Object.assign(world, { mayFill: true, isKept: false });
+  world.mayFill = true;
   const copy = join(host.root, 'original');
   const changedBytes = isDamaged ? view.bytes.length : CHUNK;
   await writeFile(copy, Buffer.from(view.bytes).fill(7, 0, changedBytes));
-  const idle = { isLocal: true, copy };
+  const idle = { copy };
   const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, idle });
   await host.read(name, 0, CHUNK);
   await host.restart();
   world.linkChecks = 0;
   await until(async () => expect(world.linkChecks).toBeGreaterThan(0));
-  expect(world.references).toBe(0);
+  await until(async () => expect(world.references, 'Nova may delete the copy').toBe(1));
 
   Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
   await removeImage(host.daemon, view.record.ref);
@@ -179,7 +215,7 @@ test('any read of an idle file is served from its local copy, although no other 
   await using host = await createLazyHost(seeder);
   const copy = join(host.root, 'original');
   await writeFile(copy, view.bytes);
-  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: true, copy } };
+  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
   const { name } = await host.daemon.files.open(view, owner);
   host.world.isSourceLost = true;
   for (let offset = 1; offset + 3 * CHUNK < view.bytes.length; offset += 3 * CHUNK + 77) {
@@ -194,7 +230,7 @@ test.for(['missing', 'short', 'damaged'])(
     await using host = await createLazyHost(seeder);
     const copy = join(host.root, 'original');
     if (fault !== 'missing') await writeFile(copy, Buffer.alloc(fault === 'short' ? 1 : view.bytes.length, 7));
-    const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: true, copy } };
+    const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
     const { name } = await host.daemon.files.open(view, owner);
     expect(Buffer.from(await host.read(name, 1, 2 * CHUNK)).equals(view.bytes.subarray(1, 1 + 2 * CHUNK))).toBe(true);
   },
@@ -202,7 +238,7 @@ test.for(['missing', 'short', 'damaged'])(
 
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
-  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { isLocal: false } };
+  const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: {} };
   const { name } = await host.daemon.files.open(view, owner);
   host.world.isSeederAway = true;
   const refused = expect(host.read(name, 0, 1)).rejects.toThrow('503');

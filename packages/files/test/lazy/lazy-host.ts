@@ -38,6 +38,10 @@ export async function createLazyHost(seeder: TestNode) {
     /** QEMU owns the complete file, so Linux refuses a second name for it. */
     refusesLinks: false,
     isKept: true,
+    /** The manifests whose chunks the seeder has evicted. */
+    evicted: new Set<string>(),
+    /** The manifests that the host has asked the seeder to keep. */
+    requested: new Set<string>(),
     isDraining: false,
     /** Whether a disk names the link of an idle owner. */
     isLinkUsed: false,
@@ -113,9 +117,13 @@ export async function createLazyHost(seeder: TestNode) {
           isDraining: () => world.isDraining,
         },
         images: {
-          keep() {
+          keep({ manifest: { id } }) {
+            world.requested.add(id);
             world.references += 1;
-            return { isKept: async () => world.isKept, release: () => void (world.references -= 1) };
+            return {
+              isKept: async () => world.isKept && !world.evicted.has(id),
+              release: () => void (world.references -= 1),
+            };
           },
           hasTombstone: () => false,
           forget: ({ record }) => removeImage(deps, record.ref),

@@ -153,7 +153,7 @@ export class FileRequest {
       this.#writeHead(allowed, ['content-length', 'content-md5']);
       response.flushHeaders();
     };
-    const options = { beginAnswer, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), signal };
+    const options = { beginAnswer, excludeOthers: () => excludeOthers(this.#deps, this.#exchange), origin, signal };
     if (isSameContent(preparation.image, allowed.image) && (await preparation.run(options))) {
       this.#audit.served = 'prepared';
       return writeBody(this.#exchange, []);

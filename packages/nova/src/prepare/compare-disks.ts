@@ -52,9 +52,9 @@ export function digestsOfView(
 
 /** The time is proportional to the data of both disks, whatever their size. */
 export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differences {
-  const data: number[] = [];
-  const zeroed: number[] = [];
-  const shared: number[] = [];
+  const data = new ClusterList(disk);
+  const zeroed = new ClusterList(backing);
+  const shared = new ClusterList(backing);
   const above = new Cursor(disk);
   const below = new Cursor(backing);
   while (above.cluster < Infinity || below.cluster < Infinity) {
@@ -65,7 +65,7 @@ export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differenc
     if (above.cluster === cluster) above.advance();
     if (below.cluster === cluster) below.advance();
   }
-  return { data: Uint32Array.from(data), zeroed: Uint32Array.from(zeroed), shared: Uint32Array.from(shared) };
+  return { data: data.clusters, zeroed: zeroed.clusters, shared: shared.clusters };
 }
 
 /** Joins clusters that follow each other. */
@@ -79,6 +79,25 @@ export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[]
     else ranges.push({ from, to });
   }
   return ranges;
+}
+
+/** Some clusters of a disk, with four bytes for each. The pages of the unused rest take no memory. */
+class ClusterList {
+  readonly #all: Uint32Array<ArrayBuffer>;
+  #count = 0;
+
+  constructor(disk: DiskDigests) {
+    this.#all = new Uint32Array(disk.reduce((sum, { digests }) => sum + digests.length / digestBytes, 0));
+  }
+
+  get clusters(): Uint32Array<ArrayBuffer> {
+    return this.#all.subarray(0, this.#count);
+  }
+
+  push(cluster: number): void {
+    this.#all[this.#count] = cluster;
+    this.#count += 1;
+  }
 }
 
 /** Visits the clusters with data. After the last one, `cluster` is Infinity. */

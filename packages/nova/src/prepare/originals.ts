@@ -65,7 +65,7 @@ async function add(deps: PreparerDeps, image: GlanceImage, lazyObstacle: string 
   const startedAtMs = clock.now();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download its original image, because ${obstacle}`);
-  const wanted = { image: image.ref, view: await viewOf(deps, image, options), lazyObstacle };
+  const wanted = { image, view: await viewOf(deps, image, options), lazyObstacle };
   let isAdded = false;
   const provided = await provideBaseFile(
     deps,

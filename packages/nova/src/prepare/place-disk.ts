@@ -4,22 +4,26 @@ import { open } from 'node:fs/promises';
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
+import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
-import { compareDisks, digestsOfView, rangesOf } from './compare-disks.ts';
-import type { BackingFile, Originals } from './originals.ts';
+import { findChanges, type Changes } from './find-changes.ts';
+import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
+import type { Originals } from './originals.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
-import { provideBaseFile } from './provide-base-file.ts';
-import { readClusters } from './read-clusters.ts';
+import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 
-type Unshelve = DiskPlan & { readonly lazyObstacle: string | undefined };
+type Unshelve = DiskPlan & Pick<GlanceFile, 'origin'> & { readonly lazyObstacle: string | undefined };
 type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
+
+/** The chunks of a whole base file lie in that file, so they need no room in the cache. */
+const NO_ROOM = 'the cache of this host has no room for its changes';
 
 /**
  * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
  * has fetched for the snapshot. An original image that the host lacks is a download of its own.
- * @throws as `Originals.provide`, `provideBaseFile` and `readClusters`
+ * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export async function placeDisk(
   deps: PreparerDeps & { readonly originals: Originals },
@@ -27,46 +31,68 @@ export async function placeDisk(
   place: Place,
   { signal }: Abortable,
 ): Promise<number> {
-  const { image, view, original, lazyObstacle } = unshelve;
+  const { image, view, original, origin, lazyObstacle } = unshelve;
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
   const backing = original && (await deps.originals.provide(original, { lazyObstacle, signal }));
   if (backing && backing.rawBytes > view.manifest.imageBytes) throw new Error('it is smaller than its original image');
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
-    download.follow(snapshot);
-    await placeChanges(deps, { ...unshelve, snapshot, backing }, place, { download, signal });
+    const changes = await findChanges(deps, snapshot, original, backing, { signal });
+    const isSpared = chunksInImage(view.manifest, changes.inBase);
+    await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
+    const compared = { ...unshelve, changes, copy: backing?.path };
+    await placeChanges({ ...deps, swarm: fallback.swarm }, compared, place, { download, signal });
     return receivedOf(download.bytes().bytesBySource);
   });
 }
 
 async function placeChanges(
   deps: PreparerDeps,
-  unshelve: Unshelve & { readonly snapshot: ImageFile; readonly backing: BackingFile | undefined },
+  unshelve: Unshelve & { readonly changes: Changes; readonly copy: string | undefined },
   place: Place,
   { download, signal }: Abortable & { readonly download: RunningDownload },
 ): Promise<void> {
-  const { clock, planMs: stallMs } = deps;
-  const { image, view, instance, original, lazyObstacle, snapshot, backing } = unshelve;
+  const { image, view, instance, original, changes, copy } = unshelve;
+  const { data, zeroed, changed, unchanged, base, inBase, outsideBase } = changes;
   const { manifest } = view;
-  const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
-  const { data, zeroed, shared } = compareDisks(digests, backing?.digests ?? []);
-  const copy = backing?.path;
-
-  async function* bytes(): AsyncGenerator<Uint8Array, void, undefined> {
-    yield new Uint8Array(data.buffer);
-    yield new Uint8Array(zeroed.buffer);
-    yield* readClusters(snapshot, data, { clock, stallMs, signal });
-  }
-  const disk = { instance, original: original?.ref, dataCount: data.length, zeroedCount: zeroed.length };
-  // The snapshot's base file also needs the clusters that the guest has not changed. The store may not have them.
-  const unchanged = rangesOf(shared, manifest.imageBytes);
-  const prefill = async (whole: ImageFile): Promise<void> => {
+  await using snapshot = download.follow(openImageFile(deps, view));
+  const takeFromCopy = async (file: ImageFile, ranges: readonly ImageRange[]): Promise<void> => {
     if (copy === undefined) return;
     await using opened = await open(copy, constants.O_NOFOLLOW);
-    await fillFromCopy(deps, whole, { copy: opened, ranges: unchanged }, { signal });
+    await fillFromCopy(deps, file, { copy: opened, ranges }, { signal });
   };
-  const idle = { copy, isLocal: copy !== undefined || unchanged.every((range) => snapshot.has(range)) };
-  const wanted = { image: image.ref, view, lazyObstacle, idle, prefill, download };
-  await provideBaseFile(deps, wanted, (file) => place(file, { ...disk, bytes: bytes() }), { signal });
+
+  // With these ranges in the cache, a lazy file needs only the base image from a seeder. If they are many, and would
+  // have to cross the network, it is quicker that a seeder keeps the whole snapshot.
+  const cached = copy !== undefined || bytesInRanges(outsideBase) < bytesInRanges(inBase) ? outsideBase : [];
+  const neededBytes = bytesInRanges(findAbsentRanges(deps.store, manifest, changed)) + bytesInRanges(cached);
+  using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
+  const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
+  if (reservation) {
+    // The lazy file reads its head at once, and cannot use Glance.
+    const head = { from: 0, to: Math.min(HEAD_BYTES, manifest.imageBytes) };
+    await takeFromCopy(snapshot, [...selectRanges(manifest, chunksInImage(manifest, [head]), inBase), ...cached]);
+    await snapshot.fill([head, ...cached], { signal });
+  }
+
+  const disk = { instance, original: original?.ref, dataCount: data.length, zeroedCount: zeroed.length };
+  const prefill = (whole: ImageFile): Promise<void> => takeFromCopy(whole, unchanged);
+  const wanted = { image, view, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
+  const placeBoth = (file: BaseFile) => place(file, { ...disk, bytes: readDisk(snapshot, changes, { signal }) });
+  await provideBaseFile(deps, wanted, placeBoth, { signal });
+}
+
+/** Yields `NewDisk.bytes`. A buffer is valid until the next one is requested. */
+async function* readDisk(
+  snapshot: ImageFile,
+  { data, zeroed, changed }: Changes,
+  options: Abortable,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  yield new Uint8Array(data.buffer, 0, data.byteLength);
+  yield new Uint8Array(zeroed.buffer, 0, zeroed.byteLength);
+  for await (const bytes of snapshot.read(changed, options)) {
+    yield bytes;
+    snapshot.recycle(bytes);
+  }
 }

@@ -1,5 +1,5 @@
 /** The services of the daemon that the preparation of base files and disks uses. */
-import type { ImageRef, Manifest, Swarm } from '@quarry/content';
+import type { ImageReads, ImageRef, Manifest, Swarm } from '@quarry/content';
 import type { ImageFileDeps, ManifestDeps } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { LazyFiles } from '@quarry/files';
@@ -14,6 +14,8 @@ export type PreparerDeps = ImageFileDeps &
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
     readonly compute: Pick<Compute, 'blocks' | 'digests'>;
     readonly downloads: Downloads;
+    readonly reads: ImageReads;
+    readonly room: PreparerRoom;
     readonly placer: Placer;
     readonly fileNames: Pick<FileNames, 'remove'>;
     /** Undefined: no disks are prepared. */
@@ -28,6 +30,14 @@ export type PreparerDeps = ImageFileDeps &
     /** See `planMsFor`. */
     readonly planMs: number;
   };
+
+/** The space of this host. Chunks that the cache can evict count as free. */
+export interface PreparerRoom {
+  /** Sets room aside for chunks that will be pinned, until the result is disposed. Undefined: they do not fit. */
+  reserveInCache(bytes: number): Promise<Disposable | undefined>;
+  /** Whether Quarry may write this many more bytes to the file system of Nova's base files. */
+  fitsOnDisk(bytes: number): Promise<boolean>;
+}
 
 interface PreparerSettings {
   /** Nova's `instances_path`, as an absolute path. */

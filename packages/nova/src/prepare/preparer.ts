@@ -64,12 +64,13 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
           using _alone = options.excludeOthers();
           await placer.place({ ...file, request, disk: newDisk }, placing);
         };
+        const { origin } = options;
+        const timed = { ...deps, originals, planMs: counted.timeoutMs() };
         if (disk) {
-          const diskDeps = { ...deps, originals, planMs: counted.timeoutMs() };
-          const fetchedBytes = await placeDisk(diskDeps, { ...disk, lazyObstacle }, place, placing);
+          const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle }, place, placing);
           return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
-        const provided = await provideBaseFile(deps, { image: image.ref, view, lazyObstacle }, place, placing);
+        const provided = await provideBaseFile(timed, { image, origin, view, lazyObstacle }, place, placing);
         observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
       },
       onFailed(error, isCut) {

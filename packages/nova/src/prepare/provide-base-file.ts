@@ -1,12 +1,14 @@
 import { basename } from 'node:path';
-import { receivedOf, type ImageRef } from '@quarry/content';
+import { publicDomain, receivedOf } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import type { IdleOptions } from '@quarry/files';
 import { novaLazyDirectory } from '@quarry/files/protocol';
+import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { dataBytesOf } from '@quarry/image';
 import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import type { BaseFile } from '../placer/placer.ts';
+import { openGlanceFallback } from './glance-fallback.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { downloadBaseFile, type WholeFileOptions } from './whole-base-file.ts';
 
@@ -14,10 +16,12 @@ import { downloadBaseFile, type WholeFileOptions } from './whole-base-file.ts';
  * nova-compute inspects the first 256 KiB of a base file in its only thread, so that read must never wait. The kernel
  * reads up to 256 KiB ahead.
  */
-const HEAD_BYTES = 512 * 1024;
+export const HEAD_BYTES: number = 512 * 1024;
 
 export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
-  readonly image: ImageRef;
+  readonly image: GlanceImage;
+  /** See `GlanceFile.origin`. Not for a part of a `download`, whose caller chooses the sources. */
+  readonly origin?: GlanceOrigin | undefined;
   readonly view: FoundManifest;
   /** Why the file cannot be lazy. */
   readonly lazyObstacle: string | undefined;
@@ -43,18 +47,25 @@ export async function provideBaseFile(
   place: (file: BaseFile) => Promise<unknown>,
   { signal }: Abortable,
 ): Promise<ProvidedFile> {
-  const { image, view, idle } = wanted;
-  const file = { image, rawBytes: view.manifest.imageBytes };
+  const { image, origin, view, idle } = wanted;
+  const file = { image: image.ref, rawBytes: view.manifest.imageBytes };
   if (deps.settings.isLazy || idle) {
     const isPlaced = await placeLazyFile(deps, wanted, (name) => place({ ...file, name, isLazy: true }), { signal });
     if (isPlaced) return { isLazy: true, fetchedBytes: 0 };
   }
-  const provideWhole = async ({ follow, bytes }: RunningDownload): Promise<ProvidedFile> => {
-    await placeWholeFile(deps, wanted, (name) => place({ ...file, name, isLazy: false }), { follow, signal });
+  const provideWhole = async ({ follow, bytes }: RunningDownload, swarm = deps.swarm): Promise<ProvidedFile> => {
+    const placeName = (name: string) => place({ ...file, name, isLazy: false });
+    await placeWholeFile({ ...deps, swarm }, wanted, placeName, { follow, signal });
     return { isLazy: false, fetchedBytes: receivedOf(bytes().bytesBySource) };
   };
   if (wanted.download) return await provideWhole(wanted.download);
-  return await deps.downloads.run({ image, via: 'base', totalBytes: dataBytesOf(view.manifest), signal }, provideWhole);
+  const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(view.manifest), signal } as const;
+  return await deps.downloads.run(start, async (download) => {
+    // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
+    if (image.domain === publicDomain) return await provideWhole(download);
+    await using fallback = openGlanceFallback(deps, { image, origin }, { signal });
+    return await provideWhole(download, fallback.swarm);
+  });
 }
 
 async function placeWholeFile(
@@ -76,7 +87,7 @@ async function placeWholeFile(
 /** Resolves to false, and logs why, if the file must be whole. */
 async function placeLazyFile(
   { lazyFiles, logger, settings }: PreparerDeps,
-  { image, view, lazyObstacle, idle }: WantedFile,
+  { image: { ref: image }, view, lazyObstacle, idle }: WantedFile,
   place: (name: string) => Promise<unknown>,
   { signal }: Abortable,
 ): Promise<boolean> {

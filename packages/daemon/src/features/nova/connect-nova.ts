@@ -13,6 +13,7 @@ import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
 import type { Node } from '../../node/node.ts';
+import { createPreparerRoom } from './preparer-room.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
 
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
@@ -56,6 +57,7 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
     ...node,
     ...unlessCutOff(node.swarm),
     nova,
+    room: createPreparerRoom(node, { instancesPath, minFree: node.config.store.minFree }),
     isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },

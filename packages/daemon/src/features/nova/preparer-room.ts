@@ -1,0 +1,33 @@
+import type { PackStore } from '@quarry/content';
+import type { PreparerRoom } from '@quarry/nova';
+import { allowedBytes, readDiskRoom } from '../../images/store-budget.ts';
+
+interface RoomDeps {
+  readonly store: Pick<PackStore, 'evict'>;
+  readonly storeBudget: { freeBytes(): Promise<number> };
+}
+
+/** `minFree` is the part of the file system of `instancesPath`, 0 to 1, that is left to other programs. */
+export function createPreparerRoom(
+  { store, storeBudget }: RoomDeps,
+  { instancesPath, minFree }: { readonly instancesPath: string; readonly minFree: number },
+): PreparerRoom {
+  let reservedBytes = 0;
+  const findEvictableBytes = async (): Promise<number> => {
+    const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing, and only counts
+    return keptBytes - protectedBytes;
+  };
+  return {
+    async reserveInCache(bytes) {
+      let roomBytes = await storeBudget.freeBytes();
+      if (reservedBytes + bytes > roomBytes) roomBytes += await findEvictableBytes();
+      if (bytes > Math.max(0, roomBytes - reservedBytes)) return undefined;
+      reservedBytes += bytes;
+      return { [Symbol.dispose]: () => void (reservedBytes -= bytes) };
+    },
+    async fitsOnDisk(bytes) {
+      const room = await readDiskRoom(instancesPath);
+      return bytes <= allowedBytes(await findEvictableBytes(), room, { maxBytes: Infinity, minFree });
+    },
+  };
+}

@@ -1,0 +1,122 @@
+/**
+ * Glance as the last source of a guest view. The view of an uncompressed image has the chunks of Glance's file in another
+ * order. So this host fills that file, and finds the chunks in its store afterwards.
+ */
+import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
+import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
+import { findManifest, limitedOrigin, openImageFile, type ChunkCounts, type FetchListener } from '@quarry/download';
+import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
+import { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, ImageError, selectRanges } from '@quarry/image';
+import type { ChunkTest } from '@quarry/image';
+import { unlessAborted, type Abortable } from '@quarry/runtime';
+import { fetchFromHosts } from './fetch-from-hosts.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+
+export interface GlanceFile {
+  readonly image: GlanceImage;
+  /** Reads the image with the caller's token. Undefined: the caller has requested another image. */
+  readonly origin: GlanceOrigin | undefined;
+  /** Selects the chunks that are read only if a fetch wants them. */
+  readonly isSpared?: ChunkTest;
+}
+
+/**
+ * Laws:
+ * - The first fetch that finds no source gets all missing chunks of the file, also its tables. So neither a later fetch
+ *   nor the ordinary download after a failure needs the store again.
+ * - That read outlasts its fetch, because a store without ranges cannot continue it later. The disposal waits for it.
+ * - A fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads Glance, if the read could not help.
+ * - No fetch calls `onNoSource`, so no seeder is asked to read the image again.
+ */
+export interface GlanceFallback extends AsyncDisposable {
+  readonly swarm: PreparerDeps['swarm'];
+}
+
+const NO_PROGRESS: FetchProgress = {
+  wantedBytes: 0,
+  fetchedBytes: 0,
+  wireBytes: 0,
+  bytesBySource: NO_BYTES,
+  wireBytesBySource: NO_BYTES,
+};
+
+/** Only the signal ends a read of Glance early. */
+export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signal }: Abortable): GlanceFallback {
+  const { swarm, clock } = deps;
+  let lastRead: Promise<unknown> = Promise.resolve();
+
+  const fetch: Swarm['fetch'] = async (wants, options = {}) => {
+    const beganMs = clock.now();
+    let progress = NO_PROGRESS;
+    const onProgress = (next: FetchProgress): void => {
+      progress = next;
+      options.onProgress?.(next);
+    };
+    const report = await fetchFromHosts(deps, wants, { ...options, onProgress });
+    if (report) return report;
+
+    const before = progress;
+    const onCounts: FetchListener['onCounts'] = (counts) => {
+      const bytesBySource = sumOf(before.bytesBySource, counts.bytesBySource);
+      const wireBytesBySource = sumOf(before.wireBytesBySource, counts.wireBytesBySource);
+      onProgress({ ...before, bytesBySource, wireBytesBySource });
+    };
+    const reading = lastRead.then(() => fillFile(deps, file, wants, { onCounts, signal }));
+    lastRead = reading.catch(() => {}); // the fetch gets the error, unless the preparation has failed already
+    await unlessAborted(reading, options);
+    return { ...progress, durationMs: clock.now() - beganMs };
+  };
+  return {
+    swarm: { ...swarm, fetch },
+    async [Symbol.asyncDispose]() {
+      await lastRead;
+    },
+  };
+}
+
+async function fillFile(
+  deps: PreparerDeps,
+  { image, origin, isSpared }: GlanceFile,
+  wants: readonly PackWant[],
+  { onCounts, signal }: Abortable & Pick<FetchListener, 'onCounts'>,
+): Promise<void> {
+  if (!origin) throw absent(`only Glance has all of image ${image.ref}`);
+  const found = await findManifest(deps, image, { searchMs: 0, signal });
+  if (!found) throw absent('no host has its chunks, or the manifest of its file');
+  const { manifest } = found;
+  if (manifest.cutter.name !== fixed64k.name || !(await fetchFromHosts(deps, outsideOf(manifest, wants), { signal })))
+    throw absent('no host has all of its raw image, and Glance has it only in a compressed or other form');
+
+  const isWanted = chunksInSets(new Map(wants.map(({ pack, chunks }) => [pack, chunks])));
+  const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isSpared?.(pack, chunk);
+  const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.store, manifest));
+  if (!(await deps.room.fitsOnDisk(bytesInRanges(ranges))))
+    throw new ImageError('IMAGE_NO_SPACE', 'this host has no space for its chunks. Free some space', {
+      canRetry: true,
+    });
+  const reader = limitedOrigin(origin, deps.reads);
+  const swarm = { ...deps.swarm, reportNoSource() {} };
+  await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
+  // A store without ranges also sends the bytes between the chunks. Only the progress of the file includes them.
+  const count = (counts: ChunkCounts): void =>
+    onCounts?.({ ...counts, bytesBySource: { ...counts.bytesBySource, origin: file.progress().origin } });
+  await file.fill(ranges, { onCounts: count, signal });
+}
+
+/** The wants with chunks that are no part of the file. */
+function outsideOf(file: Manifest, wants: readonly PackWant[]): PackWant[] {
+  const isInFile = chunksInImage(file);
+  return wants.filter(({ pack, chunks }) => chunksOf(chunks).some((chunk) => !isInFile(pack, chunk)));
+}
+
+function originImageOf({ ref, imageBytes, hash, domain }: GlanceImage): OriginImage {
+  return { ref, name: ref, imageBytes, hash, domain, format: undefined, version: hash.value };
+}
+
+function sumOf(a: BytesBySource, b: BytesBySource): BytesBySource {
+  return { local: a.local + b.local, peer: a.peer + b.peer, seeder: a.seeder + b.seeder, origin: a.origin + b.origin };
+}
+
+function absent(reason: string): ImageError {
+  return new ImageError('IMAGE_CHUNKS_ABSENT', reason, { canRetry: true });
+}

@@ -1,0 +1,139 @@
+// A snapshot whose chunks only Glance has. Its store has no ranges, and its file has the clusters in reverse order.
+import { mkdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { domain, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
+import { findGuestView, openImageFile } from '@quarry/download';
+import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
+import { findAbsentRanges, ingestImage, publishView } from '@quarry/image';
+import { systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { noise } from '../../image/test/support/any-image.ts';
+import { connect, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
+import { streamOf } from '../../image/test/support/streams.ts';
+import { createTestNode } from '../../image/test/support/test-node.ts';
+import { reorderChunks } from '../../seeder/src/views/reorder-chunks.ts';
+import { writeQcow2 } from '../../seeder/test/views/write-qcow2.ts';
+import { openPlacer } from '../src/placer/open-placer.ts';
+import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
+import { createOriginals } from '../src/prepare/originals.ts';
+import { placeDisk } from '../src/prepare/place-disk.ts';
+import type { PreparerRoom } from '../src/prepare/preparer-deps.ts';
+import { provideBaseFile } from '../src/prepare/provide-base-file.ts';
+import { createNovaHost, instance, placerDeps, snapshot } from './support/nova-host.ts';
+import { preparerDepsOf } from './support/preparer-deps.ts';
+
+const CLUSTER = 65536;
+const CLUSTERS = 48;
+const { signal } = new AbortController();
+const disk = noise(CLUSTERS * CLUSTER, 1);
+const numbers = Array.from({ length: CLUSTERS }, (_, i) => CLUSTERS - 1 - i);
+const clusters = new Map(numbers.map((i) => [i, disk.subarray(i * CLUSTER, (i + 1) * CLUSTER)]));
+const fileBytes = writeQcow2({ virtualBytes: disk.length, clusters, tablesAfter: 4 });
+
+/** `isConverted`: the view has packs of its own, as that of a compressed image. */
+async function sign(isConverted: boolean) {
+  const seeder = createTestNode();
+  const source = { ref: imageRef(snapshot), domain: domain('project:p1'), imageBytes: fileBytes.length };
+  const file = await ingestImage(seeder, { ...source, bytes: streamOf(fileBytes), hash: 'sha512' });
+  const key = imageKeyOf(file.record) ?? expect.unreachable();
+  const read = async (offset: number, length: number) => fileBytes.subarray(offset, offset + length);
+  const converted = { ref: guestViewRef(key.ref), domain: source.domain, bytes: streamOf(disk), viewOf: key };
+  const converter = { ...createTestNode(), signer: seeder.signer };
+  const view = isConverted
+    ? (await ingestImage(converter, converted)).manifest
+    : await publishView(converter, key, (await reorderChunks(new Uint8Array(32), file.manifest, read)).manifest, {});
+  const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, view)];
+  const fields = { name: 'web', tags: [], baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
+  const image: GlanceImage = { ...source, ...key, ...fields };
+  return { seeder, peers, image, file: file.manifest };
+}
+
+async function start({ isConverted = false, room = {} as Partial<PreparerRoom> } = {}) {
+  const { seeder, peers, image, file } = await sign(isConverted);
+  const host = await createNovaHost();
+  const { instancesPath, baseDirectory } = host.nova;
+  mkdirSync(join(baseDirectory, 'quarry'), { recursive: true });
+  const directory = join(instancesPath, 'store');
+  const store = await createDiskStore({ ...seeder, clock: systemClock }, { directory, reserveBytes: 0 });
+  const placer = openPlacer(host.nova, placerDeps);
+  onTestFinished(() => Promise.all([placer.close(), store.close()]).then(() => host.remove()));
+
+  const counts = { requests: 0, limitedBytes: 0 };
+  const origin: GlanceOrigin = {
+    kind: 'glance',
+    canRange: () => false,
+    async *open(_, { offset = 0, onSkip } = {}) {
+      counts.requests += 1;
+      await onSkip?.(offset);
+      yield* streamOf(fileBytes.subarray(offset));
+    },
+  };
+  const take = async (bytes: number) => void (counts.limitedBytes += bytes);
+  const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], peers);
+  const settings = { instancesPath, isLazy: false, readTimeoutMs: 1000 };
+  const usual = preparerDepsOf(node, { placer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
+  const reads = { openOriginRead: async () => ({ take, release() {} }) };
+  const deps = { ...usual, reads, room: { ...usual.room, ...room } };
+  const view = (await findGuestView(deps, image, { searchMs: 0 })) ?? expect.unreachable();
+  const wanted = { image, origin, view, lazyObstacle: undefined };
+  const unshelve = { ...wanted, instance, original: undefined };
+  return {
+    deps,
+    wanted,
+    counts,
+    file,
+    readBase: (name: string) => readFileSync(join(baseDirectory, 'quarry', name)),
+    prepare: (place: Parameters<typeof placeDisk>[2]) =>
+      placeDisk({ ...deps, originals: createOriginals(deps) }, unshelve, place, { signal }),
+  };
+}
+
+const ONE_COPY = { requests: 1, limitedBytes: fileBytes.length };
+
+async function* copiesOf(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
+  for await (const part of parts) yield Buffer.from(part);
+}
+
+test.for([true, false])('a disk takes one request within the limit. The cache has room: %s', async (hasRoom) => {
+  const { deps, prepare, counts } = await start({ room: hasRoom ? {} : { reserveInCache: async () => undefined } });
+  await prepare(async ({ isLazy }, { bytes }) => {
+    expect(isLazy).toBe(hasRoom);
+    expect((await buffer(copiesOf(bytes))).subarray(4 * CLUSTERS).equals(disk)).toBe(true);
+  });
+  expect(counts).toEqual(ONE_COPY);
+  if (!hasRoom) expect(deps.store.usage().storedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
+});
+
+test('the base file of a private image takes one request within the limit', async () => {
+  const { deps, wanted, counts, readBase } = await start();
+  await provideBaseFile(deps, wanted, async ({ name }) => expect(readBase(name).equals(disk)).toBe(true), { signal });
+  expect(counts).toEqual(ONE_COPY);
+});
+
+test('after a failure of the placer, the cache has all that the ordinary download needs', async () => {
+  const { deps, prepare, counts, file } = await start();
+  await expect(prepare(() => Promise.reject(new Error('refused')))).rejects.toThrow('refused');
+  expect([counts, findAbsentRanges(deps.store, file)]).toEqual([ONE_COPY, []]);
+});
+
+test('a read of Glance goes on to its end after its fetch has ended', async () => {
+  const { deps, wanted, counts, file } = await start();
+  const fallback = openGlanceFallback(deps, wanted, { signal });
+  await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.view);
+  const leaving = new AbortController();
+  deps.store.onPresent(() => leaving.abort(new Error('the placer has died')));
+  await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');
+  await fallback[Symbol.asyncDispose]();
+  expect([counts, findAbsentRanges(deps.store, file)]).toEqual([ONE_COPY, []]);
+});
+
+test.for([
+  ['compressed', { isConverted: true }],
+  ['no space', { room: { fitsOnDisk: async () => false } }],
+] as const)('a disk is declined before Glance is read: %s', async ([reason, conditions]) => {
+  const { prepare, counts } = await start(conditions);
+  await expect(prepare(vi.fn())).rejects.toThrow(reason);
+  expect(counts.requests).toBe(0);
+});
