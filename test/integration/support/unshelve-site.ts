@@ -73,9 +73,9 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     node,
     placer,
     compute,
-    /** Uploads a public qcow2 image. Resolves to its id when it has a guest view. */
-    async publish(path: string): Promise<string> {
-      const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path });
+    /** Uploads a qcow2 image. Resolves to its id when it has a guest view. */
+    async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {
+      const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path, more: { visibility } });
       await seeder.seed(id, { getsView: true });
       return id;
     },

@@ -1,0 +1,73 @@
+// Unshelves whose changes only Glance has, with real daemons, a real Glance and Nova's own code.
+import { createHash } from 'node:crypto';
+import { copyFile, lstat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { runToEnd } from '@quarry/storm';
+import { expect, test } from 'vitest';
+import { evictPacks, showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import type { Member } from './support/cluster.ts';
+import { missingForFuse } from './support/fuse-host.ts';
+import { hasSigned } from './support/gateway-node.ts';
+import { startUnshelveSite, writeRandom } from './support/unshelve-site.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+const DISK_MIB = 64;
+const BASE_MIB = 4;
+const CACHE_MIB = 12;
+
+async function readMetric({ client }: Member, name: string): Promise<number> {
+  const lines = (await client.call(showMetrics)).split('\n');
+  return Number(lines.find((line) => line.startsWith(`${name} `))?.split(' ')[1]);
+}
+
+describeWithOpenStack('an unshelve', () => {
+  describeIf(missingForFuse, 'whose changes only Glance has', () => {
+    test('gets a prepared disk from one copy, with a lazy base file if the changes fit into the cache', async () => {
+      const site = await startUnshelveSite({
+        nodeFlags: [],
+        hasFuse: true,
+        hostFlags: [`--store-size=${CACHE_MIB}MiB`],
+      });
+      const seeder = site.seeder.member();
+      const baseFileOf = (id: string) =>
+        join(site.root, 'instances/_base', createHash('sha1').update(id).digest('hex'));
+      const original = join(site.root, 'original');
+      await runToEnd(['qemu-img', 'create', '-f', 'qcow2', original, `${DISK_MIB}M`]);
+      await writeRandom(original, 1, BASE_MIB);
+      const base = await site.publish(original, 'community');
+      // Nova has made this file before Quarry came, so the host's cache has nothing of the base image.
+      await runToEnd(['qemu-img', 'convert', '-O', 'raw', original, baseFileOf(base)]);
+      const shelve = async (changedMiB: number) => {
+        const disk = `${original}.${changedMiB}`;
+        await copyFile(original, disk);
+        await writeRandom(disk, 1 + BASE_MIB, changedMiB);
+        const shelved = await site.shelve(disk, base);
+        await hasSigned(site.shelving, [shelved.snapshot]);
+        await until(() => site.seeder.hasView(shelved.snapshot));
+        return { shelved, changedMiB };
+      };
+      const instances = [await shelve(CACHE_MIB / 2), await shelve(2 * CACHE_MIB)];
+      await site.shelving.kill('SIGTERM');
+      const maxBytes = (BASE_MIB + 1) * MIB;
+      await until(async () => (await seeder.client.call(evictPacks, { maxBytes })).keptBytes <= maxBytes);
+
+      const countStoreBytes = (member: Member) => readMetric(member, 'quarry_origin_egress_bytes_total');
+      const seederBytes = await countStoreBytes(seeder);
+      for (const { shelved, changedMiB } of instances) {
+        const bytesBefore = await countStoreBytes(site.node);
+        await site.unshelve(shelved, DISK_MIB * MIB);
+        const storeBytes = (await countStoreBytes(site.node)) - bytesBefore;
+        expect(storeBytes).toBeGreaterThanOrEqual(changedMiB * MIB);
+        expect(storeBytes).toBeLessThanOrEqual((await lstat(shelved.path)).size);
+        expect((await lstat(baseFileOf(shelved.snapshot))).isSymbolicLink()).toBe(changedMiB < CACHE_MIB);
+      }
+      expect(await readMetric(site.node, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(instances.length);
+      expect(await readMetric(seeder, 'quarry_pins{owner="lazy"}')).toBe(1);
+      expect((await countStoreBytes(seeder)) - seederBytes).toBeLessThan(MIB);
+      expect((await site.node.client.call(evictPacks, {})).keptBytes).toBeLessThan(CACHE_MIB * MIB);
+    });
+  });
+});
