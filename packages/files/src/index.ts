@@ -8,6 +8,7 @@
 export type { LazyFilesHost, LazyImages, LazyObserver } from './lazy/lazy-deps.ts';
 export type {
   AbandonedLink,
+  BaseImage,
   IdleOptions,
   LazyFiles,
   LazyFileSummary,

@@ -3,22 +3,22 @@
  * owners' links, then the removal. While all owners are idle, it only checks their links.
  * So a round after a crash or an error is like any other.
  */
-import { constants } from 'node:fs';
-import { lstat, open } from 'node:fs/promises';
+import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { asImage, findFormats } from '@quarry/content';
-import { fillFromCopy, listImage, openImageFile } from '@quarry/download';
+import { listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
-import { dataBytesOf, findAbsentRanges, type ImageRange } from '@quarry/image';
+import { dataBytesOf, rangeOf, type ImageRange } from '@quarry/image';
 import { codesOf, createSemaphore, errorCode, exists, messageOf, syncDirectory } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import { fillFromBase } from './fill-from-base.ts';
 import { findHoles } from './find-holes.ts';
 import type { LazyFilesDeps } from './lazy-deps.ts';
 import { restorePacks, savePacks } from './lazy-packs.ts';
-import type { IdleOptions, LinkService } from './lazy-port.ts';
+import type { GuestView, IdleOptions, LinkService } from './lazy-port.ts';
 import { LAZY_PIN_PREFIX, lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 import { createSeederPins, type SeederPins } from './seeder-pins.ts';
@@ -87,11 +87,8 @@ export class LazyFile {
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
-    if (this.isIdle && !this.#open().has(range)) {
-      await this.#takeFromCopy([range], options).catch((error: unknown) =>
-        this.#deps.logger.debug('a read of a lazy file needs other hosts', { path: this.state.copy, error }),
-      );
-    }
+    if ((this.isIdle || this.state.base) && !this.#open().has(range))
+      await fillFromBase(this.#deps, this.#open(), this.state, { range, isUrgent: true, ...options });
     return await this.#readFromCluster(range, options);
   };
 
@@ -147,7 +144,7 @@ export class LazyFile {
     const { view, directory } = this.state;
     const path = lazyHeadPath(directory, this.#name);
     if ((await exists(path)) || this.isComplete) return;
-    const head = await this.#readFromCluster({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
+    const head = await this.read({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
     // `quarry files` would answer with an I/O error.
     if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
@@ -337,9 +334,9 @@ export class LazyFile {
   /** A seeder that has lost the view requests its manifest and descriptors from this host. So the store needs both. */
   async #pinHere(options: Abortable): Promise<void> {
     const { store, images } = this.#deps;
-    const { view } = this.state;
+    const { view, base } = this.state;
     const isStoreNew = this.#wasListed && !(await store.pins()).has(this.#pinReason());
-    await store.pin(view.manifest.packs, this.#pinReason());
+    await store.pin(new Set([...view.manifest.packs, ...(base?.manifest.packs ?? [])]), this.#pinReason());
     await restorePacks(this.#deps, this.state, options);
     if (!isStoreNew && this.#noSourceSinceMs === undefined) return;
     if (!isStoreNew) await this.#noteDeletion();
@@ -352,21 +349,12 @@ export class LazyFile {
     this.#download ??= this.#deps.downloads.begin({ image, via: 'lazy', totalBytes: dataBytesOf(manifest) });
     if (this.#idleFile) this.#download.follow(this.#idleFile);
     const file = this.#download.follow(this.#open());
-    await this.#takeFromCopy(findAbsentRanges(this.#deps.store, manifest), { signal }).catch((error: unknown) => {
-      signal.throwIfAborted();
-      this.#deps.logger.warn('a lazy file needs other hosts after all', { image, path: this.state.copy, error });
-    });
+    await fillFromBase(this.#deps, file, this.state, { range: rangeOf(manifest.imageBytes), isUrgent: false, signal });
     const onBytes = (): void => {
       this.problem = undefined;
       this.#noSourceSinceMs = undefined;
     };
     await file.fill(undefined, { isBackground: true, onBytes, signal });
-  }
-
-  async #takeFromCopy(ranges: readonly ImageRange[], options: Abortable): Promise<void> {
-    if (this.state.copy === undefined) return;
-    await using copy = await open(this.state.copy, constants.O_NOFOLLOW);
-    await fillFromCopy(this.#deps, this.#open(), { copy, ranges }, options);
   }
 
   async #copyTo(path: string, options: Abortable): Promise<void> {
@@ -378,7 +366,7 @@ export class LazyFile {
   /** Ends what `#begin` has begun. */
   async #release(): Promise<void> {
     const { store, images } = this.#deps;
-    const { view } = this.state;
+    const { view, base } = this.state;
     const files = [this.#imageFile, this.#idleFile];
     this.#imageFile = undefined;
     this.#idleFile = undefined;
@@ -386,18 +374,24 @@ export class LazyFile {
     await this.#noteDeletion();
     await store.unpin(this.#pinReason());
     this.#seederPins.release();
-    if (!this.state.isDeleted) return;
-    // The pin has kept the chunks from the deletion. `forget` finds them by the record.
-    await listImage(this.#deps, view, {});
-    await images.forget(view);
+    const deleted = this.state.isDeleted ? [view] : [];
+    if (base && (await this.#isDeleted(base))) deleted.push(base);
+    for (const image of deleted) {
+      // The pin has kept the chunks from the deletion. `forget` finds them by the record.
+      await listImage(this.#deps, image, {});
+      await images.forget(image);
+    }
+  }
+
+  async #noteDeletion(): Promise<void> {
+    if (this.state.isDeleted || !this.#wasListed) return;
+    if (await this.#isDeleted(this.state.view)) await this.#save({ isDeleted: true });
   }
 
   /** Each kind of deletion removes the record. */
-  async #noteDeletion(): Promise<void> {
-    const { record } = this.state.view;
-    if (this.state.isDeleted || !this.#wasListed) return;
+  async #isDeleted({ record }: GuestView): Promise<boolean> {
     const records = await this.#deps.catalog.findRecords(record.ref);
-    if (this.#deps.images.hasTombstone(record) || records.length === 0) await this.#save({ isDeleted: true });
+    return this.#deps.images.hasTombstone(record) || records.length === 0;
   }
 
   #pinReason(): string {

@@ -25,11 +25,17 @@ interface OpenOptions extends LazyOwner, AbortOptions {
   readonly idle?: IdleOptions | undefined;
 }
 
+/** The guest view of the image from which the instance of a snapshot was created. The catalog must have it. */
+export interface BaseImage extends GuestView {
+  /** Whole chunks in ascending order, in which it has the same bytes as the snapshot. Their packs may differ. */
+  readonly ranges: readonly ImageRange[];
+}
+
 export interface IdleOptions {
   /** The caller brings these ranges into the store before it makes its link. So no seeder has to keep them. */
   readonly arriving?: readonly ImageRange[] | undefined;
-  /** The view of the base image. If it has all chunks that this host lacks, a seeder keeps only that view. */
-  readonly base?: GuestView | undefined;
+  /** This host or a seeder pins the base image. So no seeder has to keep the view's own chunks for those ranges. */
+  readonly base?: BaseImage | undefined;
   /** The path of a raw file that has some chunks at their offsets. It saves traffic, and may disappear at any time. */
   readonly copy?: string | undefined;
 }

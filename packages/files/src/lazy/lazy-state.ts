@@ -9,7 +9,7 @@ import { errorCode, type FileNames } from '@quarry/runtime';
 import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { lazyStatePath } from '../protocol/lazy-protocol.ts';
-import type { GuestView } from './lazy-port.ts';
+import type { BaseImage, GuestView } from './lazy-port.ts';
 
 export interface LazyState {
   readonly view: GuestView;
@@ -19,7 +19,7 @@ export interface LazyState {
   /** The labels that do not need the complete file yet. */
   readonly idleOwners: readonly string[];
   /** See `IdleOptions.base`. */
-  readonly base?: GuestView | undefined;
+  readonly base?: BaseImage | undefined;
   /** See `IdleOptions.copy`. */
   readonly copy?: string | undefined;
   /** Whether the image was deleted. This host then forgets it as soon as the file is complete. */
@@ -67,7 +67,7 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
       const text = JSON.stringify({
         ...rest,
         ...encodeView(view),
-        base: base && encodeView(base),
+        base: base && { ...base, ...encodeView(base) },
         owners: [...owners],
       });
       await fileNames.replace(pathOf(state), Buffer.from(text));
@@ -91,12 +91,13 @@ async function listStates(directory: string): Promise<string[]> {
   return files.flatMap((file) => /^(\w+)[.]state$/.exec(file)?.[1] ?? []);
 }
 
+const rangeSchema = v.object({ from: v.number(), to: v.number() });
 const viewSchema = v.object({ record: v.string(), manifest: v.string() });
 type SavedView = v.InferOutput<typeof viewSchema>;
 
 const fileSchema = v.object({
   ...viewSchema.entries,
-  base: v.optional(viewSchema),
+  base: v.optional(v.object({ ...viewSchema.entries, ranges: v.array(rangeSchema) })),
   owners: v.nullish(v.array(v.tuple([v.string(), v.number()])), []),
   idleOwners: v.optional(v.array(v.string()), []),
   copy: v.optional(v.string()),
@@ -106,7 +107,12 @@ const fileSchema = v.object({
 
 function parse(text: string): Omit<LazyState, 'directory'> {
   const { record, manifest, base, owners, ...rest } = fromJson(fileSchema)(text);
-  return { ...rest, view: decodeView({ record, manifest }), base: base && decodeView(base), owners: new Map(owners) };
+  return {
+    ...rest,
+    view: decodeView({ record, manifest }),
+    base: base && { ...base, ...decodeView(base) },
+    owners: new Map(owners),
+  };
 }
 
 function encodeView({ record, manifest }: GuestView): SavedView {

@@ -1,6 +1,6 @@
 /** A lazy file may outlive its image in Glance. So a seeder must pin each chunk of it that this host lacks. */
 import type { PackStore } from '@quarry/content';
-import { chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
+import { chunksInImage, findAbsentRanges, selectRanges } from '@quarry/image';
 import type { KeptView, LazyImages } from './lazy-deps.ts';
 import type { GuestView, IdleOptions } from './lazy-port.ts';
 
@@ -19,7 +19,7 @@ export function createSeederPins(
   const pins = new Map<string, KeptView>();
   return {
     request(owner) {
-      const chosen = chooseView(view, findAbsentRanges(store, view.manifest), owner);
+      const chosen = chooseView(store, view, owner);
       if (!chosen) return undefined;
       const pin = pins.get(chosen.manifest.id) ?? images.keep(chosen);
       pins.set(chosen.manifest.id, pin);
@@ -34,18 +34,20 @@ export function createSeederPins(
 
 /**
  * The view that has all chunks that stay absent. The base image comes first: a seeder may have evicted the changes of a
- * snapshot, or would have to copy them out of Glance's file. Pure.
+ * snapshot, or would have to copy them out of Glance's file.
  */
 function chooseView(
+  store: Pick<PackStore, 'present'>,
   view: GuestView,
-  absent: readonly ImageRange[],
   { base, arriving = [] }: IdleOptions,
 ): GuestView | undefined {
+  const absent = findAbsentRanges(store, view.manifest);
   const isArriving = chunksInImage(view.manifest, arriving);
   const lacking = selectRanges(view.manifest, (pack, chunk) => !isArriving(pack, chunk), absent);
   if (lacking.length === 0) return undefined;
   if (!base) return view;
-  const isInBase = chunksInImage(base.manifest);
+  const isInBase = chunksInImage(view.manifest, base.ranges);
   const outsideBase = selectRanges(view.manifest, (pack, chunk) => !isInBase(pack, chunk), lacking);
-  return outsideBase.length === 0 ? base : view;
+  if (outsideBase.length > 0) return view;
+  return findAbsentRanges(store, base.manifest, base.ranges).length > 0 ? base : undefined;
 }

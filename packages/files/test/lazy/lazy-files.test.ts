@@ -1,9 +1,12 @@
 import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { fullChunkSet } from '@quarry/content';
+import { openImageFile } from '@quarry/download';
 import { removeImage } from '@quarry/image';
 import fc from 'fast-check';
 import { beforeAll, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
+import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { IdleOptions } from '../../src/lazy/lazy-port.ts';
 import { CHUNK, numbers, publishView } from './sample-view.ts';
@@ -166,17 +169,18 @@ test('a snapshot that the seeder has evicted is lazy only if its changes arrive,
     host.daemon.files.open(snapshot, { directory, label: 'base', timeoutMs: 1000, idle });
   const refusal = { code: 'LAZY_NO_PEERS' };
   const arriving = [{ from: 78 * CHUNK, to: 80 * CHUNK }];
+  const base = { record: plain.record, manifest: plain.manifest, ranges: [{ from: 0, to: 78 * CHUNK }] };
   const copy = join(host.root, 'original');
   await writeFile(copy, plain.bytes);
   world.evicted.add(snapshot.manifest.id);
-  const unsafe = [{ arriving, copy }, { base: plain }, { base: plain, arriving: [{ from: 0, to: 79 * CHUNK }] }];
+  const unsafe = [{ arriving, copy }, { base }, { base, arriving: [{ from: 0, to: 79 * CHUNK }] }];
   for (const idle of unsafe) await expect(openIdle(idle)).rejects.toMatchObject(refusal);
   world.isKept = false;
-  await expect(openIdle({ arriving, base: plain })).rejects.toMatchObject(refusal);
+  await expect(openIdle({ arriving, base })).rejects.toMatchObject(refusal);
   await expectNothingKept(host);
 
   world.isKept = true;
-  const { name } = await openIdle({ arriving, base: plain });
+  const { name } = await openIdle({ arriving, base });
   await expect(openIdle(undefined), 'the changes have not arrived yet').rejects.toMatchObject(refusal);
   await host.read(name, 78 * CHUNK, 2 * CHUNK);
   await host.restart({ whileStopped: async () => world.requested.clear() });
@@ -189,6 +193,34 @@ test('a snapshot that the seeder has evicted is lazy only if its changes arrive,
   expect((await readFile(join(host.root, 'base'))).equals(snapshot.bytes)).toBe(true);
   await expectNothingKept(host);
 });
+
+test.for([false, true])(
+  'a snapshot is filled from a deleted base image with other packs. The host has it: %s',
+  async (isHere) => {
+    const source = createTestNode();
+    const { bytes, ...original } = await publishView(source, 'original', numbers(1, 6), 'project:b');
+    const snapshot = await publishView(source, 'snapshot', numbers(1, 6), 'project:a');
+    for (const pack of snapshot.manifest.packs) await source.store.dropChunks(pack, fullChunkSet(6));
+    await using host = await createLazyHost(source);
+    const { world, directory } = host;
+    await using file = openImageFile(connect({ ...createTestNode(), ...host.daemon }, [source], [source]), original);
+    await (isHere ? file.fill() : file.describe());
+    await file.close();
+    const idle = { base: { ...original, ranges: [{ from: 0, to: bytes.length }] }, copy: join(host.root, 'deleted') };
+    const { name } = await host.daemon.files.open(snapshot, { directory, label: 'base', timeoutMs: 1000, idle });
+    await removeImage(host.daemon, original.record.ref);
+    await host.daemon.store.evict(0);
+    world.isSourceLost = isHere;
+    await host.restart();
+    expect(await host.read(name, CHUNK - 5, 100)).toEqual(bytes.subarray(CHUNK - 5, CHUNK + 95));
+
+    Object.assign(world, { mayFill: true, isLinkUsed: true });
+    await untilGone(host);
+    expect((await readFile(join(host.root, 'base'))).equals(bytes)).toBe(true);
+    expect([...world.requested]).toEqual(isHere ? [] : [original.manifest.id]);
+    expect(original.manifest.packs.filter((pack) => host.daemon.store.present(pack))).toEqual([]);
+  },
+);
 
 test.for([false, true])('an idle file takes what a local copy has. That is damaged: %s', async (isDamaged) => {
   await using host = await createLazyHost(seeder);

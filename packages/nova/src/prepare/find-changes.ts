@@ -1,9 +1,10 @@
 /** Divides the clusters of a snapshot by the place from which its disk and its base file get them. */
-import { findGuestView, type FoundManifest, type ImageFile } from '@quarry/download';
+import { findGuestView, openImageFile, type ImageFile } from '@quarry/download';
+import type { BaseImage } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import { chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
-import { compareDisks, digestsOfView, rangesOf, type Differences } from './compare-disks.ts';
+import { compareDisks, digestsOfView, rangesOf, type Differences, type DiskDigests } from './compare-disks.ts';
 import type { BackingFile } from './originals.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
@@ -12,11 +13,9 @@ export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
   readonly changed: readonly ImageRange[];
   /** The data that the disk takes from its backing file. The base file of the snapshot needs these ranges too. */
   readonly unchanged: readonly ImageRange[];
-  /** The view of the base image. Undefined if it has none, or if the store has all unchanged ranges. */
-  readonly base: FoundManifest | undefined;
-  /** The unchanged ranges that the store lacks, and whose chunks belong to `base`. */
-  readonly inBase: readonly ImageRange[];
-  /** The other unchanged ranges that the store lacks. The snapshot has chunks of its own for them. */
+  /** Undefined if the base image has no view, or if the store has all unchanged ranges. */
+  readonly base: BaseImage | undefined;
+  /** The unchanged ranges that neither the store nor `base` has. */
   readonly outsideBase: readonly ImageRange[];
 }
 
@@ -33,15 +32,38 @@ export async function findChanges(
   const { data, zeroed, shared } = compareDisks(digests, backing?.digests ?? []);
   const unchanged = rangesOf(shared, manifest.imageBytes);
   const absent = findAbsentRanges(deps.store, manifest, unchanged);
-  const base = original && absent.length > 0 ? await findGuestView(deps, original, { searchMs: 0, signal }) : undefined;
-  const isInBase = base ? chunksInImage(base.manifest) : () => false;
+  const base = original && absent.length > 0 ? await findBase(deps, original, digests, { signal }) : undefined;
+  const isInBase = chunksInImage(manifest, base?.ranges ?? []);
   return {
     data,
     zeroed,
     changed: rangesOf(data, manifest.imageBytes),
     unchanged,
     base,
-    inBase: selectRanges(manifest, isInBase, absent),
     outsideBase: selectRanges(manifest, (pack, chunk) => !isInBase(pack, chunk), absent),
   };
+}
+
+/** Compares the snapshot with the signed view, because Nova may have made the backing file, and it may be damaged. */
+async function findBase(
+  deps: PreparerDeps,
+  original: GlanceImage,
+  snapshot: DiskDigests,
+  { signal }: Abortable,
+): Promise<BaseImage | undefined> {
+  try {
+    const view = await findGuestView(deps, original, { searchMs: 0, signal });
+    if (!view) return undefined;
+    const { manifest } = view;
+    await using file = openImageFile(deps, view);
+    const { shared } = compareDisks(snapshot, digestsOfView(manifest, await file.describe(undefined, { signal })));
+    return { ...view, ranges: rangesOf(shared, manifest.imageBytes) };
+  } catch (error) {
+    signal.throwIfAborted();
+    deps.logger.info('cannot get the digests of a base image, so its file in _base is copied', {
+      image: original.ref,
+      error,
+    });
+    return undefined;
+  }
 }

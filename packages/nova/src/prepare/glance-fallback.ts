@@ -17,7 +17,7 @@ export interface GlanceFile {
   /** Reads the image with the caller's token. Undefined: the caller has requested another image. */
   readonly origin: GlanceOrigin | undefined;
   /** Selects the chunks that are read only if a fetch wants them. */
-  readonly isSpared?: ChunkTest;
+  readonly isSpared?: ChunkTest | undefined;
 }
 
 /**
@@ -30,6 +30,8 @@ export interface GlanceFile {
  */
 export interface GlanceFallback extends AsyncDisposable {
   readonly swarm: PreparerDeps['swarm'];
+  /** Whether Glance has sent data. */
+  hasRead(): boolean;
 }
 
 const NO_PROGRESS: FetchProgress = {
@@ -44,6 +46,7 @@ const NO_PROGRESS: FetchProgress = {
 export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signal }: Abortable): GlanceFallback {
   const { swarm, clock } = deps;
   let lastRead: Promise<unknown> = Promise.resolve();
+  let hasRead = false;
 
   const fetch: Swarm['fetch'] = async (wants, options = {}) => {
     const beganMs = clock.now();
@@ -57,6 +60,7 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
 
     const before = progress;
     const onCounts: FetchListener['onCounts'] = (counts) => {
+      hasRead ||= counts.bytesBySource.origin > 0;
       const bytesBySource = sumOf(before.bytesBySource, counts.bytesBySource);
       const wireBytesBySource = sumOf(before.wireBytesBySource, counts.wireBytesBySource);
       onProgress({ ...before, bytesBySource, wireBytesBySource });
@@ -68,6 +72,7 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
   };
   return {
     swarm: { ...swarm, fetch },
+    hasRead: () => hasRead,
     async [Symbol.asyncDispose]() {
       await lastRead;
     },

@@ -39,10 +39,22 @@ export async function placeDisk(
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
     const changes = await findChanges(deps, snapshot, original, backing, { signal });
-    const isSpared = chunksInImage(view.manifest, changes.inBase);
+    const { unchanged, base } = changes;
+    const copy = backing?.path;
+    const isSpared =
+      copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(view.manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
-    const compared = { ...unshelve, changes, copy: backing?.path };
-    await placeChanges({ ...deps, swarm: fallback.swarm }, compared, place, { download, signal });
+    try {
+      await placeChanges({ ...deps, swarm: fallback.swarm }, { ...unshelve, changes, copy }, place, {
+        download,
+        signal,
+      });
+    } catch (error) {
+      // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
+      if (fallback.hasRead())
+        await takeFromCopy(deps, snapshot, { copy, ranges: unchanged }, { signal }).catch(() => {}); // `error` says more
+      throw error;
+    }
     return receivedOf(download.bytes().bytesBySource);
   });
 }
@@ -54,33 +66,37 @@ async function placeChanges(
   { download, signal }: Abortable & { readonly download: RunningDownload },
 ): Promise<void> {
   const { image, view, instance, original, changes, copy } = unshelve;
-  const { data, zeroed, changed, unchanged, base, inBase, outsideBase } = changes;
+  const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
   const { manifest } = view;
   await using snapshot = download.follow(openImageFile(deps, view));
-  const takeFromCopy = async (file: ImageFile, ranges: readonly ImageRange[]): Promise<void> => {
-    if (copy === undefined) return;
-    await using opened = await open(copy, constants.O_NOFOLLOW);
-    await fillFromCopy(deps, file, { copy: opened, ranges }, { signal });
-  };
-
-  // With these ranges in the cache, a lazy file needs only the base image from a seeder. If they are many, and would
-  // have to cross the network, it is quicker that a seeder keeps the whole snapshot.
-  const cached = copy !== undefined || bytesInRanges(outsideBase) < bytesInRanges(inBase) ? outsideBase : [];
-  const neededBytes = bytesInRanges(findAbsentRanges(deps.store, manifest, changed)) + bytesInRanges(cached);
+  const neededBytes = bytesInRanges(findAbsentRanges(deps.store, manifest, changed)) + bytesInRanges(outsideBase);
   using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
   const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
   if (reservation) {
+    await takeFromCopy(deps, snapshot, { copy, ranges: outsideBase }, { signal });
     // The lazy file reads its head at once, and cannot use Glance.
-    const head = { from: 0, to: Math.min(HEAD_BYTES, manifest.imageBytes) };
-    await takeFromCopy(snapshot, [...selectRanges(manifest, chunksInImage(manifest, [head]), inBase), ...cached]);
-    await snapshot.fill([head, ...cached], { signal });
+    const isInHead = chunksInImage(manifest, [{ from: 0, to: HEAD_BYTES }]);
+    await snapshot.fill(selectRanges(manifest, isInHead, changed), { signal });
   }
 
   const disk = { instance, original: original?.ref, dataCount: data.length, zeroedCount: zeroed.length };
-  const prefill = (whole: ImageFile): Promise<void> => takeFromCopy(whole, unchanged);
+  const prefill = (whole: ImageFile): Promise<void> =>
+    takeFromCopy(deps, whole, { copy, ranges: unchanged }, { signal });
   const wanted = { image, view, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
   const placeBoth = (file: BaseFile) => place(file, { ...disk, bytes: readDisk(snapshot, changes, { signal }) });
   await provideBaseFile(deps, wanted, placeBoth, { signal });
+}
+
+/** `copy` is the path of the backing file, if that is complete. */
+async function takeFromCopy(
+  deps: PreparerDeps,
+  file: ImageFile,
+  { copy, ranges }: { readonly copy: string | undefined; readonly ranges: readonly ImageRange[] },
+  options: Abortable,
+): Promise<void> {
+  if (copy === undefined) return;
+  await using opened = await open(copy, constants.O_NOFOLLOW);
+  await fillFromCopy(deps, file, { copy: opened, ranges }, options);
 }
 
 /** Yields `NewDisk.bytes`. A buffer is valid until the next one is requested. */

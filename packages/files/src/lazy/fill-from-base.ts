@@ -1,0 +1,55 @@
+/** No host may have a snapshot's own chunks for the clusters that its guest has not changed. Its base image has them. */
+import { constants } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { fillFromCopy, openImageFile, type ImageFile, type ImageFileDeps } from '@quarry/download';
+import { findAbsentRanges, type ImageRange } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import type { BaseImage, IdleOptions } from './lazy-port.ts';
+
+interface FillOptions extends Abortable {
+  readonly range: ImageRange;
+  /** Whether a reader waits for the range. */
+  readonly isUrgent: boolean;
+}
+
+/**
+ * Stores the missing chunks of a range that the copy or the base image has. Rejects only with the signal's reason,
+ * because other hosts may still have them.
+ */
+export async function fillFromBase(
+  deps: ImageFileDeps,
+  file: ImageFile,
+  { copy, base }: Pick<IdleOptions, 'copy' | 'base'>,
+  options: FillOptions,
+): Promise<void> {
+  const { isUrgent, signal } = options;
+  const logFailure = (error: unknown): void => {
+    signal.throwIfAborted();
+    const details = { image: file.record.ref, path: copy, error };
+    if (isUrgent) deps.logger.debug('a read of a lazy file needs another source', details);
+    else deps.logger.warn('a lazy file needs another source for some chunks', details);
+  };
+  if (copy !== undefined) await takeFromCopy(deps, file, copy, options).catch(logFailure);
+  if (base) await takeFromView(deps, file, base, options).catch(logFailure);
+}
+
+async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
+  await using copy = await open(path, constants.O_NOFOLLOW);
+  await fillFromCopy(deps, file, { copy, ranges: findAbsentRanges(deps.store, file.manifest, [range]) }, { signal });
+}
+
+async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImage, options: FillOptions) {
+  const { range, isUrgent, signal } = options;
+  const common = base.ranges
+    .filter(({ from, to }) => from < range.to && to > range.from)
+    .map(({ from, to }) => ({ from: Math.max(from, range.from), to: Math.min(to, range.to) }));
+  const ranges = findAbsentRanges(deps.store, file.manifest, common);
+  if (ranges.length === 0) return;
+  await using source = openImageFile(deps, base, { isListed: false });
+  if (!isUrgent) await source.fill(ranges, { isBackground: true, signal });
+  const read = async (buffer: Uint8Array, at: number, length: number, from: number): Promise<void> => {
+    const parts = await Array.fromAsync(source.read([{ from, to: from + length }], { isUrgent, signal }));
+    buffer.set(Buffer.concat(parts), at);
+  };
+  await fillFromCopy(deps, file, { copy: { read }, ranges }, { signal });
+}
