@@ -29,7 +29,7 @@ const worksUntil =
     atMs < endMs ? working(atMs) : after;
 
 /** Runs one download. The chunks arrive `swarmMs` after the host has asked for them. The store hangs for `hangsMs`. */
-async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true, hangsMs = 0 } = {}) {
+async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = true, hangsMs = 0, answers = true } = {}) {
   const node = manualNode(await seederOf(image));
   const { clock } = node;
   const beganMs = clock.now();
@@ -70,7 +70,7 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
   const deps = { ...node, swarm, reads: { openOriginRead }, hasRoom: async () => hasRoom };
   const client: WaitingClient = {
     wait: (work) => work(new AbortController()),
-    probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => true),
+    probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => answers),
   };
   const options = { origin: originWith(image), awaitsSeeder: true, client };
   let isOver = false;
@@ -137,6 +137,11 @@ const awaitsStore: Seeder = (atMs) => (atMs < 200_000 ? { ...working(atMs), awai
 
 test('waits with the seeder for a store that hangs', async () => {
   expect(await download([awaitsStore], { hangsMs: 190_000 })).toMatchObject({ originAtMs: undefined, left: [] });
+});
+
+test('does not wait for ever while the seeder retries an image that the store cannot send', async () => {
+  const retrying: Seeder = (atMs) => ({ ...working(atMs), awaitsStore: true, aheadBytes: atMs % 4000 });
+  expect((await download([retrying], { answers: false })).originAtMs).toBeGreaterThan(10 * originStallMs);
 });
 
 test('leaves if the store answers this host and not the seeder', async () => {

@@ -23,6 +23,8 @@ const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 2000;
 /** Time for which a host measures the seeder's speed before it decides whether to wait. */
 const MEASURE_MS = 5000;
+/** Maximum number of requests to a store that fails. After them the client gets Glance's error, as without Quarry. */
+const MAX_PROBES = 10;
 
 /** See `Swarm.awaitSignature`. All hosts ask the seeders in the same order, so only one seeder reads the image. */
 export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
@@ -108,7 +110,10 @@ function watchStore(clock: Clock, { client, stallMs }: SignatureWait, { signal }
   const probe = async (): Promise<void> => {
     const beganMs = clock.now();
     silentUntilMs = Infinity;
-    while (!(await client?.probeStore({ signal }))) await clock.sleep(stallMs, { signal });
+    for (let probes = 0; probes < MAX_PROBES; probes += 1) {
+      if (await client?.probeStore({ signal })) break;
+      await clock.sleep(stallMs, { signal });
+    }
     // A store that has just recovered is about to answer the seeder too.
     const isRecovery = clock.now() - beganMs >= MAX_PAUSE_MS;
     silentUntilMs = clock.now() + (isRecovery ? stallMs : MAX_PAUSE_MS);

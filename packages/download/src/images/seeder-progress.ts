@@ -6,6 +6,8 @@ export interface SeederProgress {
   readonly answeredAtMs: number;
   /** When the seeder last made progress, or when the wait began. */
   readonly movedAtMs: number;
+  /** The lowest `aheadBytes` since the seeder began to wait for the store. The estimate changes with each retry. */
+  readonly minAheadBytes: number;
   /** Total time in which the seeder has worked, and its highest speed between two answers. */
   readonly workedMs: number;
   readonly bytesPerSecond: number;
@@ -17,22 +19,30 @@ const MIN_WORK_BYTES = 16 * 1024;
 const MIN_SAMPLE_MS = 1000;
 
 export function firstProgress(nowMs: number): SeederProgress {
-  return { answer: undefined, answeredAtMs: nowMs, movedAtMs: nowMs, workedMs: 0, bytesPerSecond: 0 };
+  return {
+    answer: undefined,
+    answeredAtMs: nowMs,
+    movedAtMs: nowMs,
+    minAheadBytes: Infinity,
+    workedMs: 0,
+    bytesPerSecond: 0,
+  };
 }
 
 export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: number): SeederProgress {
-  const movedAtMs = hasMoved(before.answer, answer) ? nowMs : before.movedAtMs;
-  const next = { ...before, answer, answeredAtMs: nowMs, movedAtMs };
+  const movedAtMs = hasMoved(before, answer) ? nowMs : before.movedAtMs;
+  const minAheadBytes = answer.awaitsStore ? Math.min(before.minAheadBytes, answer.aheadBytes ?? Infinity) : Infinity;
+  const next = { ...before, answer, answeredAtMs: nowMs, movedAtMs, minAheadBytes };
   const bytes = answer.workedBytes - (before.answer ?? answer).workedBytes;
-  if (bytes < MIN_WORK_BYTES) return next;
+  if (bytes < MIN_WORK_BYTES || answer.aheadBytes === undefined) return next;
   const elapsedMs = nowMs - before.answeredAtMs;
   const bytesPerSecond = Math.max(before.bytesPerSecond, (1000 * bytes) / Math.max(MIN_SAMPLE_MS, elapsedMs));
   return { ...next, workedMs: before.workedMs + elapsedMs, bytesPerSecond };
 }
 
 /** While the seeder waits for the store, its work on other images does not bring this one nearer. */
-function hasMoved(before: SignAnswer | undefined, answer: SignAnswer): boolean {
+function hasMoved({ answer: before, minAheadBytes }: SeederProgress, answer: SignAnswer): boolean {
   if (!before) return true;
   if (!answer.awaitsStore) return answer.workedBytes !== before.workedBytes;
-  return answer.aheadBytes !== before.aheadBytes || answer.storeBytes !== before.storeBytes;
+  return (answer.aheadBytes ?? Infinity) < minAheadBytes || (answer.storeBytes ?? 0) > (before.storeBytes ?? 0);
 }
