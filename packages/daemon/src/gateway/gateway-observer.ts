@@ -2,20 +2,27 @@ import type { DownloadEnd } from '@quarry/content';
 import type { Downloads } from '@quarry/download/records';
 import type { GatewayObserver } from '@quarry/gateway';
 import type { Logger } from '@quarry/runtime';
+import type { Warnings } from '../common/warnings.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 
 /** Maximum number of error codes in a label. Each is a time series. */
 const MAX_REASONS = 40;
+const NO_HASH_WARNING_MS = 3_600_000;
+
+const describeNoHash = (image: string): string =>
+  `Glance has no hash of image ${image} that Quarry can check, so each host reads it from the store. Upload the image again`;
 
 /** Records the metrics of the gateway, and logs each read with `"audit": true`, because Glance does not see it. */
 export function createGatewayObserver({
   metrics,
   logger,
   downloads,
+  warnings,
 }: {
   readonly metrics: Metrics;
   readonly logger: Logger;
   readonly downloads: Downloads;
+  readonly warnings: Warnings;
 }): GatewayObserver {
   const reasonOf = createBoundedLabel(MAX_REASONS);
   return {
@@ -28,6 +35,8 @@ export function createGatewayObserver({
       const { served, reason, firstByteMs } = entry;
       logger.info('image served', { audit: true, ...entry });
       metrics.count('quarry_gateway_served_images_total', 1, { served });
+      if (reason === 'no-hash' && entry.status === 200)
+        warnings.set('no-hash', describeNoHash(entry.image), { forMs: NO_HASH_WARNING_MS });
       if (firstByteMs !== undefined)
         metrics.observe('quarry_gateway_first_byte_seconds', firstByteMs / 1000, { served });
       if (reason !== undefined) metrics.count('quarry_gateway_troubles_total', 1, { served, reason: reasonOf(reason) });
