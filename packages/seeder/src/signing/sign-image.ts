@@ -73,7 +73,8 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
     const signed = await signOffer(deps, job, offer).catch((error: unknown) => rejectOffer(deps, job, offer, error));
     if (signed) return signed;
   }
-  return await cutFromOrigin(deps, job);
+  // In place, the store would be read a second time to send the image to the waiting host.
+  return await cutFromOrigin(deps, job.demand() === 'awaited' ? { ...job, file: undefined } : job);
 }
 
 /** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */

@@ -1,5 +1,5 @@
 // A manifest that exists is signed as it is: the true offer of a host, or what another seeder has signed.
-import { open } from 'node:fs/promises';
+import { open, truncate } from 'node:fs/promises';
 import { join } from 'node:path';
 import { publicDomain, signImageRecord } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
@@ -90,6 +90,15 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
       },
     );
     await fc.assert(property, { numRuns: 10 });
+  });
+
+  test('delivers an awaited private image without a second read of its file', async () => {
+    const seeder = await start();
+    const image = await putImage(seeder, 'snapshot', disk);
+    await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited' });
+    await truncate(join(seeder.directory, 'snapshot'));
+    expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
+    expect(seeder.originUse.readBytes).toBe(disk.length);
   });
 
   test('adopts a private image with its descriptors, and without a chunk', async () => {
