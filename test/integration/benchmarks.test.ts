@@ -59,6 +59,12 @@ describe('npm run bench', () => {
     );
   });
 
+  test('takes invented chunks through all steps of a snapshot', () => {
+    const { status, stdout, stderr } = run('chunks', '--size', '512MiB');
+    expect({ status, stderr }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error') });
+    expect(jsonLine(stdout)).toMatchObject({ bench: 'chunks', chunkCount: 8192 });
+  });
+
   test.for([
     ['has another byte', 'abd', 'differ'],
     ['ends early', 'ab', 'EOF'],

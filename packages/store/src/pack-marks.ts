@@ -70,7 +70,7 @@ export function createPackMarks(deps: PackMarksDeps): PackMarks {
     try {
       for (const { id } of unanchored) await descriptors.sync(id);
       for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);
-      for (const { id } of unanchored) await syncDirectory(packDirectory(packs, id));
+      for (const folder of new Set(unanchored.map(({ id }) => packDirectory(packs, id)))) await syncDirectory(folder);
       if (unanchored.length > 0) await syncDirectory(packs);
     } catch (error) {
       for (const pack of unanchored) pack.isAnchored = false;

@@ -20,8 +20,8 @@ interface ImageLifecycleDeps {
   readonly pins: Pick<PinService, 'endWith' | 'imagesOf'>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
-  /** Whether this seeder serves the image now. It stays then, also without requests. */
-  readonly isSeeded: (ref: ImageRef) => boolean;
+  /** The images that this seeder serves now. They stay, also without requests. */
+  readonly listSeeded: () => Iterable<ImageRef>;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -152,14 +152,19 @@ function createSweeps(
   const hasExpired = (record: ImageRecord): boolean => {
     const { ref, domain, publishedAtMs } = record;
     const unusedMs = clock.wallMs() - Math.max(publishedAtMs, requestedAtMs.get(ref) ?? startedWallMs);
-    return domain !== publicDomain && unusedMs > privateTtlMs && !deps.isSeeded(ref);
+    return domain !== publicDomain && unusedMs > privateTtlMs;
   };
+  const findKept = (): ReadonlySet<ImageRef> =>
+    new Set([...deps.listSeeded(), ...pins.imagesOf('operator', 'prefetch', 'shelve', 'drain')]);
   const sweep = async (): Promise<void> => {
     try {
-      for (const record of await Array.fromAsync(catalog.listRecords({ signal }), asImage)) {
+      const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
+      let kept = findKept();
+      for (const record of records) {
         signal.throwIfAborted();
-        if (hasExpired(record) && !pins.imagesOf('operator', 'prefetch', 'shelve', 'drain').has(record.ref))
-          await forget(record.ref, 'expired');
+        if (!hasExpired(record) || kept.has(record.ref)) continue;
+        await forget(record.ref, 'expired');
+        kept = findKept();
       }
       if (deps.hasLostRecords()) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });

@@ -61,9 +61,9 @@ export async function openImages(
   const pinning = await connectPins({ ...deps, freeBytes, restored }, lifecycle);
   const { pins } = pinning;
   const seededImages: SeededImages = new Set();
-  const isSeeded = (image: ImageRef): boolean => seededImages.values().some(({ ref }) => ref === image);
+  const listSeeded = (): Iterable<ImageRef> => seededImages.values().map(({ ref }) => ref);
   const isSeeder = self.role === 'seeder';
-  const images = createImageLifecycle({ ...deps, pins, isSeeded, glance: isSeeder ? glance : undefined });
+  const images = createImageLifecycle({ ...deps, pins, listSeeded, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
   const labels = await openImageLabels(deps, lifecycle);
   const originReads: RunningOriginReads = new Set();

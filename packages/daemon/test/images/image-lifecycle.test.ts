@@ -43,7 +43,7 @@ test('a private image expires without requests, unless it is pinned, or this see
       glance: undefined,
       swarm: {} as never,
       pins,
-      isSeeded: (ref) => ref === listed.ref,
+      listSeeded: () => [listed.ref],
     },
     { privateTtlMs: 3 * HOUR_MS },
   );

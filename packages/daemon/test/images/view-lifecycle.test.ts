@@ -38,7 +38,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
     {
       ...host,
       glance: undefined,
-      isSeeded: () => false,
+      listSeeded: () => [],
       hasLostRecords: () => false,
       trust: { keys: [] },
       swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
