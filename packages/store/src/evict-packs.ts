@@ -3,7 +3,6 @@ import { dirname } from 'node:path';
 import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
-import { evictChunks } from './evict-chunks.ts';
 import { loseSource, moveToOwnFile } from './leave-source.ts';
 import { stopWriters } from './known-pack.ts';
 import type { KnownPack } from './known-pack.ts';
@@ -11,10 +10,7 @@ import { chunksInOwnFile, dropPresent, storedBytesOf } from './present-chunks.ts
 import { imageFilePrefix, packFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
 
-type SpaceCalls = Pick<
-  PackStore,
-  'reference' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictChunks' | 'evictable' | 'usage' | 'discard'
->;
+type SpaceCalls = Pick<PackStore, 'reference' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'usage' | 'discard'>;
 
 type EvictionParts = Pick<
   PackStoreParts,
@@ -44,11 +40,6 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
       calls.run(signal, () =>
         evicting.run(() => evictPacks(parts, { maxBytes, only }, () => calls.check(signal)), { signal }),
       ),
-    evictChunks: (id, chunks, { signal } = {}) =>
-      calls.run(signal, async () => {
-        const pack = known.find(id);
-        if (pack) await parts.lifecycle.using(pack, () => evictChunks(parts, pack, chunks));
-      }),
     evictable(maxBytes) {
       calls.check();
       return findVictims(parts, maxBytes).flatMap((pack) => (known.isLinked(pack) ? [] : [pack.id]));

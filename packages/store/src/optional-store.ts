@@ -170,7 +170,6 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     evict: async (...args) => observe(packs().evict(...args)),
     verify: async (options) => observe(packs().verify(options)),
     discard: async (...args) => observe(packs().discard(...args)),
-    evictChunks: async (...args) => observe(packs().evictChunks(...args)),
     dropChunks: async (...args) => observe(packs().dropChunks(...args)),
     close: async () => slot.store?.packs.close(),
   };

@@ -123,11 +123,6 @@ export interface PackStore {
       readonly only?: ReadonlySet<PackId> | undefined;
     },
   ): Promise<EvictionReport>;
-  /**
-   * Makes chunks absent and frees their disk space, also if the pack is referenced. The pack stays known. Ignores
-   * pinned packs, and chunks in the file of an image. Running transfers of the pack end, and begin again.
-   */
-  evictChunks(pack: PackId, chunks: ChunkSet, abortOptions?: AbortOptions): Promise<void>;
   /** The packs that `evict` would remove now. */
   evictable(maxBytes: number): readonly PackId[];
   /** Checks the digest of every present chunk, and marks bad chunks as absent. */

@@ -172,7 +172,7 @@ function keepCalls(
 /** The calls that check packs, and the events of the store. */
 function checkCalls(
   state: MemoryPacks,
-): Pick<PackStore, 'verify' | 'dropChunks' | 'evictChunks' | 'usage' | 'onPresent' | 'onAbsent' | 'close'> {
+): Pick<PackStore, 'verify' | 'dropChunks' | 'usage' | 'onPresent' | 'onAbsent' | 'close'> {
   return {
     async verify({ signal, onProgress } = {}) {
       state.enter(signal);
@@ -196,11 +196,6 @@ function checkCalls(
       state.enter(signal);
       const known = state.packs.get(pack);
       if (known) state.drop(known, chunksOf(chunks));
-    },
-    async evictChunks(pack, chunks, { signal } = {}) {
-      state.enter(signal);
-      const known = state.packs.get(pack);
-      if (known && !state.pins.values().some((ids) => ids.has(pack))) state.drop(known, chunksOf(chunks));
     },
     usage() {
       state.enter();

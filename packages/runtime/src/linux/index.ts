@@ -2,7 +2,6 @@
 export type { TypeObject } from 'koffi';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
-export { punchHole } from './punch-hole.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
 export { setAcl } from './set-acl.ts';

@@ -35,18 +35,6 @@ export function droppingLaws({ open, subject }: Laws, { capabilities }: PackStor
     expect(notified).toEqual([pack.descriptor.id, [pack.descriptor.id, 0, 0b0010]]);
   });
 
-  test('evicted chunks are absent unless they are pinned, and their neighbours stay intact', async () => {
-    const store = await open();
-    const pack = await addWhole(store, { seed: 1 });
-    const { id } = pack.descriptor;
-    await store.evictChunks(id, chunkSet(11, [1, 2, 10]));
-    await store.pin([id], 'test');
-    await store.evictChunks(id, fullChunkSet(11));
-    expect(await store.verify()).toMatchObject({ checkedChunks: 8, badChunks: [] });
-    for (const piece of pack.pieces()) await store.writePiece(piece);
-    expectBytes(await store.readChunks(id, 0, 11), pack.bytes);
-  });
-
   test('absent chunks and unknown packs are passed over', async () => {
     const store = await open();
     const pack = samplePack({ seed: 1 });
