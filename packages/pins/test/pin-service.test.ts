@@ -1,11 +1,22 @@
 // The pins of one host: who may make them, what they keep, and when they end.
+import { fullChunkSet } from '@quarry/content';
 import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
 import { removePins } from '../src/cluster/follow-pins.ts';
 import { nameOfPin } from '../src/pin.ts';
 import type { PinOwner } from '../src/pin.ts';
-import { createSigner, createWorld, DAY_MS, hang, imageOf, PACK_BYTES, packId, wanted } from './pin-world.ts';
+import {
+  createSigner,
+  createWorld,
+  DAY_MS,
+  hang,
+  imageOf,
+  PACK_BYTES,
+  packId,
+  wanted,
+  PACK_CHUNKS,
+} from './pin-world.ts';
 
 const base = await imageOf('base', [0, 1]);
 const web = await imageOf('web', [0, 1, 4]);
@@ -235,3 +246,13 @@ test.for(['prefetch', 'shelve', 'drain', 'rehearsal'] as const)(
     expect(host.state.noSourceReports).toBe(owner === 'prefetch' ? 1 : 0);
   },
 );
+
+test('a weak pin on a seeder ends when the chunks of a pack are evicted, although its descriptor stays', async () => {
+  const world = createWorld();
+  const seeder = await world.add('seeder');
+  const host = await world.add('a');
+  await host.request(seeder, { add: [wanted('drain', await imageOf('drained', [4]))] });
+  await seeder.store.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
+  await world.clock.advance(1000);
+  expect([(await seeder.store.pins()).size, seeder.state.storedChunks]).toEqual([0, PACK_CHUNKS]);
+});

@@ -1,5 +1,5 @@
 /** The pins of this host. The host is the only place at which a pin is saved. */
-import { asImage } from '@quarry/content';
+import { asImage, isEmpty } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -218,7 +218,9 @@ export class PinService {
   #onAbsent(pack: PackId): void {
     for (const running of this.#live()) {
       if (!ownerRules[running.pin.owner].isWeak || !running.packs.includes(pack)) continue;
-      const isEvicted = !this.#deps.store.present(pack);
+      const present = this.#deps.store.present(pack);
+      // A seeder keeps the descriptor of an evicted pack.
+      const isEvicted = !present || (this.#deps.isSeeder && isEmpty(present));
       if (isEvicted) void this.#end(running, GAVE_WAY);
       else if (running.state === 'complete' && running.pin.owner !== 'rehearsal') running.start();
     }
