@@ -44,5 +44,6 @@ export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: 
 function hasMoved({ answer: before, minAheadBytes }: SeederProgress, answer: SignAnswer): boolean {
   if (!before) return true;
   if (!answer.awaitsStore) return answer.workedBytes !== before.workedBytes;
-  return (answer.aheadBytes ?? Infinity) < minAheadBytes || (answer.storeBytes ?? 0) > (before.storeBytes ?? 0);
+  const isNearer = answer.aheadBytes !== undefined && answer.aheadBytes < minAheadBytes;
+  return isNearer || (answer.storeBytes ?? 0) > (before.storeBytes ?? 0);
 }
