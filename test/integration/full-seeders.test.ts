@@ -25,7 +25,7 @@ async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined
 async function storeBytesOf(seeder: Seeder): Promise<number> {
   const { client } = seeder.member();
   const sent = /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];
-  return (await client.call(showWatch, {})).readBytes + Number(sent ?? 0);
+  return (await client.call(showWatch, { stage: undefined, limit: 0 })).readBytes + Number(sent ?? 0);
 }
 
 describeWithGlance('two full seeders', () => {

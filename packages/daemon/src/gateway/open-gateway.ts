@@ -109,7 +109,7 @@ export async function openGateway(
     async begin(parts, lifecycle) {
       node = parts;
       lifecycle.onClose('the gateway', () => close(drainMs));
-      observer = createGatewayObserver({ ...parts, logger });
+      observer = createGatewayObserver({ ...parts, logger, warnings });
       for (const notify of earlyEvents ?? []) notify(observer);
       stopWaiting();
       await standby?.begin(parts.findShare);
