@@ -81,17 +81,17 @@ const TOKENS = ['x-auth-token', 'x-service-token'];
 
 /**
  * Resolves shortly before Glance stops accepting the tokens of a request. Glance checks a token only when a request
- * begins, so what still needs Glance after that time must ask now. Pending for ever if Glance checks no tokens, or if
- * their end is unknown. Rejects with the signal's reason.
+ * begins, so what still needs Glance after that time must ask now. Pending for ever if Glance checks no tokens.
+ * If their end is unknown, they count as valid for `assumedLifeMs`, by default for ever. Rejects with the signal's reason.
  */
 export async function tokenExpires(
   deps: GlanceDeps,
   rawHeaders: RawHeaders,
-  options: { readonly signal: AbortSignal },
+  { assumedLifeMs = Infinity, ...options }: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
 ): Promise<void> {
   const { clock, numbers } = deps;
   await clock.sleep(numbers.reserveAfterMs, options); // most downloads have ended by then
-  const endMs = await knownEnd(deps, rawHeaders, options);
+  const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + assumedLifeMs;
   if (endMs === Infinity) return new Promise(() => {});
   await clock.sleep(Math.max(0, endMs - numbers.reserveBeforeMs - clock.now()), options);
 }
@@ -100,16 +100,16 @@ export async function tokenExpires(
  * When tokens expire, by their hash. Many downloads of a host come with the same token, and Keystone is busy in a
  * storm.
  */
-const ends = new WeakMap<Upstream, Map<string, Promise<number>>>();
+const ends = new WeakMap<Upstream, Map<string, Promise<number | undefined>>>();
 const MAX_KNOWN = 1024;
 
 async function knownEnd(
   deps: GlanceDeps,
   rawHeaders: RawHeaders,
   { signal }: { readonly signal: AbortSignal },
-): Promise<number> {
+): Promise<number | undefined> {
   const { upstream, clock } = deps;
-  const known = ends.get(upstream) ?? new Map<string, Promise<number>>();
+  const known = ends.get(upstream) ?? new Map<string, Promise<number | undefined>>();
   ends.set(upstream, known);
   const tokens = TOKENS.flatMap((name) => findHeader(rawHeaders, name) ?? []);
   if (tokens.length === 0) return Infinity;
@@ -118,7 +118,7 @@ async function knownEnd(
     known.get(key) ??
     findTokenLife(deps, tokens).then((lifeMs) => {
       if (lifeMs === undefined) known.delete(key);
-      return clock.now() + (lifeMs ?? Infinity);
+      return lifeMs === undefined ? undefined : clock.now() + lifeMs;
     });
   known.set(key, end);
   for (const oldest of known.keys()) {

@@ -47,11 +47,11 @@ async function sign(isConverted: boolean) {
   const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, view)];
   const fields = { name: 'web', tags: [], baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
   const image: GlanceImage = { ...source, ...key, ...fields };
-  return { seeder, peers, image, file: file.manifest };
+  return { seeder, peers, complete: [seeder, converter], image, file: file.manifest };
 }
 
 async function start({ isConverted = false, room = {} as Partial<PreparerRoom> } = {}) {
-  const { seeder, peers, image, file } = await sign(isConverted);
+  const { seeder, peers, complete, image, file } = await sign(isConverted);
   const host = await createNovaHost();
   const { instancesPath, baseDirectory } = host.nova;
   mkdirSync(join(baseDirectory, 'quarry'), { recursive: true });
@@ -82,6 +82,8 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   return {
     deps,
     wanted,
+    peers,
+    complete,
     counts,
     file,
     readBase: (name: string) => readFileSync(join(baseDirectory, 'quarry', name)),
@@ -136,4 +138,32 @@ test.for([
   const { prepare, counts } = await start(conditions);
   await expect(prepare(vi.fn())).rejects.toThrow(reason);
   expect(counts.requests).toBe(0);
+});
+
+test.for([false, true])(
+  'a seeder that refills spares Glance: for a base file, or a converted disk (%s)',
+  async (isConverted) => {
+    const { deps, wanted, prepare, counts, peers, complete } = await start({ isConverted });
+    vi.spyOn(deps.swarm, 'awaitSignature').mockImplementation(async (_, { needsChunks }) => {
+      if (needsChunks) peers.push(...complete);
+    });
+    await (isConverted ? prepare(vi.fn()) : provideBaseFile(deps, wanted, vi.fn(), { signal }));
+    expect(counts.requests).toBe(0);
+  },
+);
+
+test('of two snapshots that name each other as their base image, one stops waiting', async () => {
+  const { deps, wanted } = await start();
+  vi.spyOn(deps.placer, 'lookAtOriginal').mockResolvedValue({ kind: 'locked' });
+  const originals = createOriginals(deps);
+  const leaving = new AbortController();
+  const provide = (name: string, base: string) =>
+    originals.provide(
+      { ...wanted.image, ref: imageRef(base) },
+      { snapshot: imageRef(name), lazyObstacle: undefined, signal: leaving.signal },
+    );
+  const first = provide('a', 'b');
+  await expect(provide('b', 'a')).rejects.toThrow('being unshelved itself');
+  leaving.abort(new Error('Nova has left'));
+  await expect(first).rejects.toThrow('left');
 });

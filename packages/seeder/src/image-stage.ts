@@ -36,6 +36,15 @@ export function afterFailure(image: WatchedImage, failure: ReadFailure): Watched
   return { ...image, attempts, awaitsStore, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
 }
 
+/** A host may be restarting. With these tries and their pauses it has more than ten minutes for that. */
+export const MAX_LATE_OFFERS = 6;
+
+export function afterLateOffer(image: WatchedImage, wallMs: number): WatchedImage {
+  const { lateOffers = 0, isAwaited } = image;
+  const notBeforeMs = isAwaited ? 0 : wallMs + FIRST_BACK_OFF_MS * 2 ** lateOffers;
+  return { ...image, lateOffers: lateOffers + 1, notBeforeMs, reason: 'a host has offered it, but does not send it' };
+}
+
 export interface Postponement {
   readonly reason: string;
   /** The room that is missing. Undefined: the image is not needed now. */

@@ -1,12 +1,14 @@
 import { CodedError } from '@quarry/runtime';
 
 export type SeederErrorCode =
-  /** A host has offered a manifest that is not that of the image, or has not sent it in time. */
+  /** A host has offered a manifest that is not that of the image. */
   | 'SEEDER_BAD_OFFER'
   /** The rules in `watch.policyFile` are incomplete or contradict each other. */
   | 'SEEDER_BAD_POLICY'
   /** Nova would refuse the image, or its conversion fails or exceeds a limit. It gets no guest view. */
   | 'SEEDER_IMAGE_REFUSED'
+  /** Hosts have not sent a manifest or its chunks to the seeder in time. */
+  | 'SEEDER_LATE_OFFER'
   /** A seeder lacks qemu-img or its sandbox, so compressed images and other formats than qcow2 get no guest view. */
   | 'SEEDER_NO_QEMU_IMG'
   /** No host waits for the image, and the seeder does not read it unasked. */

@@ -81,6 +81,8 @@ export interface WatchedImage {
   readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued, or since a download began to wait for it. */
   readonly attempts: number;
+  /** Number of attempts in which hosts did not send what they had offered. */
+  readonly lateOffers?: number | undefined;
   /** See `ReadFailure`. */
   readonly awaitsStore?: boolean | undefined;
   /** Unix time before which it is not read again. */

@@ -8,7 +8,7 @@ import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
 import { displacedBy, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
-import { afterFailure, afterPostponement, evaluated, MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
+import { afterFailure, afterLateOffer, afterPostponement, evaluated, MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
 import { firstOf, startable, type ReadSlots } from './next-image.ts';
 import { createSettling } from './settling.ts';
@@ -53,6 +53,8 @@ export interface WatchTable {
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
+  /** Reports that hosts have not sent the offered image. It is tried again after a pause. */
+  late(ref: ImageRef, wallMs: number): void;
   /** Takes the next image to read. See `fair-share.ts`. */
   next(wallMs: number, slots: ReadSlots): WatchedImage | undefined;
   /** Reports that another seeder is about to sign the image. It is tried again after a pause. */
@@ -127,6 +129,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, ...facts })),
 
     request: (ref, demand) => request(index, ref, demand),
+    late(ref, wallMs) {
+      const known = queued.get(ref);
+      if (known) put(afterLateOffer(known, wallMs));
+    },
     left(ref) {
       const known = queued.get(ref);
       if (known) put({ ...known, isAwaited: false });
@@ -142,7 +148,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     deferred(ref, wallMs) {
       const known = images.get(ref);
       if (known?.stage !== 'queued' || known.isRequested) return;
-      const pauseMs = Math.min(MAX_DEFER_MS, Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4));
+      const pauseMs = Math.min(
+        known.isAwaited ? MIN_DEFER_MS : MAX_DEFER_MS,
+        Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4),
+      );
       put({ ...known, notBeforeMs: wallMs + pauseMs });
     },
 
@@ -210,8 +219,10 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const wasUnneeded = known?.stage === 'skipped' && known.notBeforeMs > 0 && known.problem === undefined;
   if (!known || (known.stage !== 'queued' && !(isWait && wasUnneeded))) return false;
   const base = known.baseImage && index.queued.get(known.baseImage);
-  const isNewForBase = isWait && followsBase(known, base) && request(index, base.ref, demand);
-  if (isWait && known.isAwaited) return isNewForBase;
+  const isNewForBase = isWait && followsBase(known, base) && !base.isAwaited;
+  // The base image is not requested, because it may be the share of another seeder.
+  if (isNewForBase) index.put({ ...base, isAwaited: true, notBeforeMs: 0 });
+  if (isWait && known.isAwaited && known.isRequested) return isNewForBase;
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
   return true;

@@ -102,6 +102,8 @@ export interface SignatureWait extends AbortOptions {
   readonly stallMs: number;
   /** Also wait while the seeder makes the guest view. */
   readonly awaitsView?: boolean;
+  /** Also wait while the seeder gets the chunks of a private image that it has evicted. */
+  readonly needsChunks?: boolean;
   /** With a client, the wait also ends if the origin would be much quicker. */
   readonly client?: WaitingClient | undefined;
   /** The limit on reads from the origin. Default: none. */

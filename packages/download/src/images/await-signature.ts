@@ -59,14 +59,14 @@ async function awaitSeeder(
   const ended = new AbortController();
   const isStoreSilent = watchStore(clock, options, ended);
   let progress = firstProgress(clock.now());
-  let kind: 'await' | 'follow' = 'await';
+  let kind: 'await' | 'refill' | 'follow' = options.needsChunks ? 'refill' : 'await';
   let ending: Ending | undefined;
   try {
     for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `it has made no progress for ${formatDuration(stallMs)}`;
       try {
         const answer = await askSeeder(seeder, { kind, key }, { signal });
-        if (answer.state === 'signed' && awaitsView && kind === 'await') {
+        if (answer.state === 'signed' && awaitsView && kind !== 'follow') {
           kind = 'follow';
           progress = { ...progress, movedAtMs: clock.now() };
           continue;
@@ -89,7 +89,7 @@ async function awaitSeeder(
   } finally {
     ended.abort(new Error('the wait for the seeder has ended'));
     // After the signature this host still needs the chunks that the seeder keeps for it.
-    const isLeaving = kind === 'await' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
+    const isLeaving = kind !== 'follow' && (ending !== undefined || errorCode(signal?.reason) === 'SWARM_NOT_SIGNED');
     if (isLeaving) askSeeder(seeder, { kind: 'leave', key }, {}).catch(() => {}); // the wait also lapses without polls
   }
 }

@@ -17,7 +17,7 @@ export interface SignRequest {
    * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
    * `follow`: a peer asks whether the seeder is still signing the image or making its guest view.
    * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
-   * `refill`: like `await`, but the host cannot read the origin, so it also needs the chunks that no peer has.
+   * `refill`: like `await`, but the host also needs the chunks that no peer has.
    * `adopt`: another seeder has signed the image.
    */
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt';

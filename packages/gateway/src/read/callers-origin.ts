@@ -27,6 +27,9 @@ interface Opened {
   readonly skipBytes: number;
 }
 
+/** Maximum number of answers from the first byte that break off before an earlier one did, or at the same place. */
+const MAX_WASTED_ANSWERS = 2;
+
 /** A read rejects with a GatewayError, which has `canRetry` if Glance may succeed later. */
 export function createCallersOrigin(
   deps: HandlerDeps,
@@ -37,6 +40,8 @@ export function createCallersOrigin(
   const answers = new WeakMap<Uint8Array, UpstreamAnswer>();
   let firstAnswer: UpstreamAnswer | undefined;
   let canRange = true;
+  // A preparation and the download after it share these counts.
+  const breaks = { furthestBytes: 0, wastedAnswers: 0 };
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
     const answer = await requestFromGlance(deps, requesting, true);
@@ -76,6 +81,10 @@ export function createCallersOrigin(
       if (answers.delete(bytes) && !answer?.recycle?.(bytes)) freeBuffer(bytes);
     },
     async *open(_, { offset = 0, length = allowed.image.imageBytes - offset, signal = exchange.signal, onSkip } = {}) {
+      if (breaks.wastedAnswers >= MAX_WASTED_ANSWERS) {
+        const message = `Glance keeps breaking off image ${allowed.image.ref}. Check its log`;
+        throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message);
+      }
       const { answer, skipBytes } = await query({ offset, length }, signal);
       const stop = (): void => void answer.body.destroy();
       signal.addEventListener('abort', stop, { once: true });
@@ -95,6 +104,9 @@ export function createCallersOrigin(
         if (at < length) throw new Error(`it sent ${Math.max(0, at)} of ${length} bytes`);
       } catch (cause) {
         signal.throwIfAborted();
+        const reachedBytes = answer.status === 200 ? offset + at : 0;
+        if (reachedBytes > 0 && reachedBytes <= breaks.furthestBytes) breaks.wastedAnswers += 1;
+        breaks.furthestBytes = Math.max(breaks.furthestBytes, reachedBytes);
         if (isCodedError(cause) && cause.canRetry) throw cause;
         const message = `Glance broke off image ${allowed.image.ref}: ${messageOf(cause)}`;
         throw new GatewayError('GATEWAY_GLANCE_TRUNCATED', message, { canRetry: true });

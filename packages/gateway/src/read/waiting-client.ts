@@ -7,6 +7,8 @@ import { tokenExpires } from '../token-expiry.ts';
 
 /** Maximum number of ended waits that are remembered. */
 const MAX_ENDED_WAITS = 1024;
+/** The life of a token whose end Keystone does not state. That is half of Keystone's default. */
+const ASSUMED_LIFE_MS = 30 * 60_000;
 
 export function waitingClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): WaitingClient {
   const { endedWaits } = deps;
@@ -21,7 +23,7 @@ export function waitingClientOf(deps: HandlerDeps, exchange: Exchange, ref: Imag
       if (key !== undefined && endedWaits.has(key)) throw endedWaits.get(key);
       const ending = new AbortController();
       const signal = AbortSignal.any([exchange.signal, ending.signal]);
-      tokenExpires(deps, exchange.request.rawHeaders, { signal }).then(
+      tokenExpires(deps, exchange.request.rawHeaders, { signal, assumedLifeMs: ASSUMED_LIFE_MS }).then(
         () => ending.abort(notSigned("the client's token expires soon")),
         () => {}, // the wait has ended first
       );

@@ -8,14 +8,17 @@ import { findManifest, limitedOrigin, openImageFile, type ChunkCounts, type Fetc
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, ImageError, selectRanges } from '@quarry/image';
 import type { ChunkTest } from '@quarry/image';
-import { unlessAborted, type Abortable } from '@quarry/runtime';
+import { errorCode, isCodedError, unlessAborted, type Abortable } from '@quarry/runtime';
 import { fetchFromHosts } from './fetch-from-hosts.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
+import { STEPS_PER_STALL } from './run-preparation.ts';
 
 export interface GlanceFile {
   readonly image: GlanceImage;
   /** Reads the image with the caller's token. Undefined: the caller has requested another image. */
   readonly origin: GlanceOrigin | undefined;
+  /** Whether other hosts may want the image at the same time. A seeder then reads it once for all, if it has room. */
+  readonly isShared?: boolean;
   /** Selects the chunks that are read only if a fetch wants them. */
   readonly isSpared?: ChunkTest | undefined;
 }
@@ -26,7 +29,8 @@ export interface GlanceFile {
  *   nor the ordinary download after a failure needs the store again.
  * - That read outlasts its fetch, because a store without ranges cannot continue it later. The disposal waits for it.
  * - A fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads Glance, if the read could not help.
- * - No fetch calls `onNoSource`, so no seeder is asked to read the image again.
+ * - A seeder is asked for the chunks only if the image is shared, or if Glance's file cannot help.
+ * - A store that keeps failing ends the fetch.
  */
 export interface GlanceFallback extends AsyncDisposable {
   readonly swarm: PreparerDeps['swarm'];
@@ -34,6 +38,7 @@ export interface GlanceFallback extends AsyncDisposable {
   hasRead(): boolean;
 }
 
+const MAX_EMPTY_ANSWERS = 6;
 const NO_PROGRESS: FetchProgress = {
   wantedBytes: 0,
   fetchedBytes: 0,
@@ -65,7 +70,7 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
       const wireBytesBySource = sumOf(before.wireBytesBySource, counts.wireBytesBySource);
       onProgress({ ...before, bytesBySource, wireBytesBySource });
     };
-    const reading = lastRead.then(() => fillFile(deps, file, wants, { onCounts, signal }));
+    const reading = lastRead.then(() => fillWithoutHosts(deps, file, wants, { onCounts, signal }));
     lastRead = reading.catch(() => {}); // the fetch gets the error, unless the preparation has failed already
     await unlessAborted(reading, options);
     return { ...progress, durationMs: clock.now() - beganMs };
@@ -75,6 +80,50 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
     hasRead: () => hasRead,
     async [Symbol.asyncDispose]() {
       await lastRead;
+    },
+  };
+}
+
+async function fillWithoutHosts(...args: Parameters<typeof fillFile>): Promise<void> {
+  const [, { isShared }] = args;
+  if (isShared && (await fillFromSeeder(...args))) return;
+  try {
+    await fillFile(...args);
+  } catch (error) {
+    const isUnread = isCodedError(error) && error.details.isUnread === true;
+    if (isShared || !isUnread || !(await fillFromSeeder(...args))) throw error;
+  }
+}
+
+/** Has a seeder get the image again, and make its guest view. Resolves to false if none does. */
+async function fillFromSeeder(
+  ...[deps, file, wants, { onCounts, signal }]: Parameters<typeof fillFile>
+): Promise<boolean> {
+  const { ref, imageBytes, hash } = file.image;
+  const wait = { stallMs: STEPS_PER_STALL * deps.planMs, needsChunks: true, awaitsView: true, signal };
+  try {
+    await deps.swarm.awaitSignature({ ref, imageBytes, hash }, wait);
+  } catch (error) {
+    if (errorCode(error) === 'SWARM_NOT_SIGNED') return false;
+    throw error;
+  }
+  const onProgress = (progress: FetchProgress): void => onCounts?.({ ...progress, presentBytes: 0 });
+  return (await fetchFromHosts(deps, wants, { onProgress, signal })) !== undefined;
+}
+
+/** A fetch repeats its requests for as long as their errors may pass. This origin ends that with one that cannot. */
+function givingUp(origin: GlanceOrigin): GlanceOrigin {
+  let emptyAnswers = 0;
+  return {
+    ...origin,
+    async *open(...args) {
+      if (emptyAnswers >= MAX_EMPTY_ANSWERS)
+        throw new ImageError('IMAGE_STALLED', `Glance has sent no data for ${emptyAnswers} requests. Check its log`);
+      emptyAnswers += 1;
+      for await (const bytes of origin.open(...args)) {
+        emptyAnswers = 0;
+        yield bytes;
+      }
     },
   };
 }
@@ -99,7 +148,7 @@ async function fillFile(
     throw new ImageError('IMAGE_NO_SPACE', 'this host has no space for its chunks. Free some space', {
       canRetry: true,
     });
-  const reader = limitedOrigin(origin, deps.reads);
+  const reader = limitedOrigin(givingUp(origin), deps.reads);
   const swarm = { ...deps.swarm, reportNoSource() {} };
   await using file = openImageFile({ ...deps, swarm }, found, { origin: { reader, image: originImageOf(image) } });
   // A store without ranges also sends the bytes between the chunks. Only the progress of the file includes them.
@@ -123,5 +172,5 @@ function sumOf(a: BytesBySource, b: BytesBySource): BytesBySource {
 }
 
 function absent(reason: string): ImageError {
-  return new ImageError('IMAGE_CHUNKS_ABSENT', reason, { canRetry: true });
+  return new ImageError('IMAGE_CHUNKS_ABSENT', reason, { details: { isUnread: true }, canRetry: true });
 }

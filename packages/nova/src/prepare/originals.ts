@@ -1,6 +1,7 @@
 /** The original images of unshelved instances, as the backing files of their disks. */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
+import type { ImageRef } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
@@ -26,7 +27,13 @@ export interface Originals {
    * from its bytes, so a damaged cluster never counts as that of a snapshot. An incomplete one verifies each read.
    * Calls for one image that overlap share this work. Rejects with the reason why no disk can lie on the image.
    */
-  provide(image: GlanceImage, options: Abortable & { readonly lazyObstacle: string | undefined }): Promise<BackingFile>;
+  provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
+}
+
+interface ProvideOptions extends Abortable {
+  /** The image whose disk will lie on the file. Nova holds its lock meanwhile. */
+  readonly snapshot: ImageRef;
+  readonly lazyObstacle: string | undefined;
 }
 
 /** Pause between two looks while Nova has the lock of the image. */
@@ -34,9 +41,15 @@ const LOCKED_PAUSE_MS = 200;
 
 export function createOriginals(deps: PreparerDeps): Originals {
   const flights = createSingleFlight<BackingFile>();
+  const waiting = new Set<ImageRef>();
   return {
-    provide: (image, { lazyObstacle, signal }) =>
-      flights.run(image.ref, (shared) => provide(deps, image, lazyObstacle, { signal: shared }), { signal }),
+    async provide(image, { snapshot, lazyObstacle, signal }) {
+      // A user can make snapshots name each other. Each would then wait for Nova's lock of the next.
+      if (waiting.has(image.ref)) throw new Error('its base image is being unshelved itself');
+      waiting.add(snapshot);
+      const work = (shared: AbortSignal) => provide(deps, image, lazyObstacle, { signal: shared });
+      return await flights.run(image.ref, work, { signal }).finally(() => waiting.delete(snapshot));
+    },
   };
 }
 

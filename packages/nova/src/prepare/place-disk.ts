@@ -34,7 +34,7 @@ export async function placeDisk(
   const { image, view, original, origin, lazyObstacle } = unshelve;
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
-  const backing = original && (await deps.originals.provide(original, { lazyObstacle, signal }));
+  const backing = original && (await deps.originals.provide(original, { snapshot: image.ref, lazyObstacle, signal }));
   if (backing && backing.rawBytes > view.manifest.imageBytes) throw new Error('it is smaller than its original image');
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {

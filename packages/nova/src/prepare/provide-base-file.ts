@@ -63,7 +63,7 @@ export async function provideBaseFile(
   return await deps.downloads.run(start, async (download) => {
     // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
     if (image.domain === publicDomain) return await provideWhole(download);
-    await using fallback = openGlanceFallback(deps, { image, origin }, { signal });
+    await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
     return await provideWhole(download, fallback.swarm);
   });
 }

@@ -20,7 +20,7 @@ function badOffer(reason: string): SeederError {
 
 /**
  * `image` is what the origin states.
- * @throws SeederError SEEDER_BAD_OFFER; the signal's reason
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; the signal's reason
  */
 export async function requestOffered(
   { swarm }: CheckDeps,
@@ -32,14 +32,14 @@ export async function requestOffered(
   if (!isSameImage) throw badOffer('its size, hash or owner is not that in Glance');
   const manifest = await swarm.requestManifest(peer, record, { signal });
   signal.throwIfAborted();
-  if (!manifest) throw badOffer('the host did not send its manifest');
+  if (!manifest) throw new SeederError('SEEDER_LATE_OFFER', 'the host did not send its manifest');
   if (!isOfKey(manifest, image)) throw badOffer('its manifest is that of another image');
   return manifest;
 }
 
 /**
  * Checks the packs of an offered manifest, and stores their descriptors. After an error, some of them may be stored.
- * @throws SeederError SEEDER_BAD_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
   { store, catalog, swarm }: CheckDeps,
@@ -60,7 +60,7 @@ export async function addOfferedPacks(
         ? await swarm.requestDescriptor(peer, pack, { secret: manifest.secrets.get(pack), signal })
         : await store.findPack(pack, { signal });
       signal.throwIfAborted();
-      if (!descriptor) throw badOffer(`the host did not send pack ${pack}`);
+      if (!descriptor) throw new SeederError('SEEDER_LATE_OFFER', `the host did not send pack ${pack}`);
       if (ownPacks.has(pack)) onBytes(descriptor.digests.length);
       descriptors.set(pack, descriptor);
     }

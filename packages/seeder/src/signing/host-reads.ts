@@ -17,7 +17,7 @@ interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
 
 /**
  * The result returns verified bytes, and stores nothing.
- * It rejects with SEEDER_BAD_OFFER if the hosts are too slow, with SWARM_NO_SOURCE, and with the signal's reason.
+ * It rejects with SEEDER_LATE_OFFER if the hosts are too slow, with SWARM_NO_SOURCE, and with the signal's reason.
  */
 export function createHostReader({ store, swarm, clock }: HostReadDeps, options: HostReadOptions): ReadChunks {
   const { slack, awaitsSource, signal } = options;

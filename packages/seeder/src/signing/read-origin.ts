@@ -20,7 +20,6 @@ export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<Signed
   let newBytes = 0;
   const pace = async (bytes: number): Promise<void> => {
     await job.pace?.(bytes);
-    checkDemand(job);
     await followCut?.({ readBytes: progress.storeBytes, newBytes });
   };
   const onProgress = (cut: IngestProgress): void => void (newBytes = cut.newBytes);
@@ -42,14 +41,14 @@ export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manif
   await readOrigin(deps, job, (source, pool) => mapManifest(deps, image, source, { signal, file, pool }));
 }
 
-function checkDemand({ demand }: Job): void {
+function checkDemand({ demand }: Pick<Job, 'demand'>): void {
   if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host waits for it');
 }
 
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
 async function readOrigin<T>(
   { originReads, compute, clock }: SigningDeps,
-  { origin, image, signal, pace, onProgress, onBytes, isAwaited, progress }: Job,
+  { origin, image, signal, pace, onProgress, onBytes, isAwaited, demand, progress }: Job,
   use: (source: SparseSource, pool: BufferPool) => Promise<T>,
 ): Promise<T> {
   const pool = compute.blocks.openPool();
@@ -75,6 +74,7 @@ async function readOrigin<T>(
       progress.askedStoreAtMs = undefined;
       progress.storeBytes += buffer.length;
       await pace?.(buffer.length);
+      checkDemand({ demand });
       read.doneBytes += buffer.length;
       onBytes(buffer.length);
       onProgress?.(read.doneBytes);

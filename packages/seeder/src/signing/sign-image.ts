@@ -1,6 +1,8 @@
 import { publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageRef, Manifest } from '@quarry/content';
-import { createKeyedSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import { codesOf, createKeyedSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import { isPrivate } from '../watch-state.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
 import { cutFromOrigin, mapOntoOrigin } from './read-origin.ts';
 import { usingRoom } from './room.ts';
@@ -63,18 +65,30 @@ export function createSigning(deps: SigningDeps): Signing {
 
 async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   for await (const manifest of signedManifests(deps, job.image, job)) {
-    const signed = await adopt(deps, job, manifest);
+    const signed = await adopt(deps, forDelivery(job), manifest);
     if (signed) return signed;
   }
   job.progress.isQueued = true;
   await deps.viewMaker?.awaitOriginal(job.image, job);
   job.progress.isQueued = false;
+  let lateError: unknown;
   for (const offer of job.offers ?? []) {
-    const signed = await signOffer(deps, job, offer).catch((error: unknown) => rejectOffer(deps, job, offer, error));
-    if (signed) return signed;
+    try {
+      const signed = await signOffer(deps, job, offer);
+      if (signed) return signed;
+    } catch (error) {
+      rejectOffer(deps, job, offer, error);
+      if (codesOf(error).some((code) => code === 'SEEDER_LATE_OFFER' || code === 'SWARM_NO_SOURCE')) lateError = error;
+    }
   }
-  // In place, the store would be read a second time to send the image to the waiting host.
-  return await cutFromOrigin(deps, job.demand() === 'awaited' ? { ...job, file: undefined } : job);
+  if (lateError && job.mayRetryOffers && ['speculative', 'none'].includes(job.demand()))
+    throw new SeederError('SEEDER_LATE_OFFER', messageOf(lateError));
+  return await cutFromOrigin(deps, forDelivery(job));
+}
+
+/** In place, the store would be read a second time to send a private image to the host that waits for it. */
+function forDelivery(job: Job): Job {
+  return isPrivate(job.image) && job.isAwaited?.() ? { ...job, file: undefined } : job;
 }
 
 /** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
@@ -101,10 +115,9 @@ async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promi
 }
 
 /** Passes on the errors after which no other way can succeed. */
-function rejectOffer({ logger }: SigningDeps, job: Job, { peer }: Offer, error: unknown): undefined {
+function rejectOffer({ logger }: SigningDeps, job: Job, { peer }: Offer, error: unknown): void {
   job.signal.throwIfAborted();
   const code = errorCode(error);
   if (code === 'SEEDER_WITHDRAWN' || (code === 'SEEDER_NO_ROOM' && !job.file)) throw error;
   logger.warn('offer rejected', { image: job.image.ref, peer, code, reason: messageOf(error) });
-  return undefined;
 }

@@ -14,7 +14,7 @@ import { withinSlack } from './slack.ts';
 /**
  * Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. After an error, the packs
  * that the offer has brought are deleted. Undefined if the image has no hash.
- * @throws SeederError SEEDER_BAD_OFFER, SEEDER_NO_ROOM; ImageError; the error of `confirm`; the signal's reason
+ * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER, SEEDER_NO_ROOM; ImageError; as `confirm` and the signal
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
   const { store, catalog, clock } = deps;

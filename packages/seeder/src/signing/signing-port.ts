@@ -63,6 +63,8 @@ export interface Reservation {
 export interface SignOptions extends AbortOptions {
   /** The seeder tries the offers in this order. */
   readonly offers?: readonly Offer[] | undefined;
+  /** If an offer is late and no host waits, the call rejects with SEEDER_LATE_OFFER instead of reading the origin. */
+  readonly mayRetryOffers?: boolean | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
   /** The demand can change while the image is signed. Default: `kept`. */

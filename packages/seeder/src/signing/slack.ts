@@ -43,14 +43,14 @@ function slackAfter({ leftMs, minBytesPerSecond }: Slack, passedMs: number, byte
   return Math.min(MAX_SLACK_MS, leftMs - passedMs + (1000 * bytes) / minBytesPerSecond());
 }
 
-/** Runs `work`, and aborts it with SEEDER_BAD_OFFER when the slack is used up. */
+/** Runs `work`, and aborts it with SEEDER_LATE_OFFER when the slack is used up. */
 export async function withinSlack<T>(
   clock: Clock,
   slack: Slack,
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
   work: (options: PacedOptions) => Promise<T>,
 ): Promise<T> {
-  const tooSlow = new SeederError('SEEDER_BAD_OFFER', 'the other hosts send the image too slowly');
+  const tooSlow = new SeederError('SEEDER_LATE_OFFER', 'the other hosts send the image too slowly');
   if (slack.leftMs <= 0) throw tooSlow;
   const late = new AbortController();
   let bytes = 0;

@@ -1,4 +1,4 @@
-import type { ImageRef } from '@quarry/content';
+import type { ImageRef, PeerId } from '@quarry/content';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { mayAwaitOffer, shareOwnerOf } from '../fair-share.ts';
@@ -13,6 +13,8 @@ export interface OfferTable {
   readonly noteUpload: (ref: ImageRef) => void;
   /** Whether the image has no offer, and should wait for one. */
   readonly isExpected: (image: WatchedImage) => boolean;
+  /** Whether an offer of this host has lately left the queue with its image. */
+  wasTried(ref: ImageRef, peer: PeerId): boolean;
   /** Oldest first. */
   find(ref: ImageRef): readonly Offer[];
   /** Removes the offers of the images that `which` selects. */
@@ -26,6 +28,7 @@ const REPEAT_OFFERS_MS = 15_000;
 /** Time for which the report of an upload counts. A host repeats it every five seconds. */
 const UPLOAD_REPORT_MS = 20_000;
 const MAX_UPLOADS = 65_536;
+const TRIED = { keepMs: 600_000, maxWeight: 65_536 };
 
 export function createOfferTable(
   clock: Clock,
@@ -34,7 +37,8 @@ export function createOfferTable(
   const offers = new Map<ImageRef, readonly Offer[]>();
   const repeatedAtMs = isRestart ? clock.now() + REPEAT_OFFERS_MS : -Infinity;
   const uploads = createExpiringMap<ImageRef, true>(clock, { keepMs: UPLOAD_REPORT_MS, maxWeight: MAX_UPLOADS });
-  signal.addEventListener('abort', uploads.clear);
+  const tried = createExpiringMap<string, true>(clock, TRIED);
+  for (const memory of [uploads, tried]) signal.addEventListener('abort', memory.clear);
 
   return {
     add(offer) {
@@ -51,8 +55,12 @@ export function createOfferTable(
       return clock.now() < repeatedAtMs && shareOwnerOf(image) !== undefined && image.isAwaited !== true;
     },
     find: (ref) => offers.get(ref) ?? [],
+    wasTried: (ref, peer) => tried.get(`${ref} ${peer}`) === true,
     remove(which) {
-      for (const ref of offers.keys()) if (which(ref)) offers.delete(ref);
+      for (const ref of offers.keys().filter(which)) {
+        for (const { peer } of offers.get(ref) ?? []) tried.set(`${ref} ${peer}`, true);
+        offers.delete(ref);
+      }
     },
   };
 }

@@ -9,18 +9,17 @@ export interface SeedersDeps {
   readonly logger: Logger;
 }
 
-/** Whether a seeder that hosts ask before this one is about to sign the image. */
+/** Whether a seeder that hosts ask before this one is about to sign the image. `isAwaited` makes it hurry. */
 export async function isSignedEarlier(
   { swarm, self }: SeedersDeps,
   key: ImageKey,
-  options: Abortable,
+  { isAwaited, ...options }: Abortable & { readonly isAwaited: boolean },
 ): Promise<boolean> {
+  const kind = isAwaited ? 'await' : 'follow';
   for (const seeder of swarm.seedersFor(key.ref)) {
     if (seeder === self.peer) break;
     // A member that does not answer is busy. One that has failed soon stops being a member.
-    const { state } = await swarm
-      .askSeeder(seeder, { kind: 'follow', key }, options)
-      .catch(() => ({ state: 'working' }));
+    const { state } = await swarm.askSeeder(seeder, { kind, key }, options).catch(() => ({ state: 'working' }));
     if (state === 'working' || state === 'signed') return state === 'working';
   }
   return false;

@@ -1,8 +1,9 @@
 /** One attempt to sign a queued image. It reports its outcome to the watch table. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
-import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock, CodedError, Logger } from '@quarry/runtime';
+import { MAX_LATE_OFFERS } from '../image-stage.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { SeedOptions, SeedService } from './seed-service.ts';
@@ -14,7 +15,7 @@ export interface AttemptDeps {
   /** The image as last listed, if that is enough to read it. */
   readonly findListed: (ref: ImageRef) => OriginImage | undefined;
   /** Whether another seeder is about to sign the image, so that this one can adopt its manifest later. */
-  readonly isComing: (key: ImageKey, abortOptions: Abortable) => Promise<boolean>;
+  readonly isComing: (key: ImageKey, options: Abortable & { readonly isAwaited: boolean }) => Promise<boolean>;
   /** Called for a private image that other seeders need not read: this one has signed it, or a host reads it. */
   readonly onHandled: (key: ImageKey) => void;
   readonly metrics: WatchMetrics;
@@ -22,7 +23,7 @@ export interface AttemptDeps {
   readonly logger: Logger;
 }
 
-export interface SeedAttempt extends Omit<SeedOptions, 'minRoomBytes' | 'isAwaited'> {
+export interface SeedAttempt extends Omit<SeedOptions, 'minRoomBytes' | 'mayRetryOffers' | 'isAwaited'> {
   /** The entry of the table when the attempt began. */
   readonly image: WatchedImage;
   /** Whether hosts wait, and the store has sent nothing yet. */
@@ -60,6 +61,10 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
       return await seed(deps, attempt);
     } catch (error) {
       if (signal.aborted) return false;
+      if (errorCode(error) === 'SEEDER_LATE_OFFER') {
+        table.late(image.ref, clock.wallMs());
+        return false;
+      }
       if (isCodedError(error) && ['SEEDER_NO_ROOM', 'SEEDER_NOT_NEEDED'].includes(error.code))
         return postpone(image, error);
       metrics.count('quarry_ingested_images_total', 1, { result: 'failed' });
@@ -80,12 +85,13 @@ async function seed(deps: AttemptDeps, { image, signal, demand, offers, onRead }
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
   if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
     const key = imageKeyOf(described);
-    if (key && !image.isRequested && (await isComing(key, { signal }))) {
+    if (key && !image.isRequested && (await isComing(key, { signal, isAwaited: image.isAwaited === true }))) {
       table.deferred(ref, clock.wallMs());
       return false;
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
-    const way = await seedService.seed(described, { signal, onRead, isAwaited, demand, offers, minRoomBytes });
+    const earlier = { minRoomBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
+    const way = await seedService.seed(described, { signal, onRead, isAwaited, demand, offers, ...earlier });
     metrics.count('quarry_watch_signed_images_total', 1, { way });
     logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
     if (key && isPrivate(image) && way !== 'adopted') onHandled(key);

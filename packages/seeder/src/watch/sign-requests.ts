@@ -7,6 +7,7 @@ import { isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
+import { followsBase } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { ViewMaker } from '../views/view-port.ts';
@@ -28,7 +29,7 @@ export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<Sign
 
 const WORKING: Verdict = { state: 'working', reason: '' };
 const SIGNED: Verdict = { state: 'signed', reason: '' };
-/** The seeder waits for an offer or a guest view. Each has a time limit, and none counts bytes. */
+/** The seeder waits for an offer, a guest view or another seeder. None of these counts bytes. */
 const UNMEASURED: Verdict = { ...WORKING };
 
 const NEEDS: Readonly<Record<SignRequest['kind'], Need>> = {
@@ -63,8 +64,11 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const { kind, key } = request;
     const { ref } = key;
     if (!isGlanceId(ref)) return GONE;
-    const queued = table.queued.get(ref);
-    const wasQueued = queued !== undefined && isOfImage(key)(queued) && kind !== 'deleted';
+    const before = table.find(ref);
+    // The host repeats its offer every few seconds until it is refused.
+    if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))
+      return { state: 'refused', reason: `it could not use this offer, and ${before.reason}` };
+    const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(request);
@@ -101,7 +105,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   if (image.stage !== 'queued') return false;
   if (kind === 'offer') return offer?.ref === ref && offers.add({ peer, record: offer }) && table.request(ref, 'offer');
   if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
-  if (kind !== 'leave' || waiters.find(ref) !== 'signature') return false;
+  if (kind !== 'leave' || ['never', 'ended'].includes(waiters.find(ref))) return false;
   waiters.leave(ref, peer);
   // Other hosts will need a public image.
   if (waiters.find(ref) !== 'ended' || !isPrivate(image)) return false;
@@ -117,6 +121,8 @@ function answerQueued({ table, queue, signing, clock }: SignRequestsDeps, image:
     queue.waiters.leave(ref, peer);
     return { state: 'refused', reason };
   }
-  if (!isReading && queue.offers.isExpected(image)) return UNMEASURED;
+  const base = image.baseImage && table.queued.get(image.baseImage);
+  const awaitsOtherSeeder = followsBase(image, base) && signing.running.size === 0;
+  if (!isReading && (awaitsOtherSeeder || queue.offers.isExpected(image))) return UNMEASURED;
   return { ...WORKING, ...describeWait(image, { queued: table.queued, running: signing.running, nowMs: clock.now() }) };
 }

@@ -30,8 +30,8 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
     find(ref) {
       const image = images.get(ref);
       if (!image) return 'never';
-      if (image.needsChunks) return 'chunks';
-      return image.polledAtMs.values().some((atMs) => clock.now() - atMs < POLL_LASTS_MS) ? 'signature' : 'ended';
+      if (image.polledAtMs.values().every((atMs) => clock.now() - atMs >= POLL_LASTS_MS)) return 'ended';
+      return image.needsChunks ? 'chunks' : 'signature';
     },
     remove(which) {
       for (const ref of images.keys()) if (which(ref)) images.delete(ref);

@@ -95,7 +95,7 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
   test('delivers an awaited private image without a second read of its file', async () => {
     const seeder = await start();
     const image = await putImage(seeder, 'snapshot', disk);
-    await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited' });
+    await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited', isAwaited: () => true });
     await truncate(join(seeder.directory, 'snapshot'));
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
     expect(seeder.originUse.readBytes).toBe(disk.length);

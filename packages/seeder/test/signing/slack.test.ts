@@ -40,7 +40,7 @@ test('a fast start buys no longer silence', async () => {
   const seconds = [1000 * MIB, ...Array.from({ length: 60 }, () => 0)];
   expect(await receive([seconds], false)).toMatchObject({
     tookMs: SECOND_MS + MAX_SLACK_MS,
-    codes: ['SEEDER_BAD_OFFER'],
+    codes: ['SEEDER_LATE_OFFER'],
   });
 });
 

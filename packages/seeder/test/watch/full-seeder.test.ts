@@ -58,6 +58,31 @@ test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and
   expect(glance.use.opened).toEqual([]);
 });
 
+test('a host that is silent for minutes after its offer causes no read of the store', async () => {
+  const { glance, watcher, ask, addHost, clock, shelved } = await start(Infinity);
+  const host = addHost({ stallsAt: 'chunks' });
+  const key = glance.add(diskOf(1), shelved());
+  const { record } = await trueOffer(host, { ...key, domain: RED }, diskOf(1));
+  await ask({ kind: 'offer', key, offer: record }, host.peer);
+  for (await idle(watcher); watcher.summary().counts.queued > 0; await idle(watcher)) {
+    if (clock.now() > 300_000) delete host.stallsAt;
+    await clock.advance(10_000);
+  }
+  expect([watcher.summary().counts.seeded, glance.use.opened]).toEqual([1, []]);
+});
+
+test('a full seeder checks a false offer once, however often its host repeats it', async () => {
+  const { glance, watcher, ask, addHost, clock, logged, shelved } = await start(0);
+  const key = glance.add(diskOf(1), shelved());
+  const { peer, record } = await trueOffer(addHost(), { ...key, domain: RED }, diskOf(2));
+  for (const state of ['working', 'refused', 'refused']) {
+    expect(await ask({ kind: 'offer', key, offer: { ...record, hash: key.hash } }, peer)).toMatchObject({ state });
+    await idle(watcher);
+    await clock.advance(10_000);
+  }
+  expect(logged('offer rejected')).toHaveLength(1);
+});
+
 test('unasked, it reads only recent snapshots with a hash, into free room, and none twice', async () => {
   const { glance, watcher, store, shelved, list } = await start(2 * IMAGE_BYTES);
   glance.add(diskOf(1), shelved(31));
