@@ -26,7 +26,8 @@ async function startCloud() {
     randomBytes(DISK_BYTES).map((byte) => byte & 0x0f),
   );
   await promisify(execFile)('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, `${raw}.qcow2`]);
-  const snapshot = { ...imageOfBytes(await readFile(`${raw}.qcow2`), 'private'), fields: { name: 'web-shelved' } };
+  const fields = { name: 'web-shelved', created_at: new Date().toISOString() };
+  const snapshot = { ...imageOfBytes(await readFile(`${raw}.qcow2`), 'private'), fields };
   const glance = await startSmallGlance([snapshot]);
   onTestFinished(glance.stop);
   return { cluster, snapshot, url: glance.url };
