@@ -118,16 +118,22 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
 
   const playMode = (mode: Mode): void => {
     const startedInMode = stoppedAfterAll();
+    const isFull = mode === 'joined' || process.env.QUARRY_ORACLE_FULL === '1';
     let withQuarry: Site;
 
     beforeAll(async () => {
       const { cloud, api } = novaAlone;
       const cluster = startedInMode(await createCluster());
-      const flags = mode === 'joined' || process.env.QUARRY_ORACLE_FULL ? ['--store-size', '1KiB'] : [];
+      const flags = isFull ? ['--store-size', '1KiB'] : [];
       const seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token, flags });
       const options = { mode, glanceUrl: cloud.glance.url, novaUrl: api.url, seeder, fuse };
       const create = async (name: string) => startedInMode(await createQuarryHost(cluster, name, options));
-      withQuarry = { ...novaAlone, seeder, hosts: [await create('host-0'), await create('host-1')] };
+      withQuarry = {
+        ...novaAlone,
+        seeder,
+        isSeederFull: isFull,
+        hosts: [await create('host-0'), await create('host-1')],
+      };
       await Promise.all(withQuarry.hosts.map((host) => host.start()));
     });
 

@@ -93,16 +93,18 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
     case 'upload': {
       const url = hosts[step.host].endpoint();
       const visibility = step.owner === 'operator' ? 'public' : 'private';
+      // On a full seeder only this format gets a guest view, without which no disk could lie on the image.
+      const format = world.site.isSeederFull && ['raw', 'compressed'].includes(step.format) ? 'qcow2' : step.format;
       const record = {
         ...propertiesOf(world, step.claims),
         visibility,
-        disk_format: diskFormatOf(step.format),
+        disk_format: diskFormatOf(format),
         container_format: 'bare',
       };
       const id = randomUUID();
       world.imageIds.push(id);
       await world.request(url, step.owner, 'POST', '', { id, ...record });
-      await world.request(url, step.owner, 'PUT', `/${id}/file`, await encodeImage(step.content, step.format, scratch));
+      await world.request(url, step.owner, 'PUT', `/${id}/file`, await encodeImage(step.content, format, scratch));
       return DONE;
     }
     case 'edit':

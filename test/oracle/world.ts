@@ -21,6 +21,8 @@ export interface Site {
   readonly hosts: Hosts;
   /** Undefined for Nova alone. */
   readonly seeder?: Seeder;
+  /** Such a seeder has no room for a guest view that needs a conversion. */
+  readonly isSeederFull?: boolean;
   readonly mounts: Mounts;
   /** Path for temporary files. */
   readonly scratch: string;

@@ -1,5 +1,5 @@
 // A download of an image that no seeder has signed yet, with the real states and the real polling on a virtual clock.
-import type { PeerId, WaitingClient } from '@quarry/content';
+import type { PeerId, DownloadClient } from '@quarry/content';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -68,7 +68,7 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
     return node.reads.openOriginRead(options);
   };
   const deps = { ...node, swarm, reads: { openOriginRead }, hasRoom: async () => hasRoom };
-  const client: WaitingClient = {
+  const client: DownloadClient = {
     wait: (work) => work(new AbortController()),
     probeStore: () => clock.sleep(Math.max(0, hangsMs - elapsedMs())).then(() => answers),
   };

@@ -65,6 +65,13 @@ test('reads that overlap return their ranges, whatever is damaged, dropped or ev
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
 
+test('a file whose descriptors exceed the memory limit requests none of them', async () => {
+  const node = createFetchNode(seeder, [seeder]);
+  await using file = openImageFile({ ...node, maxDescriptors: 0.5 }, found);
+  await expect(file.fill()).rejects.toMatchObject({ code: 'IMAGE_TOO_LARGE' });
+  expect(node.store.usage().packs).toBe(0);
+});
+
 test('a read fetches only the chunks of its ranges, in one fetch', async () => {
   const node = watched(createFetchNode(seeder, [seeder]));
   await using file = openImageFile(node, found);

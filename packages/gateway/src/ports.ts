@@ -1,5 +1,5 @@
 import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
-import type { DownloadBytes, DownloadEnd, Origin, ProgressSource, WaitingClient } from '@quarry/content';
+import type { DownloadBytes, DownloadEnd, Origin, ProgressSource, DownloadClient } from '@quarry/content';
 
 /**
  * Headers that identify the caller. They are never written to a log or a file. Glance gets all of them, and a seeder
@@ -72,7 +72,7 @@ export interface ImageService {
       readonly signal: AbortSignal;
       /** Whether the download waits for a seeder to read and sign an image that none has signed yet. */
       readonly awaitsSeeder: boolean;
-      readonly client?: WaitingClient;
+      readonly client?: DownloadClient;
       /** Called with the reason why a source failed or was left. Must not throw. */
       readonly onTrouble: (reason: string) => void;
       readonly follow: Follow;
@@ -110,7 +110,7 @@ export interface PreparedDisks {
     image: GlanceImage,
     options: {
       readonly caller: GlanceCaller;
-      readonly client?: WaitingClient;
+      readonly client?: DownloadClient;
       /** Asks Glance for another image. Undefined if the same caller may not read it. */
       readonly findAllowed: (
         ref: ImageRef,

@@ -7,7 +7,7 @@ export type ImageErrorCode =
   | 'IMAGE_SIZE_MISMATCH'
   /** The image does not have the expected hash. */
   | 'IMAGE_HASH_MISMATCH'
-  /** The image is larger than the format allows. */
+  /** The image is larger than the format or the daemon's memory limit allows. */
   | 'IMAGE_TOO_LARGE'
   /** The disk of the store or of the destination is full. */
   | 'IMAGE_NO_SPACE'

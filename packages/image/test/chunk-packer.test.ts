@@ -22,7 +22,9 @@ function createListingBuilder(): ManifestBuilder & { readonly places: string[] }
     ...createManifestBuilder({ domain: publicDomain, cutter: cdc64k }),
     places,
     addZeros: (length) => void places.push(`${length} zeros`),
-    addChunk: (pack, number) => void places.push(`${pack.slice(0, 8)} ${number}`),
+    addChunks(pack, { firstChunk, chunkCount }) {
+      for (let i = 0; i < chunkCount; i += 1) places.push(`${pack.slice(0, 8)} ${firstChunk + i}`);
+    },
   };
 }
 

@@ -105,13 +105,13 @@ export interface SignatureWait extends AbortOptions {
   /** Also wait while the seeder gets the chunks of a private image that it has evicted. */
   readonly needsChunks?: boolean;
   /** With a client, the wait also ends if the origin would be much quicker. */
-  readonly client?: WaitingClient | undefined;
+  readonly client?: DownloadClient | undefined;
   /** The limit on reads from the origin. Default: none. */
   readonly limitBytesPerSecond?: number | undefined;
 }
 
 /** A client that waits for the signature of an image, and can get that image from the origin instead. */
-export interface WaitingClient {
+export interface DownloadClient {
   /**
    * Runs the wait, and aborts it with SWARM_NOT_SIGNED before the client's token expires. Rejects with that code at once
    * if the same action of the client has given up before.

@@ -18,6 +18,8 @@ import { openCredentials } from './open-credentials.ts';
 export { readImageDirectories, readPinReasons } from '@quarry/store';
 
 const MIN_HANG_MS = 3000;
+/** An open image takes about 220 KiB for each pack. So one image gets a little more than half of the memory limit. */
+const LIMIT_BYTES_PER_DESCRIPTOR = 400 * 1024;
 
 /** The keys and the store in the data directory, and the threads that hash and copy. */
 export type Disk = Awaited<ReturnType<typeof openDisk>>;
@@ -82,6 +84,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
     storeLoss: optional?.loss,
     isStoreFailing: (): boolean => optional?.isFailing() === true,
     compute,
+    maxDescriptors: (process.constrainedMemory() || Infinity) / LIMIT_BYTES_PER_DESCRIPTOR,
   };
 }
 

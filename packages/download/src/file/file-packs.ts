@@ -1,7 +1,7 @@
 /** What must be in the store before the first chunk of a file: descriptors, the record, and the store's file. */
 import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, storeFailure } from '@quarry/image';
-import type { ImageRange } from '@quarry/image';
+import { ImageError, type ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
 import { addPacks, getDescriptors, listImage } from '../resolving/descriptors.ts';
@@ -30,7 +30,7 @@ export function createFilePacks(
   { storeFile, isListed = true, searchMs = downloadDefaults.searchMs }: ImageFileOptions,
   closing: Abortable,
 ): FilePacks {
-  const { store, catalog } = deps;
+  const { store, catalog, maxDescriptors = Infinity } = deps;
   const { record, manifest } = found;
   const described = new Map<PackId, PackDescriptor>();
   const describedOf: DescriptorOf = (pack) => described.get(pack) as PackDescriptor;
@@ -53,6 +53,10 @@ export function createFilePacks(
   };
   const describe: FilePacks['describe'] = async (ranges, { signal }) => {
     const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !store.present(pack));
+    if (described.size + packs.filter((pack) => !described.has(pack)).length > maxDescriptors) {
+      const message = `image ${record.ref} is too large for this daemon's memory. Raise MemoryHigh and MemoryMax of its unit`;
+      throw new ImageError('IMAGE_TOO_LARGE', message, { details: { packs: manifest.packs.length, maxDescriptors } });
+    }
     const fresh = await getDescriptors(deps, { ...manifest, packs }, { searchMs, signal });
     if (fresh.size > 0) await rangeNeeds(manifest, (pack) => fresh.get(pack) ?? describedOf(pack), ranges);
     await addPacks(deps, await withoutDeleted([...fresh.values()], { signal }), { signal });

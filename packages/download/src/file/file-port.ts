@@ -57,6 +57,8 @@ export interface ImageFileDeps extends BlockReaderDeps, Pick<StoreFileOptions, '
   readonly store: PackStore;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'>;
   readonly swarm: Pick<Swarm, 'fetch' | 'findDescriptor' | 'reportNoSource'>;
+  /** Maximum number of descriptors that one file keeps in memory. More are IMAGE_TOO_LARGE. Default: no limit. */
+  readonly maxDescriptors?: number | undefined;
   /** The result is aborted while the store is not open, or its disk hangs. */
   readonly storeLoss?: (() => AbortSignal) | undefined;
   readonly clock: Clock;

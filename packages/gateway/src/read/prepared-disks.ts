@@ -15,7 +15,7 @@ import { boundImage, findAllowedImage, parseMetadata, type GlanceMetadata } from
 import { readBody } from '../glance/upstream.ts';
 import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import type { GlanceImage, Preparation } from '../ports.ts';
-import { waitingClientOf } from './waiting-client.ts';
+import { downloadClientOf } from './download-client.ts';
 
 /** Maximum number of preparations that wait for their downloads. */
 const MAX_PREPARATIONS = 256;
@@ -67,7 +67,7 @@ async function findChanges(
     return allowed.image;
   };
   deps.images.noteCaller?.(image.ref, caller);
-  const client = waitingClientOf(deps, exchange, image.ref);
+  const client = downloadClientOf(deps, exchange, image.ref);
   const preparation = await deps.preparedDisks?.plan(image, { caller, client, findAllowed, signal });
   if (preparation === 'placed') return { disk_format: 'raw' };
   // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.

@@ -13,7 +13,7 @@ import { GatewayError } from '../gateway-error.ts';
 import { createCallersOrigin, type CallersOrigin } from './callers-origin.ts';
 import { decideByProbe, decideRead, isExpected, lengthOf, servedHead, type AllowedRead } from './decide-read.ts';
 import { checkedBytes, enterDownload, excludeOthers, takePreparation } from './prepared-disks.ts';
-import { waitingClientOf } from './waiting-client.ts';
+import { downloadClientOf } from './download-client.ts';
 
 /** A download that Glance has allowed. `requestId` is that of Glance's answer. */
 type Allowed = AllowedRead & { readonly requestId: string | undefined };
@@ -131,7 +131,7 @@ export class FileRequest {
     const { signal } = this.#exchange;
     const onTrouble = (reason: string): void => void (this.#audit.reason ??= reason);
     // A client that wants a small range must not wait until a seeder has read the whole image.
-    const wait = { awaitsSeeder: isWhole, client: waitingClientOf(this.#deps, this.#exchange, image.ref) };
+    const wait = { awaitsSeeder: isWhole, client: downloadClientOf(this.#deps, this.#exchange, image.ref) };
     const options = { offset, length, signal, origin, ...wait, onTrouble, follow: this.#counter.follow };
     this.#counter.setSize(length);
     this.#beginRecord();

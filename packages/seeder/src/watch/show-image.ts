@@ -34,7 +34,7 @@ const MAX_QUESTIONS = 4;
 /** Pause before the second and last try of a question. */
 const RETRY_MS = 500;
 
-export const GONE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
+export const NOT_IN_GLANCE: Verdict = { state: 'gone', reason: 'its Glance has no image with this id, size and hash' };
 
 /** The result resolves to the answer if the table cannot give one. `signal` ends the questions to Glance. */
 export function createImageQuestions(
@@ -85,7 +85,7 @@ async function showOnce(
   const listing = await findRecord(deps, key.ref, { signal });
   if (listing) {
     const entry = entryOf(listing);
-    if (!isOfImage(key)(entry.listed)) return GONE;
+    if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);
     table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: kind !== 'follow' && kind !== 'deleted' });
@@ -101,7 +101,7 @@ async function showOnce(
     await seedService.drop(key);
     table.dropped(key.ref);
   }
-  return GONE;
+  return NOT_IN_GLANCE;
 }
 
 /** Undefined if Glance does not show the image. */

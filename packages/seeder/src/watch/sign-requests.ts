@@ -16,7 +16,7 @@ import { describeWait } from './describe-wait.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { Need } from './served-images.ts';
-import { createImageQuestions, GONE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
+import { createImageQuestions, NOT_IN_GLANCE, type Sender, type ShowDeps, type Verdict } from './show-image.ts';
 
 export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'> {
   readonly queue: SeedQueue;
@@ -63,7 +63,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   const decide = async (request: SignRequest, from: Sender): Promise<Verdict> => {
     const { kind, key } = request;
     const { ref } = key;
-    if (!isGlanceId(ref)) return GONE;
+    if (!isGlanceId(ref)) return NOT_IN_GLANCE;
     const before = table.find(ref);
     // The host repeats its offer every few seconds until it is refused.
     if (kind === 'offer' && before?.stage === 'skipped' && queue.offers.wasTried(ref, from.peer))

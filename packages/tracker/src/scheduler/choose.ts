@@ -81,7 +81,9 @@ function poolFor(need: Need): Pool | undefined {
 }
 
 function hasAny(sources: Set<Host>, need: Need): boolean {
-  if (sources.size === 0 || need.host.avoided.size === 0) return sources.size > 0;
+  if (sources.size === 0) return false;
+  // A seeder can be among the sources of a segment that it needs.
+  if (need.host.avoided.size === 0 && !need.host.isRoot) return true;
   return sources.values().some((source) => trusts(need, source));
 }
 

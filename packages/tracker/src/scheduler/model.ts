@@ -200,8 +200,14 @@ export class Stream {
 
   /** The stream by which the source still receives the segment. */
   get parent(): Stream | undefined {
-    return this.from === undefined ? undefined : this.need.segment.streams.get(this.from);
+    return relayedBy(this.from, this.need.segment);
   }
+}
+
+/** The stream that a host passes on. A seeder sends only what it has, also while it reads the same segment. */
+export function relayedBy(peer: PeerId | undefined, segment: Segment): Stream | undefined {
+  const stream = peer === undefined ? undefined : segment.streams.get(peer);
+  return stream?.need.host.isRoot ? undefined : stream;
 }
 
 export interface Choice {
@@ -225,7 +231,7 @@ export function holds(host: Host, pack: PackId, segment: number, kind: number = 
 
 /** Whether an urgent need would wait until the source's own stream of the segment has brought other chunks. */
 export function isBehind(source: Host, need: Need): boolean {
-  const relay = need.segment.streams.get(source.peer);
+  const relay = relayedBy(source.peer, need.segment);
   if (relay === undefined || need.urgentPosition === undefined) return false;
   const lead = relay.need.position - need.position;
   // The next chunk of an ordinary stream may be long in coming. But a whole segment should leave a seeder only once.
@@ -237,7 +243,7 @@ export const isUrgentPart = ({ isUrgent, isWhole }: Stream): boolean => isUrgent
 
 /** Whether the source gets its bytes from a known host, and not through the host that needs them. */
 export function canFeed(source: Host, { host, segment }: Need): boolean {
-  for (let stream = segment.streams.get(source.peer); stream !== undefined; stream = stream.parent)
+  for (let stream = relayedBy(source.peer, segment); stream !== undefined; stream = stream.parent)
     if (stream.source === undefined || stream.source === host) return false;
   return source !== host;
 }

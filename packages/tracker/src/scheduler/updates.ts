@@ -2,7 +2,7 @@
 import type { SegmentId, SegmentUpdate, StreamEnd, StreamProgress } from '../segments/segment-messages.ts';
 import { refill } from './backlog.ts';
 import { MAX_TRIED } from './choose.ts';
-import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds, isUrgentPart } from './model.ts';
+import { PARTIAL, SEEN, STREAMS, WHOLE, bitOf, holds, isUrgentPart, relayedBy } from './model.ts';
 import type { Host, Need, Stream } from './model.ts';
 import type { Monitor } from './monitor.ts';
 import type { StreamTable } from './stream-table.ts';
@@ -97,7 +97,7 @@ function applyProgress({ table, monitor }: Parts, host: Host, progress: StreamPr
   if (mayAdopt && !need.wasAssigned) {
     need.permille = permille;
     need.wasAssigned = true;
-    for (let above = source; above !== undefined; above = need.segment.streams.get(above)?.from)
+    for (let above = source; above !== undefined; above = relayedBy(above, need.segment)?.from)
       if (above === host.peer) return table.cancel(need);
     table.start(need, source, isWhole && source !== undefined, nowMs);
     table.unannounced.delete(need);

@@ -1,5 +1,5 @@
-/** How long a client of the gateway can wait for a seeder. See `WaitingClient`. */
-import type { ImageRef, WaitingClient } from '@quarry/content';
+/** How long a client of the gateway can wait for a seeder. See `DownloadClient`. */
+import type { ImageRef, DownloadClient } from '@quarry/content';
 import { CodedError, errorCode, setRecent, type Abortable } from '@quarry/runtime';
 import { downloadKey, type Exchange, type HandlerDeps } from '../exchange.ts';
 import { endToEndHeaders } from '../headers.ts';
@@ -10,7 +10,7 @@ const MAX_ENDED_WAITS = 1024;
 /** The life of a token whose end Keystone does not state. That is half of Keystone's default. */
 const ASSUMED_LIFE_MS = 30 * 60_000;
 
-export function waitingClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): WaitingClient {
+export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: ImageRef): DownloadClient {
   const { endedWaits } = deps;
   const key = downloadKey(exchange);
   const notSigned = (reason: string): CodedError =>
