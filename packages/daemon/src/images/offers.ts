@@ -56,15 +56,28 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
   for await (const record of catalog.listRecords()) if (isOffer(record)) follow(record.ref, record);
 }
 
-async function offer(deps: OffersDeps, key: ImageKey, record: ImageRecord, { signal }: Abortable): Promise<void> {
-  const { clock, logger } = deps;
+/** Repeats an offer until it has ended. While a seeder works on it, its chunks stay, even beyond the cache's size. */
+async function repeatOffer(deps: OffersDeps, key: ImageKey, record: ImageRecord, { signal }: Abortable): Promise<void> {
+  const { store, catalog, clock } = deps;
+  const packs = (await catalog.findManifest(record.manifest, { signal }))?.packs ?? [];
   for (let pauseMs = FIRST_PAUSE_MS; ; ) {
-    let outcome = await askSeeders(deps, key, record, { signal });
-    if (outcome === 'signed' && !(await takeSigned(deps, key, record, { signal }))) outcome = 'refused';
-    if (outcome === 'signed' || outcome === 'gone') break;
-    await clock.sleep(pauseMs, { signal });
-    pauseMs = Math.min(MAX_PAUSE_MS[outcome], 2 * pauseMs);
+    const reference = store.reference(packs);
+    try {
+      let outcome = await askSeeders(deps, key, record, { signal });
+      if (outcome === 'signed' && !(await takeSigned(deps, key, record, { signal }))) outcome = 'refused';
+      if (outcome === 'signed' || outcome === 'gone') return;
+      if (outcome !== 'working') reference.release();
+      await clock.sleep(pauseMs, { signal });
+      pauseMs = Math.min(MAX_PAUSE_MS[outcome], 2 * pauseMs);
+    } finally {
+      reference.release();
+    }
   }
+}
+
+async function offer(deps: OffersDeps, key: ImageKey, record: ImageRecord, { signal }: Abortable): Promise<void> {
+  const { logger } = deps;
+  await repeatOffer(deps, key, record, { signal });
   const which = (other: ImageRecord): boolean =>
     Buffer.compare(other.publisher, record.publisher) === 0 && isOfImage(record)(other);
   const { packs } = await removeImage(deps, key.ref, { which });

@@ -42,7 +42,7 @@ export interface SignProgress {
 }
 
 /**
- * What the read of an image from the origin may cost.
+ * The demand decides what the read of an image from the origin may cost.
  * - `kept`: the seeder must have all chunks. It evicts others for them.
  * - `awaited`: a host waits for the signature. A read must also deliver the image, so it evicts other chunks.
  * - `speculative`: a host may need the image later. A read takes only free room.

@@ -94,6 +94,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     },
     attempted: async (ref) => await tasks.get(ref)?.making?.ended,
     awaitOriginal: (image, options) => awaitOriginal(image.baseImage && tasks.get(image.baseImage), image, options),
+    needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isMaking: (ref) => tasks.get(ref)?.making !== undefined,
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
     onNoRoom: (displace) => void (displaceImages = displace),

@@ -14,6 +14,8 @@ export interface ViewMaker {
    * view stay, and its chunks can be evicted. `mayFetch`: chunks that the cache lacks may come from hosts.
    */
   make(image: OriginImage, options: { readonly mayFetch: boolean }): Promise<void>;
+  /** Whether the first attempt for this image has not ended, and reads chunks that only hosts have. */
+  needsHosts(ref: ImageRef): boolean;
   /** Resolves when the current attempt for this image has ended. */
   attempted(ref: ImageRef): Promise<void>;
   /**

@@ -1,6 +1,7 @@
 /** The guest view of one image: its attempts, their retries, and the references that keep it from eviction. */
 import { countChunks, guestViewRef, limits } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import { isAllPresent, rangeOf } from '@quarry/image';
 import { errorCode, isTimeout, messageOf } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { projectOf, type Project } from './decide-shares.ts';
@@ -46,6 +47,7 @@ export class ViewTask {
   readonly #deps: ProvideViewDeps;
   readonly #owner: TaskOwner;
   readonly #ending = new AbortController();
+  readonly #wasComplete: boolean;
   #image: OriginImage | undefined;
   #keepers = 0;
   /** Set from `make` until an attempt needs no retry. */
@@ -61,6 +63,7 @@ export class ViewTask {
     this.#owner = owner;
     this.ref = ref;
     this.source = outlineOf(source);
+    this.#wasComplete = isAllPresent(deps.store, source, rangeOf(source.imageBytes));
   }
 
   /** See `ViewMaker.keep`. */
@@ -85,6 +88,11 @@ export class ViewTask {
     this.#wanted = { mayFetch: mayFetch || this.#wanted?.mayFetch === true };
     const isEnough = attempt && (attempt.isKept || attempt.isConverting || attempt.mayFetch || !mayFetch);
     if (!isEnough) this.#begin();
+  }
+
+  /** See `ViewMaker.needsHosts`. */
+  needsHosts(): boolean {
+    return this.making !== undefined && this.#setbacks === 0 && !this.#wasComplete;
   }
 
   /** Makes the view again after a pause. `isDeleted`: its remaining chunks need not stay. */

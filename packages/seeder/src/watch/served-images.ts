@@ -14,7 +14,7 @@ export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'sig
 }
 
 /**
- * What the seeder must have of a private image. Each includes those before it.
+ * The parts of a private image that the seeder must have. Each includes those before it.
  * - `record`: nothing else is checked, because that is cheap enough for each list.
  * - `descriptors`: also the manifest. A missing guest view is adopted, or made from the cache.
  * - `view`: a missing guest view is also made from the chunks of hosts.

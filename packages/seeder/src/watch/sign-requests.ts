@@ -22,7 +22,7 @@ export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
   readonly signing: Pick<Signing, 'workedBytes' | 'running'>;
-  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'attempted'> | undefined;
+  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'needsHosts' | 'attempted'> | undefined;
 }
 
 export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
@@ -76,7 +76,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const known = table.find(ref);
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return kind === 'follow' && deps.viewMaker?.isMaking(ref) ? UNMEASURED : SIGNED;
+    if (known.stage === 'seeded') return awaitsView(deps, request) ? UNMEASURED : SIGNED;
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
     if (!image) return { state: 'refused', reason: known.reason };
@@ -89,6 +89,12 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     if (verdict === UNMEASURED) unmeasuredAnswers += 1;
     return { ...verdict, workedBytes: deps.signing.workedBytes() + unmeasuredAnswers };
   };
+}
+
+/** A host keeps the chunks of its offer until it is signed. The guest view may still need the tables among them. */
+function awaitsView({ viewMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
+  if (kind === 'offer') return viewMaker?.needsHosts(key.ref) === true;
+  return kind === 'follow' && viewMaker?.isMaking(key.ref) === true;
 }
 
 /** Returns whether the queue may have changed. */
