@@ -171,7 +171,8 @@ test('requests reveal nothing without the key, delete nothing, and make the seed
     return answers.every(({ state }) => state === 'signed');
   });
   for (const one of [image, open, secret]) {
-    await until(async () => (await ask('deleted', one.key)).state === 'signed');
+    for (const kind of ['await', 'deleted'] as const)
+      await until(async () => (await ask(kind, one.key)).state === 'signed');
     await expectSigned(one);
   }
   await host.network.close();
@@ -219,6 +220,9 @@ test('all that Glance lists, and the id of the manifest, get a host neither the 
     await requestSecret(thief, world.seeder, { ...secret, key: { ...secret.key, ref: own.key.ref } }),
   ).toHaveLength(0);
 
+  await until(
+    async () => (await askSeeder(thief, world.seeder, { kind: 'await', key: secret.key })).state === 'signed',
+  );
   const claimed = await signAs(thief, secret, manifest);
   const guesses = [claimed.secret as Uint8Array, Buffer.from(manifest.id, 'hex'), encodeImageKey(secret.key)];
   for (const guess of guesses) {

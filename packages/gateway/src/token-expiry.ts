@@ -87,11 +87,11 @@ const TOKENS = ['x-auth-token', 'x-service-token'];
 export async function tokenExpires(
   deps: GlanceDeps,
   rawHeaders: RawHeaders,
-  { assumedLifeMs = Infinity, ...options }: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
+  options: { readonly signal: AbortSignal; readonly assumedLifeMs?: number },
 ): Promise<void> {
   const { clock, numbers } = deps;
   await clock.sleep(numbers.reserveAfterMs, options); // most downloads have ended by then
-  const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + assumedLifeMs;
+  const endMs = (await knownEnd(deps, rawHeaders, options)) ?? clock.now() + (options.assumedLifeMs ?? Infinity);
   if (endMs === Infinity) return new Promise(() => {});
   await clock.sleep(Math.max(0, endMs - numbers.reserveBeforeMs - clock.now()), options);
 }
