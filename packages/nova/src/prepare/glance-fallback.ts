@@ -38,7 +38,8 @@ export interface GlanceFallback extends AsyncDisposable {
   hasRead(): boolean;
 }
 
-const MAX_EMPTY_ANSWERS = 6;
+/** Maximum number of requests that fail with no data between them. */
+const MAX_FAILURES = 6;
 const NO_PROGRESS: FetchProgress = {
   wantedBytes: 0,
   fetchedBytes: 0,
@@ -113,16 +114,20 @@ async function fillFromSeeder(
 
 /** A fetch repeats its requests for as long as their errors may pass. This origin ends that with one that cannot. */
 function givingUp(origin: GlanceOrigin): GlanceOrigin {
-  let emptyAnswers = 0;
+  let failures = 0;
   return {
     ...origin,
     async *open(...args) {
-      if (emptyAnswers >= MAX_EMPTY_ANSWERS)
-        throw new ImageError('IMAGE_STALLED', `Glance has sent no data for ${emptyAnswers} requests. Check its log`);
-      emptyAnswers += 1;
-      for await (const bytes of origin.open(...args)) {
-        emptyAnswers = 0;
-        yield bytes;
+      if (failures >= MAX_FAILURES)
+        throw new ImageError('IMAGE_STALLED', `Glance has sent no data for ${failures} requests. Check its log`);
+      try {
+        for await (const bytes of origin.open(...args)) {
+          failures = 0;
+          yield bytes;
+        }
+      } catch (error) {
+        if (isCodedError(error) && error.canRetry) failures += 1;
+        throw error;
       }
     },
   };
