@@ -137,7 +137,8 @@ function playSequences(isOwn: (index: number) => boolean, tallies: Record<Mode, 
       await Promise.all(withQuarry.hosts.map((host) => host.start()));
     });
 
-    const repairs = seedsOf(mode) === USUAL_SEEDS.lazy ? Object.entries(REPAIRS) : [];
+    // These repairs get the image from the seeder, so it must fit into that cache.
+    const repairs = seedsOf(mode) === USUAL_SEEDS.lazy && !isFull ? Object.entries(REPAIRS) : [];
     test.for(repairs)('a lazy file is filled %s', { concurrent: false }, async ([, steps]) => {
       const tally = newTally();
       expect(await findDifference(withQuarry, steps, tally)).toBeUndefined();
