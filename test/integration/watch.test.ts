@@ -127,7 +127,8 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     const { data, others } = await requested(begin);
     expect(others).toEqual([]);
     expect(new Set(data)).toEqual(new Set(images));
-    expect(data.length).toBeLessThanOrEqual(IMAGES + READS); // what was being read when it was killed is read again
+    // The kill loses the running reads. Public images and the project's snapshots each have up to READS of them.
+    expect(data.length).toBeLessThanOrEqual(IMAGES + 2 * READS);
 
     // another domain; data where there was none; a rule that takes what none took
     const [another, ...rest] = images.slice(1);
