@@ -13,9 +13,11 @@ export interface CertifiedFacts {
   readonly name: string;
   /** Seeders choose the hosts of a pin by their zones, so a host must not change its zone by itself. */
   readonly zone: string;
+  /** Whether a node got the certificate for a join token. Otherwise the host has signed it with the cluster key. */
+  readonly isFromToken?: boolean | undefined;
 }
 
-/** What the cluster key states about a host. It holds until an operator bans the host. */
+/** What the cluster key states about a host. It holds until an operator bans or removes the host. */
 export interface Certificate extends CertifiedFacts {
   readonly peer: PeerId;
   /** The signed head, and then the facts. */
@@ -31,20 +33,22 @@ const CONTEXT = Buffer.from('quarry certificate v1\0', 'latin1');
 const PEER_BYTES = 52;
 const STATEMENT_BYTES = PEER_BYTES + 32;
 const HEAD_BYTES = STATEMENT_BYTES + 64;
+/** The first byte of the facts is an index of `roles`, or this number. */
+const NODE_FROM_TOKEN = 2;
 
 /** @throws TypeError if a text is too long */
 export async function signCertificate(fields: Omit<Certificate, 'encoded'>, clusterKey: Signer): Promise<Certificate> {
-  const { peer, role, name, zone } = fields;
+  const { peer, role, name, zone, isFromToken = false } = fields;
   if ([name, zone].some((text) => Buffer.byteLength(text) > MAX_NAME_BYTES))
     throw new TypeError(`a name and a zone have at most ${MAX_NAME_BYTES} bytes`);
   const writer = new ByteWriter();
-  writer.u8(roles.indexOf(role));
+  writer.u8(isFromToken ? NODE_FROM_TOKEN : roles.indexOf(role));
   writer.text(name);
   writer.text(zone);
   const facts = writer.finish();
   const statement = Buffer.concat([Buffer.from(peer, 'latin1'), digestOf(facts)]);
   const signature = await clusterKey.sign(Buffer.concat([CONTEXT, statement]));
-  return { peer, role, name, zone, encoded: Uint8Array.of(...statement, ...signature, ...facts) };
+  return { peer, role, name, zone, isFromToken, encoded: Uint8Array.of(...statement, ...signature, ...facts) };
 }
 
 /**
@@ -72,11 +76,13 @@ export function openCertificate(encoded: Uint8Array, cluster: Uint8Array): Certi
   if (!peer || !digestOf(facts).equals(encoded.subarray(PEER_BYTES, STATEMENT_BYTES))) return undefined;
   try {
     const reader = new ByteReader(facts, 'certificate');
-    const role = roles[reader.u8()];
+    const kind = reader.u8();
+    const isFromToken = kind === NODE_FROM_TOKEN;
+    const role = isFromToken ? 'node' : roles[kind];
     const name = reader.text();
     const zone = reader.text();
     reader.end();
-    return role && { peer, role, name, zone, encoded: Uint8Array.from(encoded) };
+    return role && { peer, role, name, zone, isFromToken, encoded: Uint8Array.from(encoded) };
   } catch (error) {
     if (error instanceof ContentError) return undefined;
     throw error;

@@ -19,6 +19,7 @@ export type { Clone } from './clones.ts';
 export { createIdentity, loadIdentity, saveIdentity } from './identity.ts';
 export type { Identity } from './identity.ts';
 export { redeemTicket } from './join-exchange.ts';
+export type { JoinHandler, JoinRefusal } from './join-messages.ts';
 export { createJoinTickets, roleOfTicket } from './join-tickets.ts';
 export { encodeJoinToken, parseJoinToken } from './join-token.ts';
 export type { JoinToken } from './join-token.ts';

@@ -17,7 +17,7 @@ import { dialError } from './dialler.ts';
 import { openHandshakeFrames } from './handshake-frames.ts';
 import type { Identity } from './identity.ts';
 import { joinAnswer, joinRequest } from './join-messages.ts';
-import type { JoinAnswer, JoinHandler, JoinRequest } from './join-messages.ts';
+import type { JoinAnswer, JoinHandler, JoinRefusal, JoinRequest } from './join-messages.ts';
 import type { JoinToken } from './join-token.ts';
 import { SwarmError } from './swarm-error.ts';
 
@@ -26,7 +26,19 @@ type Encrypter = (components: NoiseComponents) => ConnectionEncrypter;
 const PROTOCOL = '/quarry/join/2';
 const joinNoise = noise({ prologueBytes: Buffer.from(PROTOCOL) });
 const fail = (): Promise<never> => Promise.reject(new Error('this connection is only for joining'));
-const refusals = { expired: 'has expired', revoked: 'was revoked, by an operator or by a later ban' };
+const NEW_TOKEN = 'Get a new one on the seeder, with "quarry join --show"';
+const refusals: Readonly<Record<JoinRefusal, (name: string) => string>> = {
+  expired: () => `the join token has expired. ${NEW_TOKEN}`,
+  revoked: () => `the join token was revoked, by an operator or by a later ban. ${NEW_TOKEN}`,
+  banned: () =>
+    'this host is banned. "quarry ban" on the seeder shows why. End the ban there, or add --force to join with a new identity',
+  removed: () =>
+    'an operator has removed this host, or has approved another one with its name. Add --force to join with a new identity',
+  'name-taken': (name) =>
+    `a connected host has the name ${JSON.stringify(name)}. If it is the node of this host, stop that node first. Otherwise give this host another name`,
+  'too-many': () =>
+    'the seeder has issued too many certificates. Run "quarry hosts" there, approve or remove the hosts that wait, and try again later',
+};
 
 /** The side of the seeder. The limits for unfinished handshakes apply to all of it. */
 export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypter {
@@ -53,7 +65,8 @@ export function answerJoins(findHandler: () => JoinHandler | undefined): Encrypt
 
 /**
  * Resolves to the answer of a seeder that has accepted the ticket. The addresses end in the peer id of the seeder, and
- * no other host sees the ticket. Rejects with SWARM_BAD_IDENTITY if the seeder refuses the ticket, else like a dial.
+ * no other host sees the ticket. Rejects with SWARM_BAD_IDENTITY and `details.verdict` if the seeder refuses,
+ * else like a dial.
  */
 export async function redeemTicket(
   { addresses, ticket }: Pick<JoinToken, 'addresses' | 'ticket'>,
@@ -71,11 +84,9 @@ export async function redeemTicket(
       throw signal?.aborted ? signal.reason : dialError(error, addresses.join(', '));
     })
     .finally(() => done.abort());
-  if (answer.verdict === 'accepted') return answer;
-  throw new SwarmError(
-    'SWARM_BAD_IDENTITY',
-    `the join token ${refusals[answer.verdict]}. Get a new one on the seeder, with "quarry join --show"`,
-  );
+  const { verdict } = answer;
+  if (verdict === 'accepted') return answer;
+  throw new SwarmError('SWARM_BAD_IDENTITY', refusals[verdict](name), { details: { verdict } });
 }
 
 async function requestAt(

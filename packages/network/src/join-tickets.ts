@@ -66,7 +66,7 @@ export function createJoinTickets({ clusterKey, bans, clock, random }: JoinTicke
       if (!isGenuine) return { verdict: 'revoked' };
       if (clock.wallMs() >= terms.readUIntBE(1, TIME_BYTES)) return { verdict: 'expired' };
       if (roleOfTicket(ticket) === 'seeder') return { verdict: 'accepted', cluster, clusterKey: clusterKey.reveal() };
-      const { encoded } = await signCertificate({ peer, role: 'node', name, zone }, clusterKey);
+      const { encoded } = await signCertificate({ peer, role: 'node', name, zone, isFromToken: true }, clusterKey);
       return { verdict: 'accepted', cluster, certificate: encoded };
     },
     async revoke() {

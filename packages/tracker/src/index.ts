@@ -1,4 +1,4 @@
-export type { DataProblem, Member, PassingReason, Role } from './members/member.ts';
+export type { DataProblem, HostEntry, Member, PassingReason, Role } from './members/member.ts';
 export { channelNumbers } from './service.ts';
 export type * from './service.ts';
 export type * from './segments/fetcher-port.ts';
@@ -11,7 +11,14 @@ export type { QuotaService } from './quota/quota-service.ts';
 export { imageChannel, MAX_IMAGE_ITEMS } from './images/image-messages.ts';
 export type * from './images/image-messages.ts';
 export { serveImages } from './images/image-service.ts';
-export { decodeSetting, encodeSetting, isGenuine, subjectOf } from './settings/cluster-setting.ts';
+export {
+  decodeSetting,
+  encodeSetting,
+  isGenuine,
+  isHostChange,
+  MAX_CERTIFICATES,
+  subjectOf,
+} from './settings/cluster-setting.ts';
 export type { ClusterSetting, SettingChange } from './settings/cluster-setting.ts';
 export { createSettingsClient } from './settings/settings-client.ts';
 export type { IssueReport, SettingsClient, SettingsClientDeps } from './settings/settings-client.ts';

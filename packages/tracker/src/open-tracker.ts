@@ -3,8 +3,8 @@ import type { Network } from '@quarry/network';
 import type { Clock, Logger, Random } from '@quarry/runtime';
 import { Client } from './client/tracker-client.ts';
 import { hasMoved } from './members/member.ts';
-import type { Member } from './members/member.ts';
-import { createRoster } from './members/roster.ts';
+import type { HostEntry, Member } from './members/member.ts';
+import { createRoster, followHostList } from './members/roster.ts';
 import { Server } from './server/tracker-server.ts';
 import type { Tracker, TrackerClient } from './service.ts';
 import { DESCRIBE_CALL, descriptionMessage, streamLimits, TRACKER_PROTOCOL } from './stream-messages.ts';
@@ -13,8 +13,10 @@ export interface TrackerDeps {
   readonly network: Network;
   /** This host as it is now. Called every few seconds. */
   readonly self: () => Omit<Member, 'clockAheadMs'>;
-  /** Whether the whole cluster has banned the peer. It then has no share of the limit any more. */
+  /** Whether the whole cluster has banned or removed the peer. It then has no share of the limit any more. */
   readonly isExpelled: (peer: PeerId) => boolean;
+  /** The signed list of hosts. Called four times a second. */
+  readonly listedHosts?: () => Iterable<HostEntry>;
   /** Whether the configuration names other hosts. A node then waits a few seconds for them when it starts. */
   readonly expectsPeers: boolean;
   /** What `saveMembers` got in the last run. */
@@ -66,7 +68,9 @@ export function openTracker(deps: TrackerDeps): OpenedTracker {
     disconnect(moved.peer, moved.addresses),
   );
   const server = new Server({ self: network.peerId, roster: roster.members, clock, random, logger });
-  const client = new Client({ network, server, roster, self, isExpelled, expectsPeers, clock, logger });
+  const updateRoster = (): void =>
+    followHostList(roster, deps.listedHosts?.() ?? [], { self: network.peerId, isExpelled });
+  const client = new Client({ network, server, roster, self, updateRoster, expectsPeers, clock, logger });
   return {
     tracker: server,
     client,

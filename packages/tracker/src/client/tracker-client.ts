@@ -27,7 +27,8 @@ export interface ClientDeps {
   readonly server: TrackerServer;
   readonly roster: Roster;
   readonly self: () => Member;
-  readonly isExpelled: (peer: PeerId) => boolean;
+  /** Called at each tick. See `followHostList`. */
+  readonly updateRoster: () => void;
   /** Whether the configuration names other hosts. */
   readonly expectsPeers: boolean;
   readonly clock: Clock;
@@ -137,7 +138,7 @@ export class Client implements TrackerClient {
   #tick(): void {
     this.#cancelTick = this.#deps.clock.after(TICK_MS, () => this.#tick());
     for (const connection of this.#connections) connection.tick();
-    this.#deps.roster.retain((peer) => !this.#deps.isExpelled(peer));
+    this.#deps.updateRoster();
     if (this.#own.role === 'seeder' && this.current()?.peer === this.self) this.#callMissing(this.#members);
     this.#discovery.sendQuery(this.#members);
     this.#elect();

@@ -42,6 +42,19 @@ export interface Member {
   readonly passingReason?: PassingReason | undefined;
 }
 
+/** A certificate in the list of hosts. */
+export interface HostEntry {
+  readonly peer: PeerId;
+  readonly role: Role;
+  readonly name: string;
+  readonly zone: string;
+  readonly hasClusterKey: boolean;
+  /** The IP address from which the host has joined. Empty: unknown. */
+  readonly address: string;
+  /** The host's version of Quarry. Empty: the host has never connected. */
+  readonly version: string;
+}
+
 export const MAX_ADDRESSES = 16;
 
 /** Whether a host has lost its first address, which is the one in use. Its connections are then dead without a sign. */

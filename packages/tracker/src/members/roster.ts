@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { hasMoved } from './member.ts';
-import type { Member } from './member.ts';
+import type { HostEntry, Member } from './member.ts';
 
 /** Many members change at once, for example when a cluster starts. */
 const SAVE_AFTER_MS = 2000;
@@ -49,6 +49,23 @@ export function createRoster(
       if (cancelSave) saveNow();
     },
   };
+}
+
+/**
+ * Drops the expelled hosts, and adds the listed nodes that have ever connected. So an absent node keeps its share also
+ * under a restored seeder. Listed seeders are not added, because one of them is the restored seeder's former identity.
+ */
+export function followHostList(
+  roster: Roster,
+  listed: Iterable<HostEntry>,
+  { self, isExpelled }: { readonly self: PeerId; readonly isExpelled: (peer: PeerId) => boolean },
+): void {
+  roster.retain((peer) => !isExpelled(peer));
+  for (const { peer, role, name: host, zone, version } of listed) {
+    const isMissing = role === 'node' && version !== '' && peer !== self && !roster.members.has(peer);
+    if (isMissing && !isExpelled(peer) && roster.members.size < MAX_MEMBERS)
+      roster.add({ peer, role, host, zone, version, addresses: [], dataAddresses: [], clockAheadMs: 0 });
+  }
 }
 
 /** The connected hosts, divided by all hosts: 0 to 1. */

@@ -1,10 +1,23 @@
 /** The signed form of a cluster setting. Hosts have saved these bytes, so the encoding must never change. */
 import { ByteReader, ByteWriter, isSignedBy } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
+import type { HostEntry } from '../members/member.ts';
 import type { OriginLimit } from '../quota/quota-messages.ts';
+
+/**
+ * The list of hosts. Each kind has a subject of its own. So a seeder with an incomplete list undoes no approval when it
+ * lists a host again, and no approval undoes a removal.
+ */
+export type HostChange =
+  | ({ readonly kind: 'host' } & HostEntry)
+  /** Holds only while the host has this name. */
+  | { readonly kind: 'approval'; readonly peer: PeerId; readonly name: string; readonly group: string }
+  /** Ends the certificate for ever. */
+  | { readonly kind: 'removal'; readonly peer: PeerId; readonly name: string; readonly reason: string };
 
 /** What a seeder changes for the whole cluster. */
 export type SettingChange =
+  | HostChange
   /** Overrides the limit on reads from the origin in the configuration of all members. */
   | { readonly kind: 'budget'; readonly budget: OriginLimit }
   | { readonly kind: 'configuredBudget' }
@@ -29,14 +42,23 @@ export interface ClusterSetting {
   readonly signature: Uint8Array;
 }
 
-/** Maximum number of subjects: the two budgets, and each peer that was ever banned in the whole cluster. */
-export const MAX_SETTINGS = 16_384;
+/** Maximum number of certificates that seeders issue for tokens in the life of a cluster key. */
+export const MAX_CERTIFICATES = 8000;
+/** Maximum number of subjects. A host has up to four, so joins cannot take the room for a ban or a removal. */
+export const MAX_SETTINGS = 32_768;
 const CONTEXT = Buffer.from('quarry order\n');
 const VERSION = 2;
-const KINDS: readonly SettingChange['kind'][] = ['budget', 'configuredBudget', 'ban', 'unban', 'seederBudget'];
+const KINDS = ['budget', 'configuredBudget', 'ban', 'unban', 'seederBudget', 'host', 'approval', 'removal'] as const;
+const MAX_NAME_BYTES = 64;
+const MAX_REASON_BYTES = 255;
+
+export function isHostChange(change: SettingChange): change is HostChange {
+  return change.kind === 'host' || change.kind === 'approval' || change.kind === 'removal';
+}
 
 /** Only the latest setting counts for each subject. */
 export function subjectOf({ change }: Pick<ClusterSetting, 'change'>): string {
+  if (isHostChange(change)) return `${change.kind} ${change.peer}`;
   if ('peer' in change) return `peer ${change.peer}`;
   return change.kind === 'seederBudget' ? 'seederBudget' : 'budget';
 }
@@ -73,7 +95,14 @@ function encodeStatement({ change, issuedAtMs, issuer }: Omit<ClusterSetting, 's
     for (const limit of [change.budget.bytesPerSecond, change.budget.reads])
       writer.varint(limit >= Number.MAX_SAFE_INTEGER ? 0 : Math.max(1, Math.floor(limit)));
   if ('peer' in change) writer.text(change.peer);
-  if (change.kind === 'ban') writer.text(change.reason);
+  if (isHostChange(change)) writer.text(change.name);
+  if (change.kind === 'ban' || change.kind === 'removal') writer.text(change.reason);
+  if (change.kind === 'approval') writer.text(change.group);
+  if (change.kind === 'host') {
+    writer.u8(Number(change.role === 'seeder'));
+    writer.u8(Number(change.hasClusterKey));
+    for (const text of [change.zone, change.address, change.version]) writer.text(text);
+  }
   return writer.finish();
 }
 
@@ -98,6 +127,14 @@ function readChange(reader: ByteReader, kind: SettingChange['kind']): SettingCha
   };
   if (kind === 'budget' || kind === 'seederBudget')
     return { kind, budget: { bytesPerSecond: limit(), reads: limit() } };
-  if (kind === 'ban') return { kind, peer: line(1, 128) as PeerId, reason: line(0, 255) };
-  return kind === 'unban' ? { kind, peer: line(1, 128) as PeerId } : { kind };
+  if (kind === 'configuredBudget') return { kind };
+  const peer = line(1, 128) as PeerId;
+  if (kind === 'unban') return { kind, peer };
+  if (kind === 'ban') return { kind, peer, reason: line(0, MAX_REASON_BYTES) };
+  const word = (): string => line(0, MAX_NAME_BYTES);
+  const name = word();
+  if (kind === 'removal') return { kind, peer, name, reason: line(0, MAX_REASON_BYTES) };
+  if (kind === 'approval') return { kind, peer, name, group: line(1, MAX_NAME_BYTES) };
+  const role = reader.u8() === 1 ? 'seeder' : 'node';
+  return { kind, peer, name, role, hasClusterKey: reader.u8() === 1, zone: word(), address: word(), version: word() };
 }

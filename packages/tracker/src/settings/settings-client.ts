@@ -7,11 +7,13 @@ import type { OriginLimit } from '../quota/quota-messages.ts';
 import type { TrackerClient } from '../service.ts';
 import { encodeSetting, isGenuine, isNewIn, signSetting, subjectOf } from './cluster-setting.ts';
 import type { ClusterSetting, Issuer, SettingChange } from './cluster-setting.ts';
-import { messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
+import { isLastMessage, messagesOf, settingsChannel, settingsOf } from './settings-messages.ts';
 
 export interface SettingsClient {
   /** Signs a change, follows it, and sends it to all members. Rejects on a node, or if this host cannot follow it. */
   issue(change: SettingChange, options?: AbortOptions): Promise<IssueReport>;
+  /** Like `issue`, but waits for no other host. */
+  publish(change: SettingChange): Promise<void>;
   /** Call it when `ownLimit` has changed. */
   signLimit(): void;
 }
@@ -25,7 +27,7 @@ export interface SettingsClientDeps {
   readonly ownLimit: () => OriginLimit;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Settings of earlier runs. The client sends them to each tracker, but does not follow them again. */
+  /** Settings of earlier runs. The client sends them to a tracker that lacks them, but does not follow them again. */
   readonly saved: readonly ClusterSetting[];
   /** Saves a setting and follows it, one at a time. If it rejects, it is called again after the next connect. */
   readonly onSetting: (setting: ClusterSetting) => Promise<void>;
@@ -39,6 +41,8 @@ export interface IssueReport {
   readonly notTaken: readonly PeerId[];
 }
 
+type ConfirmListener = (peer: PeerId, setting: ClusterSetting) => void;
+
 const CONFIRM_TIMEOUT_MS = 3000;
 
 export function createSettingsClient(client: TrackerClient, deps: SettingsClientDeps): SettingsClient {
@@ -47,7 +51,9 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
   /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
   let received: Map<string, ClusterSetting> | undefined;
-  const confirmListeners = new Set<(peer: PeerId, setting: ClusterSetting) => void>();
+  /** What a new tracker has on the subjects that this host knows. Undefined after the end of its table. */
+  let firstTable: Map<string, ClusterSetting> | undefined;
+  const confirmListeners = new Set<ConfirmListener>();
   const lock = createSemaphore(1);
   /** Needs the lock. Resolves to whether the setting was new. */
   const follow = async (setting: ClusterSetting): Promise<boolean> => {
@@ -91,49 +97,70 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
         logger.error('cannot apply a cluster setting', { subject: subjectOf(setting), error }),
       );
   };
+  /** Waits for settings that are being saved, because their tracker may be gone. */
+  const sendMissing = (table: ReadonlyMap<string, ClusterSetting>): void =>
+    void lock.run(async () => {
+      const missing = [...followed.values()].filter((setting) => isNewIn(table, setting));
+      if (missing.length > 0) for (const message of messagesOf(missing)) send(message);
+    });
+  const signAndFollow = (change: SettingChange): Promise<ClusterSetting> =>
+    lock.run(async () => {
+      const setting = await sign(change);
+      if (await follow(setting)) return setting;
+      throw new SwarmError('SWARM_REFUSED', 'the cluster has too many settings');
+    });
   const send = client.open(settingsChannel, {
     onConnect() {
       received = new Map();
+      firstTable = new Map();
       signLimit();
-      // Waits for settings that are being saved, because their tracker may be gone.
-      void lock.run(async () => {
-        for (const message of messagesOf(followed)) send(message);
-      });
     },
     onNotice(notice) {
       for (const setting of settingsOf(notice)) {
+        if (followed.has(subjectOf(setting))) firstTable?.set(subjectOf(setting), setting);
         if (notice.kind !== 'confirmed') receive(setting, notice.kind === 'issued');
         else if (notice.peer) for (const listener of confirmListeners) listener(notice.peer, setting);
       }
+      if (!firstTable || !isLastMessage(notice)) return;
+      sendMissing(new Map([...firstTable, ...(received ?? [])]));
+      firstTable = undefined;
     },
   });
   return {
     signLimit,
+    publish: async (change) => send({ kind: 'known', settings: [encodeSetting(await signAndFollow(change))] }),
     async issue(change, { signal } = {}) {
       signal?.throwIfAborted();
-      const setting = await sign(change);
       // A banned peer is disconnected before it could answer.
       const peers = [...client.members().keys()].filter((peer) => change.kind !== 'ban' || peer !== change.peer);
-      if (!(await lock.run(() => follow(setting))))
-        throw new SwarmError('SWARM_REFUSED', 'the same setting was changed at the same time, or there are too many');
-      const missing = new Set(peers);
-      const done = Promise.withResolvers<void>();
-      const onConfirm = (peer: PeerId, { signature }: ClusterSetting): void => {
-        if (Buffer.compare(signature, setting.signature) === 0) missing.delete(peer);
-        if (missing.size === 0) done.resolve();
-      };
-      confirmListeners.add(onConfirm);
-      const cancelTimer = clock.after(CONFIRM_TIMEOUT_MS, done.resolve);
+      const setting = await signAndFollow(change);
+      const confirming = awaitConfirmations(confirmListeners, { setting, peers }, { clock, signal });
       send({ kind: 'issued', settings: [encodeSetting(setting)] });
-      try {
-        if (missing.size > 0) await unlessAborted(done.promise, { signal });
-      } finally {
-        cancelTimer();
-        confirmListeners.delete(onConfirm);
-      }
-      return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
+      return await confirming;
     },
   };
+}
+
+async function awaitConfirmations(
+  listeners: Set<ConfirmListener>,
+  { setting, peers }: { readonly setting: ClusterSetting; readonly peers: readonly PeerId[] },
+  { clock, signal }: AbortOptions & { readonly clock: Clock },
+): Promise<IssueReport> {
+  const missing = new Set(peers);
+  const done = Promise.withResolvers<void>();
+  const onConfirm: ConfirmListener = (peer, { signature }) => {
+    if (Buffer.compare(signature, setting.signature) === 0) missing.delete(peer);
+    if (missing.size === 0) done.resolve();
+  };
+  listeners.add(onConfirm);
+  const cancelTimer = clock.after(CONFIRM_TIMEOUT_MS, done.resolve);
+  try {
+    if (missing.size > 0) await unlessAborted(done.promise, { signal });
+  } finally {
+    cancelTimer();
+    listeners.delete(onConfirm);
+  }
+  return { setting, taken: peers.filter((peer) => !missing.has(peer)), notTaken: [...missing] };
 }
 
 /**

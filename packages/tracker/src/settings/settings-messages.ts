@@ -29,10 +29,15 @@ export const settingsChannel: Channel<SettingsMessage, SettingsMessage> = {
   notice: message,
 };
 
-/** The messages that tell all settings of a table. */
-export function messagesOf(table: ReadonlyMap<string, ClusterSetting>): SettingsMessage[] {
-  const all = [...table.values()].map(encodeSetting);
-  return Array.from({ length: Math.ceil(all.length / MAX_PER_MESSAGE) }, (_, at) => ({
+/** Whether the message ends a list of `messagesOf`. */
+export function isLastMessage({ settings }: SettingsMessage): boolean {
+  return settings.length < MAX_PER_MESSAGE;
+}
+
+/** The messages with these settings. The last one is never full, and may be empty. */
+export function messagesOf(settings: Iterable<ClusterSetting>): SettingsMessage[] {
+  const all = Array.from(settings, encodeSetting);
+  return Array.from({ length: Math.floor(all.length / MAX_PER_MESSAGE) + 1 }, (_, at) => ({
     kind: 'known',
     settings: all.slice(at * MAX_PER_MESSAGE, (at + 1) * MAX_PER_MESSAGE),
   }));

@@ -12,7 +12,7 @@ export function serveSettings(tracker: Tracker, deps: { readonly cluster: Uint8A
   const reports = new Map<string, { readonly to: PeerId; readonly missing: Set<PeerId> }>();
   tracker.serve(settingsChannel, (context) => ({
     join({ peer }) {
-      for (const message of messagesOf(table)) context.send(peer, message);
+      for (const message of messagesOf(table.values())) context.send(peer, message);
     },
     update({ peer }, update) {
       const { kind } = update;
