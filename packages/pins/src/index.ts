@@ -10,6 +10,7 @@ export { countCopies } from './cluster/find-uncopied.ts';
 export { createTask, followPins, isOpenTask, removePins, type PinTask } from './cluster/follow-pins.ts';
 export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
 export { rehearsePins } from './cluster/rehearse-pins.ts';
+export { DEFAULT_GROUP, findGroupObstacle, type ChosenHost, type HostGroups } from './groups.ts';
 export { findLocalManifests } from './host/local-work.ts';
 export type { PinService } from './host/pin-service.ts';
 export { pinOfReason } from './host/pin-table.ts';

@@ -1,4 +1,6 @@
 import type { Lifecycle } from '@quarry/runtime';
+import { guardKeys } from './guard-keys.ts';
+import type { KeyGuardDeps } from './guard-keys.ts';
 import { createImageWork, createSnapshotWork } from './host/fill-work.ts';
 import type { FillDeps } from './host/fill-work.ts';
 import { createLazyWork } from './host/lazy-work.ts';
@@ -12,7 +14,12 @@ import { sparingStore } from './host/sparing-store.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
-export type PinsDeps = FillDeps & RehearsalDeps & LazyDeps & PinCallsDeps & Omit<PinServiceDeps, 'works'>;
+export type PinsDeps = FillDeps &
+  RehearsalDeps &
+  LazyDeps &
+  PinCallsDeps &
+  KeyGuardDeps &
+  Omit<PinServiceDeps, 'works'>;
 
 /** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
 export async function openPins(
@@ -33,5 +40,6 @@ export async function openPins(
   const pins = new PinService({ ...deps, works });
   lifecycle.onClose('pins', () => pins.close());
   await pins.open();
-  return { pins, requestPins: openPinCalls(deps, (request, from, options) => pins.answer(request, from, options)) };
+  const call = openPinCalls(deps, (request, from, options) => pins.answer(request, from, options));
+  return { pins, requestPins: guardKeys(deps, call) };
 }

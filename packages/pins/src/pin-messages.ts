@@ -4,7 +4,7 @@ import type { ImageRecord, ImageRef } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import type { Message } from '@quarry/network/messages';
 import { pinOwners, pinStates } from './pin.ts';
-import type { PinAnswer, PinName, PinRequest, PinStatus, WantedPin } from './pin.ts';
+import type { PinAnswer, PinName, PinRequest, PinStatus, ShelvedOn, WantedPin } from './pin.ts';
 
 /** Maximum number of pins in each list of a request. */
 export const MAX_NAMED_PINS = 256;
@@ -20,10 +20,13 @@ const record = pb.mapped<ImageRecord, Uint8Array>(pb.bytes(limits.maxImageRecord
   decode: decodeImageRecord,
 });
 
+const shelvedOn = pb.optional(pb.message<ShelvedOn>('ShelvedOn', { host: [1, pb.text(128)], group: [2, pb.text(64)] }));
+
 const wantedPin = pb.message<WantedPin>('WantedPin', {
   owner: [1, owner],
   record: [2, record],
   lifeMs: [3, pb.limit],
+  shelvedOn: [4, shelvedOn],
 });
 
 const pinName = pb.message<PinName>('PinName', { owner: [1, owner], image: [2, image], manifest: [3, pb.id()] });
@@ -46,6 +49,7 @@ const pinStatus = pb.message<PinStatus>('PinStatus', {
   presentBytes: [8, pb.uint()],
   lifeMs: [9, pb.limit],
   stateAgeMs: [10, pb.uint()],
+  shelvedOn: [11, shelvedOn],
 });
 
 export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', {

@@ -20,7 +20,7 @@ export interface OwnerRules {
 
 const LOCAL = { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity } as const;
 
-/** Maximum life of a pin that any member may request. A host that was banned cannot renew its pins. */
+/** Maximum life of a pin that any member may request. So the pins of a lost host end by themselves. */
 export const MAX_MEMBER_LIFE_MS: number = 7 * 86_400_000;
 
 export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
@@ -41,12 +41,21 @@ export interface PinName {
   readonly manifest: ManifestId;
 }
 
+/** Where an instance was shelved. The pins of its snapshot carry this, because the seeder saves nothing. */
+export interface ShelvedOn {
+  readonly host: string;
+  /** The group of that host when the pin was made. Empty: the host waited for approval. */
+  readonly group: string;
+}
+
 /** A request to make a pin, or to renew it. The record of a private image contains the key of that image. */
 export interface WantedPin {
   readonly owner: PinOwner;
   readonly record: ImageRecord;
   /** Time from now until the end of the pin. Infinity: it ends only with the image, or on request. */
   readonly lifeMs: number;
+  /** Only for the owner `shelve`. A renewal does not change it. */
+  readonly shelvedOn?: ShelvedOn | undefined;
 }
 
 /**
@@ -66,7 +75,7 @@ export interface PinProgress {
 }
 
 /** A pin as its host reports it. Times are relative, so that clocks need not agree. */
-export interface PinStatus extends PinName, PinProgress {
+export interface PinStatus extends PinName, PinProgress, Pick<WantedPin, 'shelvedOn'> {
   /** Peer id of the requester. Empty for a shared pin. */
   readonly requester: string;
   readonly state: PinState;
@@ -102,4 +111,10 @@ export function nameOfPin({ owner, record }: Pick<WantedPin, 'owner' | 'record'>
 
 export function isSamePin(a: PinName, b: PinName): boolean {
   return a.owner === b.owner && a.image === b.image && a.manifest === b.manifest;
+}
+
+export function refusedStatus(pin: PinName & Pick<PinStatus, 'requester'>, reason: string): PinStatus {
+  const { owner, image, manifest, requester } = pin;
+  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1, stateAgeMs: 0 };
+  return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
 }

@@ -27,6 +27,7 @@ import { SwarmError } from '@quarry/network/messages';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Member } from '@quarry/tracker';
 import { onTestFinished } from 'vitest';
+import { DEFAULT_GROUP, type HostGroups } from '../src/groups.ts';
 import { openPins } from '../src/open-pins.ts';
 import type { PinsDeps } from '../src/open-pins.ts';
 import type { PinOwner, WantedPin } from '../src/pin.ts';
@@ -105,6 +106,16 @@ export function createWorld() {
   const stores = new Map<PeerId, PackStore>();
   const members = new Map<PeerId, Member>();
   const tombstones = new Set<string>();
+  /** A host that is not named here is in the default group. Undefined: it waits for approval. */
+  const groups = new Map<string, string | undefined>();
+  const expelled = new Set<string>();
+  const isExpelled = (host: string): boolean => expelled.has(host);
+  const lastGroupOf = (host: string) => (groups.has(host) ? groups.get(host) : DEFAULT_GROUP);
+  const hostList: HostGroups = {
+    lastGroupOf,
+    groupOf: (host) => (isExpelled(host) ? undefined : lastGroupOf(host)),
+    allGroups: () => new Set([...groups.values()].flatMap((group) => group ?? [])),
+  };
 
   async function add(name: string, options: { zone?: string; address?: string } & Partial<PinsDeps> = {}) {
     const peer = name as PeerId;
@@ -174,6 +185,9 @@ export function createWorld() {
       logger: silentLogger,
       findMember: (other) => members.get(other),
       trustsPeer: (other) => other === peer || other.startsWith('seeder'),
+      hostList,
+      isExpelled,
+      recordKey: async () => {},
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),
       isDraining: () => state.isDraining,
@@ -207,6 +221,8 @@ export function createWorld() {
       store,
       catalog,
       state,
+      hostList,
+      isExpelled,
       clock,
       logger: silentLogger,
       pins: () => opened.pins,
@@ -259,7 +275,9 @@ export function createWorld() {
   };
   const peersOf = (role: string): PeerId[] =>
     [...members.values()].flatMap((one) => (one.role === role ? one.peer : []));
-  return { clock, add, run, members, peersOf, tombstones, holdings, handlers };
+  const copyHosts = () =>
+    peersOf('node').map((peer) => ({ peer, zone: members.get(peer)?.zone ?? '', group: hostList.groupOf(peer) }));
+  return { clock, add, run, members, groups, expelled, copyHosts, peersOf, tombstones, holdings, handlers };
 }
 
 function isWhole(store: PackStore, pack: PackId): boolean {

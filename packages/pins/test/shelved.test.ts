@@ -30,7 +30,7 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
   const deps: ShelvedCopiesDeps = {
     ...seeder,
     trust,
-    hosts: () => [...world.members.values()].filter(({ role }) => role === 'node'),
+    hosts: world.copyHosts,
     nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
     isResponsible: () => settings.isResponsible,
     isWatching,
@@ -146,6 +146,41 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2', 'n3']);
   });
 
+  test('keeps the snapshot of a waiting host only there, and copies it within seconds of the approval', async () => {
+    const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
+    groups.set('n1', undefined).set('n3', 'bank');
+    await shelve(nodes[0], web);
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n1']);
+    groups.set('n1', 'bank');
+    await clock.advance(10_000);
+    expect(hostsOf(web)).toEqual(['n1', 'n3']);
+  });
+
+  test('moves a copy after its first host out of the default group, but not out of another group', async () => {
+    const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a', 'a']);
+    await shelve(nodes[0], web);
+    groups.set('n1', 'bank').set('n3', 'bank');
+    await clock.advance(20_000);
+    expect(hostsOf(web)).toEqual(['n1', 'n3']);
+    groups.set('n1', 'default');
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).not.toContain('n2');
+    expect(hostsOf(web)).not.toContain('n4');
+  });
+
+  test('replaces the copy of a removed host within seconds, in the same group, also after its own restart', async () => {
+    const { nodes, shelve, hostsOf, clock, groups, expelled, restartSeeder } = await start(['a', 'b', 'a', 'c']);
+    for (const host of ['n1', 'n2', 'n3']) groups.set(host, 'bank');
+    await shelve(nodes[0], web);
+    await restartSeeder();
+    await clock.advance(11 * MINUTE_MS);
+    expelled.add('n1');
+    await nodes[0].stop();
+    await clock.advance(10_000);
+    expect(hostsOf(web)).toEqual(['n2', 'n3']);
+  });
+
   test('pins nothing for an offer with a wrong key', async () => {
     const { seeder, nodes, copies, run } = await start(['a']);
     await seeder.download(web);
@@ -247,11 +282,12 @@ describe('the seeder', () => {
 });
 
 test('a host that is alone in its zone gets copies of few snapshots', () => {
-  const honest = Array.from({ length: 200 }, (_, n): CopyHost => ({ peer: `h${n}` as PeerId, zone: 'a' }));
-  const alone: CopyHost = { peer: 'alone' as PeerId, zone: 'b' };
+  const honest = Array.from({ length: 200 }, (_, n): CopyHost => ({ peer: `h${n}` as PeerId, zone: 'a', group: 'g' }));
+  const alone: CopyHost = { peer: 'alone' as PeerId, zone: 'b', group: 'g' };
   const copies = honest.slice(0, 1).map((host) => ({ ...host, isComplete: true, isConnected: true }));
   const facts = {
     copies,
+    group: 'g',
     hosts: [...honest, alone],
     hasUnpinnedSource: false,
     mayMissCopies: false,

@@ -3,7 +3,7 @@ import { asImage, isEmpty } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { MAX_MEMBER_LIFE_MS, nameOfPin, ownerRules } from '../pin.ts';
+import { MAX_MEMBER_LIFE_MS, nameOfPin, ownerRules, refusedStatus } from '../pin.ts';
 import type { PinAnswer, PinName, PinOwner, PinRequest, PinStatus, WantedPin } from '../pin.ts';
 import type { Requester } from '../pin-calls.ts';
 import { refusal } from '../pin-error.ts';
@@ -24,6 +24,8 @@ export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' 
   readonly isDraining: () => boolean;
   /** Whether the peer is this host, or a seeder. */
   readonly trustsPeer: (peer: string) => boolean;
+  /** Whether the whole cluster has banned or removed the peer. */
+  readonly isExpelled: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
   /** Called every hour with the pins whose image is deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
@@ -45,7 +47,7 @@ const GAVE_WAY = 'this host needed the disk space';
  * Laws:
  * - A saved pin survives a restart, and its download continues. Only a rehearsal ends at the start.
  * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the store
- *   evicts one of its packs.
+ *   evicts one of its packs. The pins of a requester end with its ban or its removal.
  * - A host that is not trusted learns nothing about the pins of other requesters.
  */
 export class PinService {
@@ -137,6 +139,11 @@ export class PinService {
     await this.#endAll((running) => records.some((record) => goesWith(running, record)), DELETED);
   }
 
+  /** Ends the pins that other hosts have requested, and with them their downloads. */
+  async endRequested(reason: string): Promise<void> {
+    await this.#endAll(({ pin }) => ownerRules[pin.owner].requester !== 'none', reason);
+  }
+
   /**
    * Call it before the store evicts packs, so that it may take `allowedBytes`. The store cannot evict the packs of a
    * running download. So rehearsals end, and other weak downloads end if the pins alone take too much.
@@ -156,7 +163,8 @@ export class PinService {
   async #add(wanted: WantedPin, from: Requester): Promise<RunningPin | PinStatus> {
     const { clock, isDraining } = this.#deps;
     const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFE_MS : Infinity;
-    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs: clock.wallMs() + Math.min(wanted.lifeMs, maxLifeMs) };
+    const untilMs = clock.wallMs() + Math.min(wanted.lifeMs, maxLifeMs);
+    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs, shelvedOn: wanted.shelvedOn };
     const known = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (known && !known.hasEnded) {
       if (known.state === 'failed' && known.isReported) known.start();
@@ -252,6 +260,7 @@ export class PinService {
     for (const running of this.#pins.values()) {
       if (running.state === 'refused' && running.status().stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
       else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
+      else if (this.#deps.isExpelled(running.pin.requester)) void this.#end(running, 'its host has left the cluster');
       else if (this.#isDeleted(running)) void this.#end(running, DELETED);
       else if (running.retryAtMs <= clock.now()) running.start();
     }
@@ -315,9 +324,4 @@ function ownedBy(name: PinName, { peer }: Requester): Omit<Pin, 'untilMs'> {
 function mayChange({ owner }: PinName, { isTrusted }: Requester): boolean {
   const { requester } = ownerRules[owner];
   return requester === 'member' || (requester === 'trusted' && isTrusted);
-}
-
-function refusedStatus({ owner, image, manifest, requester }: Omit<Pin, 'untilMs'>, reason: string): PinStatus {
-  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1, stateAgeMs: 0 };
-  return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
 }

@@ -4,9 +4,9 @@ import { createSemaphore } from '@quarry/runtime';
 import { textAs, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { ownerRules, pinOwners } from '../pin.ts';
-import type { PinName } from '../pin.ts';
+import type { PinName, WantedPin } from '../pin.ts';
 
-export interface Pin extends PinName {
+export interface Pin extends PinName, Pick<WantedPin, 'shelvedOn'> {
   /** Peer id of the requester. Empty for a shared pin. */
   readonly requester: string;
   /** Unix time of its end. Infinity: it has none. */
@@ -38,6 +38,7 @@ const pinSchema = v.object({
   manifest: textAs<ManifestId>(),
   requester: v.string(),
   untilMs: v.nullable(v.number(), Infinity),
+  shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
 });
 
 export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<Pin, 'requester'>): string {

@@ -65,7 +65,7 @@ export class RunningPin {
 
   status(): PinStatus {
     const { clock } = this.#deps;
-    const { owner, image, manifest, requester, untilMs } = this.pin;
+    const { owner, image, manifest, requester, untilMs, shelvedOn } = this.pin;
     const { wantedBytes, presentBytes } = this.#readProgress();
     const isRehearsed = owner === 'rehearsal' && this.state === 'complete'; // some chunks were only in memory
     return {
@@ -73,6 +73,7 @@ export class RunningPin {
       image,
       manifest,
       requester,
+      shelvedOn,
       state: this.state,
       reason: this.#reason,
       wantedBytes,

@@ -5,6 +5,8 @@ import { rankFor } from '../cluster/decide-hosts.ts';
 export interface CopyHost {
   readonly peer: PeerId;
   readonly zone: string;
+  /** Undefined: the host waits for approval. */
+  readonly group: string | undefined;
 }
 
 export interface Copy extends CopyHost {
@@ -16,6 +18,8 @@ export interface Copy extends CopyHost {
 export interface CopyFacts {
   /** Only the readers of the snapshot know it, so no other host can predict the choice. */
   readonly secret: string;
+  /** The group in which the copies belong. Undefined: unknown, so no host gets a new copy. */
+  readonly group: string | undefined;
   /** The hosts that have the pin. */
   readonly copies: readonly Copy[];
   /** Whether the host that has shelved the snapshot has it without a pin. */
@@ -32,14 +36,23 @@ export interface CopyFacts {
 /** A host with a copy can read the snapshot. So only this many are candidates, and a small zone does not get all. */
 const MAX_CANDIDATES = 8;
 
-/** Adds at most one copy at a time, and only if a compute host can send it: no copy begins at the store. */
+/**
+ * Adds at most one copy at a time, and only if a compute host can send it: no copy begins at the store. A copy in another
+ * group does not count, and ends when the right group has one.
+ */
 export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonly remove: readonly PeerId[] } {
-  const { secret, copies, wantedCopies } = facts;
-  const sources = copies.filter(({ isComplete, isConnected }) => isComplete && isConnected);
+  const { secret, group, wantedCopies } = facts;
+  const isStray = (copy: Copy): boolean => group !== undefined && copy.group !== undefined && copy.group !== group;
+  const isSource = ({ isComplete, isConnected }: Copy): boolean => isComplete && isConnected;
+  const copies = facts.copies.filter((copy) => !isStray(copy));
+  const sources = copies.filter(isSource);
+  const strays = facts.copies.filter((copy) => copy.isConnected && isStray(copy));
+  if (strays.length > 0 && (sources.length > 0 || wantedCopies === 0))
+    return { remove: strays.map(({ peer }) => peer) };
   if (copies.length < wantedCopies) {
     // An operator who wants one copy wants no other host to read the snapshot.
-    const hasSource = sources.length > 0 || (facts.hasUnpinnedSource && wantedCopies > 1);
-    const chosen = hasSource && !facts.mayMissCopies ? chooseHost(facts) : undefined;
+    const hasSource = wantedCopies > 1 && (facts.copies.some(isSource) || facts.hasUnpinnedSource);
+    const chosen = hasSource && !facts.mayMissCopies ? chooseHost({ ...facts, copies }) : undefined;
     return { ...(chosen && { add: chosen.peer }), remove: [] };
   }
   if (copies.length <= wantedCopies) return { remove: [] };
@@ -54,8 +67,9 @@ export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonl
   return { remove: surplus.map(({ peer }) => peer) };
 }
 
-function chooseHost({ secret, copies, hosts, isUnable }: CopyFacts): CopyHost | undefined {
-  const others = hosts.filter((host) => !copies.some(({ peer }) => peer === host.peer));
+function chooseHost({ secret, group, copies, hosts, isUnable }: CopyFacts): CopyHost | undefined {
+  if (group === undefined) return undefined;
+  const others = hosts.filter((host) => host.group === group && !copies.some(({ peer }) => peer === host.peer));
   const candidates = rankFor(secret, others, ({ peer }) => peer).slice(0, MAX_CANDIDATES);
   const willing = candidates.filter(({ peer }) => !isUnable(peer));
   return findInOtherZone(willing, copies) ?? willing[0];

@@ -20,6 +20,7 @@ export interface Listing {
 export interface Listings {
   /** Takes the hosts that are connected now. Returns them, and those that have left a short time ago. */
   update(hosts: readonly CopyHost[]): readonly Listing[];
+  all(): readonly Listing[];
   find(host: PeerId): Listing | undefined;
   /** A host that is no member at the moment counts as one that has just left. */
   findOrAdd(host: PeerId): Listing;
@@ -30,6 +31,8 @@ export interface Listings {
 export interface ListingsDeps extends FollowDeps {
   /** `unknown`: the seeder must ask Glance about it. `ignored`: it has asked a short time ago. */
   readonly classify: (image: ImageRef) => 'known' | 'unknown' | 'ignored';
+  /** A banned or removed host does not come back, so its copies stop counting at once. */
+  readonly isExpelled: (peer: PeerId) => boolean;
 }
 
 const LIST_EVERY_MS = 60_000;
@@ -39,7 +42,7 @@ const MAX_HOSTS_AT_ONCE = 16;
 /** Maximum number of unknown images in the list of a host. A host can invent pins. */
 const MAX_UNKNOWN = 16;
 
-export function createListings({ requestPins, classify, clock, logger }: ListingsDeps): Listings {
+export function createListings({ requestPins, classify, isExpelled, clock, logger }: ListingsDeps): Listings {
   const listings = new Map<PeerId, Listing>();
   const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
 
@@ -57,16 +60,23 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
   };
   return {
     update(hosts) {
+      const expelled = [...listings.keys()].filter(isExpelled);
+      for (const peer of expelled) listings.delete(peer);
+      const hasNewGroup = ({ peer, group }: CopyHost): boolean =>
+        listings.has(peer) && listings.get(peer)?.host.group !== group;
+      // The seeder decides about the snapshots of the hosts that are due, and such a change may concern any snapshot.
+      const areAllDue = expelled.length > 0 || hosts.some(hasNewGroup);
       for (const listing of listings.values()) listing.isConnected = false;
       for (const host of hosts) Object.assign(findOrAdd(host.peer), { host, isConnected: true });
       for (const [peer, listing] of listings) {
-        if (!listing.isConnected) listing.dueAtMs = -Infinity; // it is asked as soon as it is back
+        if (areAllDue || !listing.isConnected) listing.dueAtMs = -Infinity; // an absent host is asked as soon as it is back
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
         if (listing.isConnected) listing.pins = new Map();
         else listings.delete(peer);
       }
       return [...listings.values()];
     },
+    all: () => [...listings.values()],
     find: (host) => listings.get(host),
     findOrAdd,
     async exchange(listing, changes, { signal }) {
@@ -87,7 +97,7 @@ export function createListings({ requestPins, classify, clock, logger }: Listing
 
 function newListing(peer: PeerId): Listing {
   return {
-    host: { peer, zone: '' },
+    host: { peer, zone: '', group: undefined },
     isConnected: false,
     pins: new Map(),
     isAnswering: true,

@@ -1,23 +1,25 @@
 /**
- * A seeder pins each shelved snapshot on the host that has offered it, and has further hosts copy it. It ends the pins
- * that are too many, or whose snapshot is deleted. It saves nothing, because the hosts have the pins.
+ * A seeder pins each shelved snapshot on the host that has offered it, and has further hosts of its group copy it. It
+ * ends the pins that are too many, or whose snapshot is deleted. It saves nothing, because the hosts have the pins.
  */
 import { isOfImage } from '@quarry/content';
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { Trust } from '@quarry/download';
 import { createExpiringMap, errorCode, within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import type { FollowDeps } from '../cluster/follow-pins.ts';
+import { findHome } from '../groups.ts';
+import type { Holder, HostGroups } from '../groups.ts';
 import { nameOfPin } from '../pin.ts';
-import type { PinName, WantedPin } from '../pin.ts';
+import type { PinName, ShelvedOn, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
 import type { Copy, CopyHost } from './decide-copies.ts';
 import { ABSENCE_MS, createListings } from './listings.ts';
-import type { Listing, Listings } from './listings.ts';
+import type { Listing, Listings, ListingsDeps } from './listings.ts';
 import { findSigned, isShelvedName } from './snapshots.ts';
 
-export interface ShelvedCopiesDeps extends FollowDeps {
+export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'classify'> {
+  readonly hostList: Pick<HostGroups, 'lastGroupOf'>;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly trust: Trust;
   /** The connected compute hosts. */
@@ -33,8 +35,7 @@ export interface ShelvedCopiesDeps extends FollowDeps {
   readonly wantedCopies: () => number;
 }
 
-interface Offer {
-  readonly host: PeerId;
+interface Offer extends Holder {
   /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
   readonly isPinned: boolean;
 }
@@ -91,8 +92,19 @@ export class ShelvedCopies {
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
     if (!this.#deps.isWatching) this.#undeleted.set(key.ref, true); // the seeder has just asked Glance about the offer
-    await this.#send(listing, { add: [wantedPinOf(record)], remove: [] }, { waitMs: SAVE_MS, ...options });
-    this.#offers.set(key.ref, { host, isPinned: listing.pins.has(key.ref) });
+    const shelvedOn = { host, group: this.#deps.hostList.lastGroupOf(host) ?? '' };
+    await this.#send(listing, { add: [wantedPinOf(record, shelvedOn)], remove: [] }, { waitMs: SAVE_MS, ...options });
+    this.#offers.set(key.ref, { host, shelvedOn, isPinned: listing.pins.has(key.ref) });
+  }
+
+  /** The hosts that have pinned the snapshot. Without any, the host that has offered it a short time ago. */
+  holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
+    const holders = this.#listings.all().flatMap(({ host, pins }) => {
+      const pin = pins.get(ref);
+      return pin?.manifest === manifest ? { host: host.peer, shelvedOn: pin.shelvedOn } : [];
+    });
+    const offer = this.#offers.get(ref);
+    return holders.length === 0 && offer ? [offer] : holders;
   }
 
   /** Resolves when the signal aborts. */
@@ -127,9 +139,11 @@ export class ShelvedCopies {
       if (!record) continue;
       // No list names a snapshot without a pin, so no later round would find it.
       if (!isPinned(record) && this.#offers.get(image)) this.#pending.add(image);
-      const { add, remove } = this.#decide(record, listings);
-      if (add) changes.get(add)?.add.push(wantedPinOf(record));
-      for (const host of remove) changes.get(host)?.remove.push(nameOfPin(wantedPinOf(record)));
+      const home = findHome(this.holdersOf(record), this.#deps.hostList);
+      const { add, remove } = this.#decide(record, home?.group, listings);
+      if (add) changes.get(add)?.add.push(wantedPinOf(record, home));
+      for (const host of remove) changes.get(host)?.remove.push(nameOfPin({ owner: 'shelve', record }));
+      if (remove.length > 0) this.#pending.add(image); // a copy in another group needs a successor
     }
     for (const image of this.#deps.isWatching ? unknown : [...unknown, ...known])
       if (!this.#undeleted.get(image)) this.#unchecked.add(image);
@@ -142,7 +156,11 @@ export class ShelvedCopies {
     await Promise.all(sending);
   }
 
-  #decide({ ref, manifest }: ImageRecord, listings: readonly Listing[]): ReturnType<typeof decideCopies> {
+  #decide(
+    { ref, manifest }: ImageRecord,
+    group: string | undefined,
+    listings: readonly Listing[],
+  ): ReturnType<typeof decideCopies> {
     const { clock, wantedCopies } = this.#deps;
     // A host that names the manifest has read the snapshot. Any other claim counts for nothing.
     const pinning = listings.filter(
@@ -159,6 +177,7 @@ export class ShelvedCopies {
     const offer = this.#offers.get(ref);
     const decision = decideCopies({
       secret: manifest,
+      group,
       copies,
       hasUnpinnedSource: offer?.isPinned === false && connected.some(({ host }) => host.peer === offer.host),
       // After a power failure, the hosts come back over minutes.
@@ -216,6 +235,6 @@ export class ShelvedCopies {
   }
 }
 
-function wantedPinOf(record: ImageRecord): WantedPin {
-  return { owner: 'shelve', record, lifeMs: Infinity };
+function wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {
+  return { owner: 'shelve', record, lifeMs: Infinity, shelvedOn };
 }

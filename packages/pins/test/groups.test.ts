@@ -1,0 +1,150 @@
+// Which hosts get the key of a private image.
+import type { ImageKey, PeerId } from '@quarry/content';
+import { createLifecycle } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
+import { pinRequest } from '../src/pin-messages.ts';
+import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import { createWorld, imageOf, trust, wanted } from './pin-world.ts';
+import type { Host, World } from './pin-world.ts';
+
+const HOSTS = 5;
+const snapshots = await Promise.all([4, 5, 6, 7].map((pack) => imageOf(`vm${pack}`, [0, pack])));
+const [web] = snapshots as [(typeof snapshots)[number]];
+
+/** Reports each record that arrives at the host, whatever the host does with it. */
+function tap({ handlers }: World, { peer }: Host, onRecord: (image: string) => void): void {
+  const handler = handlers.get(peer);
+  if (!handler) throw new Error('the host is stopped');
+  handlers.set(peer, (request) => {
+    for (const { record } of pinRequest.decode(request.bytes).add) onRecord(record.ref);
+    return handler(request);
+  });
+}
+
+test('a node sends no key to another node, and a seeder sends none to a waiting host', async () => {
+  const world = createWorld();
+  const seeder = await world.add('seeder');
+  const node = await world.add('node');
+  const target = await world.add('target');
+  const received: string[] = [];
+  tap(world, target, (image) => received.push(image));
+  expect(await node.request(target, { add: [wanted('prefetch', web)] })).toMatchObject([{ state: 'refused' }]);
+  world.groups.set('target', undefined);
+  const add = [
+    wanted('prefetch', web),
+    wanted('rehearsal', web),
+    wanted('shelve', web),
+    wanted('prefetch', await imageOf('debian', [0])),
+  ];
+  const states = (await seeder.request(target, { add })).map(({ state }) => state);
+  expect({ states, received }).toEqual({ states: ['refused', 'refused', 'refused', 'complete'], received: ['debian'] });
+});
+
+test('the pins that a host has on a seeder end with its ban or its removal', async () => {
+  const { add, expelled, clock } = createWorld();
+  const seeder = await add('seeder');
+  for (const name of ['gone', 'other']) await (await add(name)).request(seeder, { add: [wanted('drain', web)] });
+  expelled.add('gone');
+  await clock.advance(10_000);
+  expect(seeder.pins().list()).toMatchObject([{ requester: 'other' }]);
+});
+
+const step = fc.record({
+  kind: fc.constantFrom('approve', 'approve', 'shelve', 'shelve', 'drain', 'remove', 'evict', 'restart', 'prefetch'),
+  host: fc.nat(HOSTS - 1),
+  group: fc.constantFrom(DEFAULT_GROUP, 'bank', 'clinic'),
+  pauseMs: fc.constantFrom(0, 5000, 5000, 5000, 70_000),
+});
+
+test('a key reaches only approved hosts in the group of the host that has shelved, and the log has each', async () => {
+  let copiedKeys = 0;
+  const property = fc.asyncProperty(fc.array(step, { minLength: 15, maxLength: 25 }), async (steps) => {
+    const world = createWorld();
+    const { groups, expelled } = world;
+    const logged = new Set<string>();
+    const seeder = await world.add('seeder', { recordKey: async (host, image) => void logged.add(`${host} ${image}`) });
+    /** For each snapshot: its first host, and the groups that this host has had since. A dedicated one at the shelve stays. */
+    const shelves = new Map<string, { host: PeerId; groups: Set<string | undefined>; isFixed: boolean }>();
+    const leaks: string[] = [];
+    const nodes: Host[] = [];
+    for (let index = 0; index < HOSTS; index += 1) {
+      const node = await world.add(`n${index}`, { zone: `z${index % 2}` });
+      nodes.push(node);
+      groups.set(node.peer, undefined);
+      tap(world, node, (image) => {
+        if (!logged.has(`${node.peer} ${image}`)) leaks.push(`${image} is not logged for ${node.peer}`);
+        if (shelves.get(image)?.host === node.peer) return;
+        copiedKeys += 1;
+        const group = seeder.hostList.groupOf(node.peer);
+        if (group === undefined || !shelves.get(image)?.groups.has(group)) leaks.push(`${image} on ${node.peer}`);
+      });
+    }
+    const startCopies = () => {
+      const lifecycle = createLifecycle();
+      const glance = {
+        nameOf: (image: string) => `${image}-shelved`,
+        isWatching: true,
+        checkDeleted: async () => false,
+      };
+      const copies = new ShelvedCopies({
+        ...seeder,
+        ...glance,
+        trust,
+        hosts: world.copyHosts,
+        isResponsible: () => true,
+        wantedCopies: () => 2,
+      });
+      void copies.run(lifecycle);
+      return { copies, lifecycle };
+    };
+    let running = startCopies();
+
+    for (const { kind, host, group, pauseMs } of steps) {
+      const node = nodes[host] as Host;
+      const next = snapshots[shelves.size];
+      if (expelled.has(node.peer)) continue;
+      if (kind === 'approve') {
+        groups.set(node.peer, group);
+        for (const shelve of shelves.values())
+          if (shelve.host === node.peer && !shelve.isFixed) shelve.groups.add(group);
+      } else if (kind === 'shelve' && next) {
+        const own = groups.get(node.peer);
+        shelves.set(next.record.ref, {
+          host: node.peer,
+          groups: new Set([own]),
+          isFixed: (own ?? DEFAULT_GROUP) !== DEFAULT_GROUP,
+        });
+        await Promise.all([node.download(next), seeder.download(next)]);
+        await world.run(running.copies.pinOffered(node.peer, next.record as ImageKey, running.lifecycle));
+      } else if (kind === 'prefetch') {
+        const holders = running.copies.holdersOf(web.record);
+        const obstacle = findGroupObstacle({ host: node.peer, isNamed: false }, holders, seeder.hostList);
+        if (holders.length > 0 && !obstacle) await seeder.request(node, { add: [wanted('prefetch', web)] });
+      } else if (kind === 'restart') {
+        await running.lifecycle.close();
+        running = startCopies();
+        await world.clock.advance(610_000);
+      }
+      if (kind === 'drain') node.state.isDraining = true;
+      if (kind === 'evict') await node.store.evict(0);
+      if (kind === 'remove') expelled.add(node.peer); // it stays connected, as if it had changed code
+      await world.clock.advance(pauseMs);
+    }
+    await running.lifecycle.close();
+    expect(leaks).toEqual([]);
+  });
+  await fc.assert(property, { numRuns: 60 });
+  expect(copiedKeys).toBeGreaterThan(0);
+});
+
+test('a private image without a known first host goes to unnamed hosts only while there is one group', async () => {
+  const { add, groups } = createWorld();
+  const { hostList } = await add('seeder');
+  const obstacleOf = (isNamed: boolean) => findGroupObstacle({ host: 'n1', isNamed }, [], hostList);
+  groups.set('n1', DEFAULT_GROUP);
+  expect(obstacleOf(false)).toBeUndefined();
+  groups.set('n2', 'bank');
+  expect([obstacleOf(false), obstacleOf(true)]).toEqual([expect.stringContaining('--hosts'), undefined]);
+});
