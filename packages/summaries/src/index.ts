@@ -8,6 +8,8 @@ export const summaryPaths = {
   session: '/v1/summary/session',
   overview: '/v1/summary/overview',
   cluster: '/v1/summary/cluster',
+  /** `ListedHost[]`, sorted by name. Only a seeder answers. */
+  hostList: '/v1/hosts',
   /** Running downloads of this daemon, and of members that report theirs. */
   transfers: '/v1/summary/transfers',
   /**
@@ -51,6 +53,28 @@ export interface Limits {
   readonly originReads: number | null;
 }
 
+/** A certificate in the list of hosts. */
+export interface ListedHost {
+  readonly peer: string;
+  readonly name: string;
+  readonly role: 'node' | 'seeder';
+  readonly zone: string;
+  /** `waiting`: the host has joined with a token, and gets no private image by a pin until an operator approves it. */
+  readonly state: 'waiting' | 'approved' | 'banned' | 'removed';
+  /** The group of its last approval. Null: it has had none. */
+  readonly group: string | null;
+  readonly hasClusterKey: boolean;
+  /** The IP address from which it has joined. Empty: unknown. */
+  readonly address: string;
+  /** Empty: it has never connected. */
+  readonly version: string;
+  readonly isConnected: boolean;
+  /** Null: this seeder has never seen it. */
+  readonly lastContactMs: number | null;
+  /** What its pins keep for other hosts. Null: it is absent, or does not answer. */
+  readonly keptBytes: number | null;
+}
+
 /** The caller, for access decisions and the audit log. */
 export type Caller =
   /** Only the owner can open the socket. The user name is not verified. */
@@ -62,7 +86,7 @@ export type Caller =
 
 /**
  * One line of the audit log. Each change has two: the request, written before the change is made, and its result. A
- * refused attempt has only the second.
+ * refused attempt has only the second, and so has an event: `join`, `approve`, `remove` or `key`.
  */
 export interface AuditEntry {
   /** ISO 8601, UTC, by this host's clock. */

@@ -62,6 +62,11 @@ export function chosenHosts(
     .map(({ peer }) => peer);
 }
 
+/** The hosts that the operator has named, as they were typed. Only these get the private images of another group. */
+export function namedHosts({ hosts = [] }: BatchFlags): readonly string[] {
+  return hostCountOf(hosts) === undefined ? hosts : [];
+}
+
 /** Undefined if `--hosts` has names. */
 export function hostCountOf(hosts: readonly string[]): number | undefined {
   return /^\d{1,5}$/.test(hosts.join()) ? Number(hosts[0]) : undefined;

@@ -22,22 +22,30 @@ export function addConfirmFlags(command: Command): Command {
  * Without a terminal it does not ask, so that scripts work. With `--dry-run` it only shows the images.
  */
 export async function confirm(
-  { terminal, signal }: Session,
-  { dryRun = false, yes = false }: ConfirmFlags,
+  session: Session,
+  flags: ConfirmFlags,
   preview: () => Promise<AffectedImages>,
   toText: (list: string) => string,
 ): Promise<boolean> {
-  const isInteractive = !yes && !terminal.isJson && process.stdin.isTTY && process.stderr.isTTY;
-  if (!dryRun && !isInteractive) return true;
+  if (!flags.dryRun && !isInteractive(session, flags)) return true;
   const affected = await preview();
   const text = toText(affectedText(printableData(affected)));
-  if (dryRun) terminal.result(affected, () => text);
-  else {
-    terminal.note(...text.split('\n'));
-    if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
-    terminal.note('Nothing was changed.');
-    process.exitCode = exitCodes.interrupted.code;
-  }
+  if (!flags.dryRun) return await askToContinue(session, text);
+  session.terminal.result(affected, () => text);
+  return false;
+}
+
+/** Whether a person can answer a question, and has not said yes already. */
+export function isInteractive({ terminal }: Session, { yes }: ConfirmFlags): boolean {
+  return !yes && !terminal.isJson && process.stdin.isTTY && process.stderr.isTTY;
+}
+
+/** Shows the text, and asks. The end of the input means no, which sets the exit code. */
+export async function askToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
+  terminal.note(...text.split('\n'));
+  if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
+  terminal.note(process.stdin.isTTY ? 'Nothing was changed.' : 'Nothing was changed. In a script, add --yes.');
+  process.exitCode = exitCodes.interrupted.code;
   return false;
 }
 

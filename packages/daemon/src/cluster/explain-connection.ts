@@ -27,7 +27,7 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
   if (errorCode(error) === 'SWARM_REFUSED')
     return {
       message: `the seeder at ${at} closes all connections of this host`,
-      advice: 'This host may be banned. To find out, run "quarry ban" on the seeder.',
+      advice: 'This host may be banned or removed. To find out, run "quarry hosts" on the seeder.',
     };
   const message = messageOf(error);
   if (errorCode(error) !== 'SWARM_UNREACHABLE')

@@ -3,19 +3,20 @@ import type { Finding } from '@quarry/summaries';
 import type { Member } from '@quarry/tracker';
 import type { HostOutage } from '../common/call-types.ts';
 
-/** A ban in the whole cluster with this reason retires a host, and leaves no warning. */
-export const REMOVED_REASON = 'removed';
 const MAX_NAMES = 10;
 
 interface OutageFacts {
   /** Including this host. */
   readonly connected: readonly Pick<Member, 'peer' | 'host' | 'passingReason'>[];
   readonly absent: readonly Pick<Member, 'peer' | 'host' | 'role'>[];
+  /** The hosts that wait for approval, connected or not. */
+  readonly waiting: readonly Pick<Member, 'peer' | 'host'>[];
 }
 
 /** The result is sorted by name. */
-export function findOutages({ connected, absent }: OutageFacts): HostOutage[] {
-  const byName = Map.groupBy([...connected, ...absent], ({ host }) => host);
+export function findOutages({ connected, absent, waiting }: OutageFacts): HostOutage[] {
+  const all = new Map([...connected, ...absent, ...waiting].map((one) => [one.peer, one]));
+  const byName = Map.groupBy(all.values(), ({ host }) => host);
   const outageOf = ({ peer, host }: Pick<Member, 'peer' | 'host'>, kind: HostOutage['kind']): HostOutage => ({
     peer,
     host: host || peer,
@@ -24,6 +25,7 @@ export function findOutages({ connected, absent }: OutageFacts): HostOutage[] {
   });
   return [
     ...absent.map((member) => outageOf(member, `absent-${member.role}`)),
+    ...waiting.map((member) => outageOf(member, 'waiting')),
     ...connected.flatMap((member) => (member.passingReason ? outageOf(member, member.passingReason) : [])),
   ].sort((a, b) => a.host.localeCompare(b.host, 'en', { numeric: true }));
 }
@@ -37,8 +39,10 @@ interface OutageText {
   readonly advice: string;
 }
 
-const RETIRE = `If a host will not return, run "quarry ban HOST --reason ${REMOVED_REASON} --cluster" here. That frees its share of the limit on reads from Glance.`;
-const SHARED_NAME = 'If hosts share a name, as after a reinstallation, use the peer id as HOST.';
+const RETIRE =
+  'If a host will not return, run "quarry hosts remove HOST" here. That frees its share of the limit on reads from Glance.';
+const SHARED_NAME =
+  'If a host was installed anew, "quarry hosts approve HOST" ends its old certificate. To remove one of two hosts with the same name, use its peer id.';
 const SHOW_ALL = '"quarry status --verbose" names all of them.';
 
 const TEXTS: readonly OutageText[] = [
@@ -55,6 +59,14 @@ const TEXTS: readonly OutageText[] = [
     singular: 'seeder is absent',
     plural: 'seeders are absent',
     advice: `Run "systemctl status quarry-seeder" there. ${RETIRE}`,
+  },
+  {
+    kind: 'waiting',
+    check: 'approval',
+    singular: 'host waits for approval, so its snapshots get no second copy, and it keeps none for others',
+    plural: 'hosts wait for approval, so their snapshots get no second copy, and they keep none for others',
+    advice:
+      'Check that they are yours with "quarry hosts". Then run "quarry hosts approve HOST", or "quarry hosts remove HOST".',
   },
   {
     kind: 'gateway',

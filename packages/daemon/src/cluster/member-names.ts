@@ -1,3 +1,4 @@
+import type { ListedHost } from '@quarry/summaries';
 import { isSameName } from '@quarry/runtime';
 import { DaemonError } from '../common/daemon-error.ts';
 
@@ -9,7 +10,9 @@ interface NamedMember {
 }
 
 interface KnownMember extends NamedMember {
-  readonly zone: string;
+  readonly zone?: string;
+  /** Of several certificates with one name, the name means the one with the lowest rank. Default: 0. */
+  readonly rank?: number | undefined;
 }
 
 /** Minimum length of a shortened peer id. All peer ids begin alike. */
@@ -22,13 +25,27 @@ const LEAST_LETTERS = 6;
 function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
   const ways = [
     members.filter(({ peer }) => peer === text),
-    members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
+    bestOfEachName(
+      members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
+    ),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
     text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text)),
   ];
   return ways.find((way) => way.length > 0) ?? [];
+}
+
+function bestOfEachName<Member extends KnownMember>(members: readonly Member[]): readonly Member[] {
+  const isBefore = (one: Member, other: Member): boolean =>
+    one.host === other.host && (one.rank ?? 0) < (other.rank ?? 0);
+  return members.filter((member) => !members.some((other) => isBefore(other, member)));
+}
+
+/** A name means the connected host. If that does not decide, it means the approved one. */
+export function rankOfHost({ isConnected, state }: Pick<ListedHost, 'isConnected' | 'state'>): number {
+  const order = ['approved', 'waiting', 'banned', 'removed'];
+  return order.indexOf(state) + (isConnected ? 0 : order.length);
 }
 
 /** Like `matchMembers`, for a name from Nova. It can have a domain that the host's certificate lacks. */
@@ -86,7 +103,7 @@ export function hostOfAddress(multiaddr: string): string {
 }
 
 /** An IP address, and a name with a port, stay as they are. */
-function withoutDomain(name: string): string {
+export function withoutDomain(name: string): string {
   return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
 

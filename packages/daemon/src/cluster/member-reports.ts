@@ -10,6 +10,7 @@ import type { RateRing } from './transfer-rates.ts';
 
 /** The reports that members give to authorised peers. The names are part of the protocol and must not change. */
 type MemberReportName =
+  | 'audit'
   | 'console'
   | 'fetches'
   | 'fetch'

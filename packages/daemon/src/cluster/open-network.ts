@@ -87,9 +87,11 @@ export async function createJoinToken(config: Config, { addresses, ...token }: J
 const CONNECT_WITHIN_MS = 4000;
 
 /** What a seeder gives for a join token. */
-export type Admission = Credentials | { readonly cluster: Uint8Array; readonly clusterKey: string };
+export type Admission =
+  | (Credentials & { readonly isWaiting: boolean })
+  | { readonly cluster: Uint8Array; readonly clusterKey: string };
 
-/** Rejects like a dial, or with SWARM_BAD_IDENTITY if the token has ended. */
+/** Rejects like a dial, or with SWARM_BAD_IDENTITY if the seeder refuses. */
 export async function fetchAdmission(
   token: JoinToken,
   host: { readonly identity: Identity; readonly name: string; readonly zone: string },
@@ -100,7 +102,7 @@ export async function fetchAdmission(
   if (cluster && clusterKey !== undefined) return { cluster, clusterKey };
   const certificate = cluster && answer.certificate && openCertificate(answer.certificate, cluster);
   if (!certificate) throw new SwarmError('SWARM_BAD_MESSAGE', 'the seeder has sent no valid certificate');
-  return { identity: host.identity, certificate, cluster };
+  return { identity: host.identity, certificate, cluster, isWaiting: answer.isWaiting === true };
 }
 
 /** The keys that a daemon would use: either `joined` or `clusterKey`, from the file `path`. */

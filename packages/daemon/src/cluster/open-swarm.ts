@@ -15,7 +15,7 @@ import {
   serveSegments,
   serveSettings,
 } from '@quarry/tracker';
-import type { ClusterSetting, Member, StreamEvent } from '@quarry/tracker';
+import type { ClusterSetting, HostEntry, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
 import { passingReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
@@ -46,11 +46,12 @@ export interface SwarmDeps extends Credentials {
   readonly rates: SwarmRates;
   /** Speed of this host's link, if it is known. */
   readonly linkBytesPerSecond?: number | undefined;
-  /** False for a banned peer, and for all peers if this host is a clone. */
+  /** False for a banned or removed peer, and for all peers if this host is a clone. */
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
   readonly trust: Trust;
-  /** Whether the whole cluster has banned the peer. */
+  readonly listedHosts: () => Iterable<HostEntry>;
+  /** Whether the whole cluster has banned or removed the peer. */
   readonly isExpelled: (peer: PeerId) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
   readonly observe: (stream: StreamEvent) => void;
@@ -125,8 +126,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     openOriginRead: (abortOptions) => quota.openOriginRead(abortOptions),
     originLimit: () => quota.status()?.limit.bytesPerSecond ?? Infinity,
     issueSetting: (change, abortOptions) => parts.settings.issue(change, abortOptions),
+    publishSetting: (change) => parts.settings.publish(change),
     members,
-    absentMembers: () => [...client.roster().values()].filter(({ peer }) => !client.members().has(peer)),
+    absentMembers: () =>
+      [...client.roster().values()].filter(({ peer }) => !client.members().has(peer) && !deps.isExpelled(peer)),
     tracker: () => client.current(),
     clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
@@ -141,6 +144,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     setSignedLimit: (limit) => quota.setSignedLimit(limit),
     setPaused: (isPaused) => quota.setPaused(isPaused),
     ban: parts.ban,
+    disconnect(peer) {
+      network.hangUp(peer);
+      transfer.disconnect(peer);
+    },
     unban: (peer) => network.unban(peer),
     figures() {
       const traffic = transfer.figures();
@@ -219,6 +226,7 @@ async function openParts(
     self: describe,
     disconnectData: (peer) => transfer.disconnect(peer),
     isExpelled: deps.isExpelled,
+    listedHosts: deps.listedHosts,
     expectsPeers: config.network.bootstrap.length > 0,
   });
   lifecycle.onClose('the tracker', () => opened.close());

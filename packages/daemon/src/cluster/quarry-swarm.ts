@@ -27,7 +27,7 @@ export interface QuarrySwarm
   handle(handlers: Partial<SwarmHandlers>): void;
   /** Joins the cluster and serves requests. */
   start(): Promise<void>;
-  /** The other hosts, without banned ones. */
+  /** The other hosts, without banned and removed ones. */
   members(): readonly Member[];
   /** The hosts that belong to the cluster but are not connected. Each keeps its share of the limit. */
   absentMembers(): readonly Member[];
@@ -50,6 +50,7 @@ export interface QuarrySwarm
    */
   drain(options: DrainOptions): Promise<LeaveStatus>;
   readonly issueSetting: SettingsClient['issue'];
+  readonly publishSetting: SettingsClient['publish'];
   rates(): SwarmRates;
   setRates(rates: Partial<SwarmRates>): void;
   /** See `QuotaClient.setSignedLimit`. */
@@ -62,6 +63,8 @@ export interface QuarrySwarm
   originWaitMs(): number;
   /** Saves the ban, disconnects the peer, and refuses it on both ports until `unban`. */
   ban(peer: PeerId, reason: string): void;
+  /** Closes the connections with a peer on both ports. */
+  disconnect(peer: PeerId): void;
   /** The caller removes the saved ban. */
   unban(peer: PeerId): void;
   figures(): SwarmFigures;

@@ -1,23 +1,54 @@
-/** `quarry audit`: who changed what on this daemon. */
+/** `quarry audit`: who changed what on this daemon. On a seeder also which host got which private image. */
 import type { AuditEntry } from '@quarry/summaries';
-import { parseDuration } from '@quarry/runtime';
-import { badOption, countOption } from '../cli/cli-error.ts';
+import { parseDuration, printable } from '@quarry/runtime';
+import { badOption, CliError, countOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, Names } from '../cli/feature-cli.ts';
-import { listChanges } from '../control/control-api.ts';
+import { eventOf, MAX_AUDIT_ENTRIES } from '../control/read-audit.ts';
+import { searchAudit } from '../features/hosts/api.ts';
+
+interface AuditFlags {
+  readonly since?: string;
+  readonly limit: string;
+  readonly image?: string;
+  readonly host?: string;
+}
+
+const KEY_REASONS: Readonly<Record<string, string>> = {
+  token: 'for the token of a caller',
+  upload: 'because it had all its data already',
+  shelve: 'to keep the shelved snapshot',
+  prefetch: 'for a prefetch',
+  rehearsal: 'for a rehearsal',
+};
 
 /** Adds `audit`, which lists changes by operators. */
 export function addAudit(cli: Cli): void {
   const command = cli.program
     .command('audit')
-    .description('List who changed what on this daemon')
-    .option('--since <time>', 'How far back ("2h", "7d"), or a date ("2026-11-23T06:00Z")', '24h')
-    .option('--limit <number>', 'Maximum number of entries, latest first', '1000')
-    .addHelpText('after', examples('quarry audit', 'quarry audit --since 7d --json'));
-  cli.run(command, async ({ send, print, clock }, { since, limit }: { since: string; limit: string }) => {
-    const count = countOption('--limit', limit, 10_000);
-    const entries = await send(listChanges, { sinceMs: timeOf(since, clock.wallMs()), limit: count });
-    await print(entries, entriesText);
+    .description('List who changed what, and which hosts got a private image')
+    .option('--image <name|id>', 'On a seeder: only the hosts that got the key of this image')
+    .option('--host <name|id>', 'On a seeder: only the joins, approvals, removals and keys of this host')
+    .option(
+      '--since <time>',
+      'How far back ("2h", "7d"), or a date ("2026-11-23T06:00Z"). Default: 24h, or the whole log for an image or a host',
+    )
+    .option('--limit <number>', 'Maximum number of entries. The latest ones count', '1000')
+    .addHelpText('after', examples('quarry audit --since 7d', 'quarry audit --image web-1-shelved'));
+  cli.run(command, async ({ send, print, clock }, { since, image, host, ...flags }: AuditFlags) => {
+    const limit = countOption('--limit', flags.limit, MAX_AUDIT_ENTRIES);
+    const isHistory = image !== undefined || host !== undefined;
+    const sinceMs = isHistory && since === undefined ? 0 : timeOf(since ?? '24h', clock.wallMs());
+    const { entries, missingSeeders, isTruncated } = await send(searchAudit, { sinceMs, limit, image, host });
+    const gap = `the keys that these seeders gave out are missing, because they did not answer: ${missingSeeders.join(', ')}`;
+    await print(entries, (shown, names) => {
+      const lines = shown.map((entry) => eventLine(entry) ?? line(entry, names));
+      if (lines.length === 0) lines.push(isHistory ? 'The log has no such entry.' : 'No changes.');
+      if (isTruncated) lines.unshift('Older entries may be left out. Use --limit, --image or --host to see them.');
+      if (missingSeeders.length > 0 && !isHistory) lines.push(`Note: ${printable(gap)}`);
+      return lines.join('\n');
+    });
+    if (missingSeeders.length > 0 && isHistory) throw new CliError('CLI_INCOMPLETE', gap);
   });
 }
 
@@ -28,8 +59,18 @@ function timeOf(text: string, nowMs: number): number {
   throw badOption('--since', text, 'a duration or a date');
 }
 
-function entriesText(entries: readonly AuditEntry[], names: Names): string {
-  return entries.length === 0 ? 'No changes.' : entries.map((entry) => line(entry, names)).join('\n');
+function eventLine(entry: AuditEntry): string | undefined {
+  const event = eventOf(entry);
+  if (!event) return undefined;
+  const { host, peer, image, imageName, reason, group, address, signedAt } = event;
+  const named = imageName === image ? image : `${JSON.stringify(imageName)} (${image})`;
+  const texts: Readonly<Record<string, string>> = {
+    join: `joined from ${address || 'an unknown address'}`,
+    approve: `was approved into the group "${group}"`,
+    remove: `was removed: ${reason}`,
+    key: `got the key of ${named}, ${KEY_REASONS[reason] ?? reason}`,
+  };
+  return `${signedAt || entry.at} ${entry.action.padEnd(7)} ${host} (${peer}) ${texts[entry.action]}`;
 }
 
 function line({ at, phase, action, who, what, before, after, error }: AuditEntry, names: Names): string {

@@ -54,17 +54,19 @@ export function addConfigFlags(
  * @throws ConfigError
  */
 export function configOf(command: Command): Config {
-  const { config, show, revoke, set } = command.opts<{
-    config?: string;
-    show?: boolean;
-    revoke?: boolean;
-    set?: readonly string[];
-  }>();
-  // `quarry join --show` talks to the seeder of this host, which may also have a node.
-  const role = command.name() === 'seed' || show === true || revoke === true ? 'seeder' : 'node';
+  const { config, set } = command.opts<{ config?: string; set?: readonly string[] }>();
+  const role = isForSeeder(command) ? 'seeder' : 'node';
   // `quarry join` creates the file.
   const file = command.name() === 'join' && config !== undefined ? findConfig(config) : config;
   return loadConfig({ file: file ?? findPackagedConfig(role), flags: flagsOf(command), set });
+}
+
+/** A machine can have a seeder and a node. Commands that only a seeder answers then talk to the seeder. */
+function isForSeeder(command: Command): boolean {
+  const { show, revoke, image, host } = command.opts();
+  if (command.name() === 'audit') return image !== undefined || host !== undefined;
+  if (command.name() === 'join') return show === true || revoke === true;
+  return ['seed', 'hosts'].includes(command.name()) || command.parent?.name() === 'hosts';
 }
 
 /**

@@ -304,12 +304,26 @@ export function finiteOrNull(value: number): number | null {
   return value < Infinity ? value : null;
 }
 
-/** Another host that is absent, or that only passes Nova's requests on to Glance. */
+/** Another host that is absent, that waits for approval, or that only passes Nova's requests on to Glance. */
 export interface HostOutage {
   readonly peer: string;
   /** The name in its certificate, which is the same on all seeders. */
   readonly host: string;
-  readonly kind: `absent-${Role}` | PassingReason;
+  readonly kind: `absent-${Role}` | 'waiting' | PassingReason;
   /** Whether another host has the same name, so that a command needs the peer id. */
   readonly isNameShared: boolean;
+}
+
+/** Selects entries of the audit log. */
+export interface AuditQuery {
+  /** Unix milliseconds. */
+  readonly sinceMs: number;
+  /** Maximum number of entries. The latest ones count. */
+  readonly limit: number;
+  /** Whether to list only the keys that hosts got, or none of them. Default: all entries. */
+  readonly keys?: 'only' | 'none' | undefined;
+  /** Only the events of this image: its name, its id, or the first characters of its id. */
+  readonly image?: string | undefined;
+  /** Only the events of this host: its name or its peer id. */
+  readonly host?: string | undefined;
 }

@@ -1,15 +1,13 @@
-import { readFile } from 'node:fs/promises';
 import type { AuditEntry, Caller } from '@quarry/summaries';
-import { codesOf, errorCode, messageOf, printable } from '@quarry/runtime';
+import { codesOf, errorCode, messageOf, printable, unlessAborted, within } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import { tryJson } from '@quarry/runtime/schema';
-import type { Schema } from '@quarry/runtime/schema';
-import * as v from 'valibot';
+import type { AuditQuery } from '../common/call-types.ts';
 import { createAppendedFile } from './appended-file.ts';
 import type { AppendedFileOptions } from './appended-file.ts';
 import { listChanges } from './control-api.ts';
 import type { ChangeNote, ControlRoute } from './control-call.ts';
 import { ControlError } from './control-error.ts';
+import { parseAuditQuery, readEntries } from './read-audit.ts';
 
 /**
  * Records changes as JSON lines, each synced to the disk, in a file with mode 0600. Root can rewrite the file, so
@@ -20,26 +18,25 @@ export interface AuditLog {
    * Writes the request to the log, makes the change, and writes its result. If the request cannot be written, the
    * change is not made, and this rejects with CONTROL_UNRECORDED.
    */
-  record<T>(
-    change: { readonly action: string; readonly who: Caller; readonly what: unknown },
-    make: (note: (change: ChangeNote) => void) => Promise<T>,
-  ): Promise<T>;
+  record<T>(change: AuditEvent, make: (note: (change: ChangeNote) => void) => Promise<T>): Promise<T>;
+  /**
+   * Writes one line about an event. Never rejects, and waits at most a second: a full or hanging disk must not send
+   * all hosts to Glance. The daemon's log gets an event that cannot be written.
+   */
+  note(event: AuditEvent): Promise<void>;
   /**
    * Logs that a known caller was refused, at most once an hour. Otherwise a caller without rights could fill the log
    * and push older changes out of it.
    */
   refused(attempt: RefusedAttempt): void;
-  /** The last `limit` entries since then (Unix milliseconds), the oldest first. */
+  /** The last entries that fit, the oldest first. */
   read(query: AuditQuery): Promise<readonly AuditEntry[]>;
   /** Entries that could not be written since it was opened. */
   readonly failures: number;
   close(): Promise<void>;
 }
 
-interface AuditQuery {
-  readonly sinceMs: number;
-  readonly limit: number;
-}
+export type AuditEvent = Pick<AuditEntry, 'action' | 'who' | 'what'>;
 
 export interface RefusedAttempt {
   readonly action: string;
@@ -56,8 +53,7 @@ const REFUSED_FOR_MS = 3_600_000;
 const MAX_REFUSED = 64;
 /** Maximum length of a request in the log. */
 const MAX_WHAT_LENGTH = 4096;
-/** Maximum number of bytes that a query reads, from the newest file backwards. */
-const MAX_READ_BYTES = 64 * 2 ** 20;
+const NOTE_WAIT_MS = 1000;
 
 export function createAuditLog(
   deps: { readonly clock: Clock; readonly logger: Logger },
@@ -122,6 +118,11 @@ export function createAuditLog(
         throw error;
       }
     },
+    async note(event) {
+      const writing = settle({ change: nextChange(), ...event, phase: 'done' });
+      // After the timeout, the write goes on.
+      await within(deps.clock, NOTE_WAIT_MS, undefined, (late) => unlessAborted(writing, late)).catch(() => {});
+    },
     refused({ action, who, error }) {
       const nowMs = deps.clock.now();
       for (const [attempt, atMs] of refusedAtMs) if (nowMs - atMs >= REFUSED_FOR_MS) refusedAtMs.delete(attempt);
@@ -143,37 +144,12 @@ export function createAuditLog(
   };
 }
 
-async function readEntries(
-  { path, keptFiles }: AuditLogOptions,
-  { sinceMs, limit }: AuditQuery,
-): Promise<AuditEntry[]> {
-  const found: AuditEntry[] = [];
-  let bytes = 0;
-  for (const name of [path, ...Array.from({ length: keptFiles }, (_, i) => `${path}.${i + 1}`)]) {
-    const text = await readFile(name, 'utf8').catch((error: unknown) => {
-      if (errorCode(error) === 'ENOENT') return undefined;
-      throw error;
-    });
-    if (text === undefined) break;
-    bytes += text.length;
-    const entries = text.split('\n').flatMap((line) => tryJson(entrySchema, line) ?? []);
-    const recent = entries.filter(({ at }) => Date.parse(at) >= sinceMs);
-    found.unshift(...recent);
-    if (recent.length < entries.length || found.length >= limit || bytes > MAX_READ_BYTES) break;
-  }
-  return found.slice(-limit);
-}
-
-/** A crash can leave an incomplete line. The other fields are shown as they are. */
-const entrySchema = v.looseObject({ at: v.string(), action: v.string() }) as Schema<unknown> as Schema<AuditEntry>;
-
 function shortened(what: unknown): unknown {
   const text = JSON.stringify(what) ?? '';
   return text.length <= MAX_WHAT_LENGTH ? what : `${text.slice(0, MAX_WHAT_LENGTH)}…`;
 }
 
 const PREFIX = '/v1/';
-const MAX_ENTRIES = 10_000;
 
 /** Returns the name of an action in the log. */
 export function actionOf(path: string): string {
@@ -204,15 +180,9 @@ export function auditRoutes(log: AuditLog): readonly ControlRoute[] {
   return [
     {
       ...listChanges,
-      handle: ({ query }) => {
-        const sinceMs = Number(query.get('sinceMs') ?? 0);
-        const limit = Number(query.get('limit') ?? 1000);
-        if (!Number.isFinite(sinceMs) || !Number.isInteger(limit) || limit < 1 || limit > MAX_ENTRIES)
-          throw new ControlError(
-            'CONTROL_BAD_REQUEST',
-            `"limit" must be a number from 1 to ${MAX_ENTRIES}, and "sinceMs" a time in milliseconds`,
-          );
-        return { kind: 'work', run: () => log.read({ sinceMs, limit }) };
+      handle({ query }) {
+        const checked = parseAuditQuery(Object.fromEntries(query));
+        return { kind: 'work', run: () => log.read(checked) };
       },
     },
   ];

@@ -153,7 +153,7 @@ export function setOutages(metrics: Metrics, outages: readonly HostOutage[]): vo
   metrics.clear('quarry_host_passing');
   for (const { host, kind } of outages) {
     if (kind === 'absent-node' || kind === 'absent-seeder') metrics.set('quarry_host_absent', 1, { host });
-    else metrics.set('quarry_host_passing', 1, { host, reason: kind });
+    else if (kind !== 'waiting') metrics.set('quarry_host_passing', 1, { host, reason: kind });
   }
 }
 

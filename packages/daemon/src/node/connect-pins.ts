@@ -6,6 +6,7 @@ import type { FoundManifest } from '@quarry/download';
 import { createEvacuation, createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
+import type { RecordKey } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
@@ -13,6 +14,7 @@ import type { Disk } from './open-disk.ts';
 
 interface PinParts extends Base, Disk, Cluster {
   readonly operator: OperatorState;
+  readonly recordKey: RecordKey;
   readonly freeBytes: () => Promise<number>;
   readonly restored: () => readonly FoundManifest[];
 }
@@ -31,6 +33,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       isSeeder,
       isDraining: () => operator.summary().isDraining,
       trustsPeer: (peer) => peer === self.peer || parts.trustsPeer(peer),
+      isExpelled: operator.isExpelled,
       findMember: (peer) => swarm.services.client.members().get(peer),
       isSigned: (record) => isTrusted(parts.trust, record) && hasValidSignature(record),
       hasTombstone: (record) => swarm.hasTombstone(record),

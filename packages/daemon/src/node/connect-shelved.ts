@@ -1,20 +1,22 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
-import { imageKeyOf } from '@quarry/content';
-import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
+import { imageKeyOf, publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
-import { createReadiness, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
-import type { Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
+import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
+import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import type { ViewMaker } from '@quarry/seeder/views';
 import type { Watcher } from '@quarry/seeder/watch';
 import { reportDeleted } from '../cluster/report-deleted.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
+import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
 interface ShelvedParts extends Base, Disk, Cluster {
+  readonly operator: Pick<OperatorState, 'isExpelled'>;
   readonly requestPins: RequestPins;
   readonly pinLimits: PinLimits;
   readonly glance: GlanceOrigin | undefined;
@@ -26,6 +28,8 @@ export interface Shelved {
   start(watcher: Pick<Watcher, 'table' | 'summary'>): void;
   /** See `ShelvedCopies.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
+  /** See `findGroupObstacle`. Each host may have a public image. */
+  readonly findObstacle: (record: ImageRecord, chosen: ChosenHost) => string | undefined;
   /** See `isOnHosts`. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
   /** Undefined on a node, and while the first count runs. Never rejects. */
@@ -33,7 +37,7 @@ export interface Shelved {
 }
 
 export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
-  const { self, swarm, glance, metrics } = parts;
+  const { self, swarm, glance, hostList, metrics } = parts;
   const nodes = () => swarm.members().filter(({ role }) => role === 'node');
   const nodeIds = (): PeerId[] => nodes().map(({ peer }) => peer);
   let isStarted = false;
@@ -69,7 +73,8 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       if (!glance) return;
       copies = new ShelvedCopies({
         ...parts,
-        hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone })),
+        hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
+        isExpelled: parts.operator.isExpelled,
         nameOf: (image) => watched.find(image)?.name,
         isResponsible: (image) => swarm.seedersFor(image)[0] === self.peer,
         isWatching: parts.config.watch.everyMs > 0,
@@ -86,6 +91,11 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       lifecycle.onClose('the copies of shelved snapshots', () => running);
     },
     pinOffered: async (host, key, options) => await copies?.pinOffered(host, key, options),
+    findObstacle(record, chosen) {
+      if (record.domain === publicDomain) return undefined;
+      if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
+      return findGroupObstacle(chosen, copies?.holdersOf(record) ?? [], hostList);
+    },
     isOnHosts: (ref, options) => isOnHosts({ ...parts, holdings: swarm.holdings, nodes: nodeIds }, ref, options),
     readiness: () => readiness(),
   };

@@ -105,7 +105,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         tracker: deps.trackerSummary(),
         originBudget: originBudgetOf(figures.quota),
         offenders: [
-          ...operator.bansToReport().map(({ peer, reason }) => offender(peer, true, reason)),
+          ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
           ...figures.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
         ],
         crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },

@@ -3,8 +3,6 @@ import type { PeerId } from '@quarry/content';
 import { peerOfPublicKey } from '@quarry/network';
 import type { Lifecycle } from '@quarry/runtime';
 import { findLinkSpeed, openNetwork } from '../cluster/open-network.ts';
-import { findOutages } from '../cluster/host-outages.ts';
-import { hostNames } from '../cluster/member-names.ts';
 import { createMemberFigures, createMemberReports } from '../cluster/member-reports.ts';
 import { openSwarm } from '../cluster/open-swarm.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
@@ -15,6 +13,7 @@ import { openMetrics } from '../metrics/open-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { handleClones } from './handle-clones.ts';
 import { createHeapGrowth } from './heap-growth.ts';
+import { knowHosts } from './know-hosts.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 import { openDownloads } from './open-downloads.ts';
@@ -22,8 +21,6 @@ import { openDownloads } from './open-downloads.ts';
 type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
 
 const RATE_SECONDS = 5;
-/** Twice the maximum number of hosts. */
-const MAX_NAMES = 20_000;
 
 /** The network, the swarm that works over it, and everything that records these transfers. */
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
@@ -44,7 +41,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const { downloads, dailyTotals } = await openDownloads({ ...deps, metrics }, host, lifecycle);
   const trust = { keys: [deps.cluster] };
   const trustsPeer = (peer: string): boolean => swarm.services.client.isSeeder(peer as PeerId);
-  const isBanned = (peer: string): boolean => operator.banned.has(peer);
+  const isBanned = (peer: string): boolean => operator.banned.has(peer) || operator.hosts.removed.has(peer);
   let hasLeft = false;
   const admits = (peer: string): boolean => !hasLeft && !isBanned(peer);
   const leaveCluster = (): void => {
@@ -65,8 +62,9 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       admits,
       isBanned,
       trust,
-      isExpelled: operator.settings.isBanned,
-      savedSettings: operator.settings.all,
+      isExpelled: operator.isExpelled,
+      listedHosts: () => operator.hosts.entries.values(),
+      savedSettings: [...operator.settings.all, ...operator.hosts.settings()],
       observe(stream) {
         downloads.observe(stream);
         observe(stream);
@@ -82,14 +80,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const rates = createRateRing(clock, everySecond, { seconds: RATE_SECONDS });
   lifecycle.onClose('traffic rates', () => rates.stop());
 
-  const names = new Map<string, string>();
-  const namesNow = (): ReadonlyMap<string, string> => {
-    if (names.size > MAX_NAMES) names.clear();
-    for (const { peer, host: name } of swarm.absentMembers()) if (!names.has(peer)) names.set(peer, name);
-    for (const [peer, name] of hostNames([{ ...self, addresses: network.addresses() }, ...swarm.members()]))
-      names.set(peer, name);
-    return names;
-  };
+  const known = knowHosts({ self, operator, swarm, network });
+  const namesNow = known.hostNames;
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
   const ownFigures = createMemberFigures({
     ...deps,
@@ -102,8 +94,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   swarm.handle({
     onReport: (report, query, from) => memberReports.answer(report, query, from),
     onBanned(peer, reason) {
-      namesNow(); // a banned host is no member any more
-      operator.banned.add(peer, reason, names.get(peer));
+      if (!operator.hosts.removed.has(peer)) operator.banned.add(peer, reason, namesNow().get(peer));
     },
   });
   return {
@@ -125,14 +116,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     /** Whether the peer is a seeder. */
     trustsPeer,
     peerOfKey: peerOfPublicKey,
-    /** Names of all hosts by peer id, also of hosts that left or are banned. */
-    hostNames: namesNow,
-    /** Without banned hosts, which have a warning of their own. */
-    outages: () =>
-      findOutages({
-        connected: [self, ...swarm.members()],
-        absent: swarm.absentMembers().filter(({ peer }) => !isBanned(peer)),
-      }),
+    ...known,
     /** Null while this host is looking for a tracker. */
     trackerSummary: (): TrackerSummary | null => {
       const peer = swarm.tracker()?.peer;

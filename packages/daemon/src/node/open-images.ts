@@ -23,6 +23,7 @@ import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-fil
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
+import { createKeyRecorder } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { openOrigin, seedSources } from './image-sources.ts';
 import type { Cluster } from './open-cluster.ts';
@@ -58,14 +59,16 @@ export async function openImages(
     storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
-  const pinning = await connectPins({ ...deps, freeBytes, restored }, lifecycle);
+  const labels = await openImageLabels(deps, lifecycle);
+  const nameOf = (image: ImageRef): string => labels.of(image).name;
+  const recordKey = createKeyRecorder({ ...deps, self: self.peer, audit: deps.operator.audit, nameOf });
+  const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey }, lifecycle);
   const { pins } = pinning;
   const seededImages: SeededImages = new Set();
   const listSeeded = (): Iterable<ImageRef> => seededImages.values().map(({ ref }) => ref);
   const isSeeder = self.role === 'seeder';
   const images = createImageLifecycle({ ...deps, pins, listSeeded, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
-  const labels = await openImageLabels(deps, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
   const reading = { isInPlace: config.origin.inPlace, hasPeers };
@@ -75,6 +78,7 @@ export async function openImages(
 
   swarm.handle({
     ...(isSeeder && glance && { mayDownload: createTokenCheck(deps, lifecycle) }),
+    onSecret: recordKey,
     async findOwnTokens() {
       // The origin needs the same token, and reports why there is none.
       return glance && { authToken: await token?.().catch(() => undefined) };

@@ -9,8 +9,10 @@ import type { LazyFiles } from '@quarry/files';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
+import { isHostChange } from '@quarry/tracker';
 import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
-import { findMember } from '../cluster/member-names.ts';
+import type { HostList } from '../cluster/host-list.ts';
+import { findMember, rankOfHost } from '../cluster/member-names.ts';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { limitsOf } from '../common/call-types.ts';
 import type { LimitsChange } from '../common/call-types.ts';
@@ -20,17 +22,17 @@ import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
 import type { ImageLabels } from '../images/image-names.ts';
 import { affectedImages } from '../images/purge-images.ts';
+import { eventOfSetting } from './host-events.ts';
+import type { HostFile } from './host-file.ts';
 import { liveRoutes } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
 import type { BannedPeers, OperatorState, SettingFile } from './operator-state.ts';
 
-/**
- * Creates the routes for changes by operators, and serves them to seeders too. Call it before the swarm starts.
- */
-export function openLiveControl(deps: {
+interface OpenLiveControlDeps {
   readonly operator: OperatorState;
   readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string };
   readonly hostNames: () => ReadonlyMap<string, string>;
+  readonly hostList: HostList;
   readonly swarm: QuarrySwarm;
   readonly network: Pick<Network, 'addresses'>;
   readonly trustsPeer: (peer: string) => boolean;
@@ -41,22 +43,39 @@ export function openLiveControl(deps: {
   readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
   readonly clock: Clock;
   readonly logger: Logger;
-}): readonly ControlRoute[] {
+}
+
+/**
+ * Creates the routes for changes by operators. Serves them to seeders too, with those `featureRoutes` that are for
+ * members. Call it before the swarm starts.
+ */
+export function openLiveControl(
+  deps: OpenLiveControlDeps,
+  featureRoutes: readonly ControlRoute[],
+): readonly ControlRoute[] {
   const { operator, self, swarm, logger } = deps;
   const { audit, state } = operator;
-  const live = createLiveControl({ ...operator, self: self.peer, swarm, logger });
-  const findPeer = (host: string): PeerId => {
+  const isSeeder = deps.trustsPeer(self.peer);
+  const live = createLiveControl({ ...operator, self: self.peer, isSeeder, swarm, logger });
+  const findPeer = (host: string, { prefersBanned = false } = {}): PeerId => {
     const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
     // A banned host is no member any more.
     const names = deps.hostNames();
     const banned = operator.banned.all.map(({ peer, host: name = '' }) => ({
       peer: parsePeerId(peer),
-      zone: '',
-      host: names.get(peer) ?? name,
-      addresses: [],
+      name: names.get(peer) ?? name,
     }));
-    const known = new Map([...banned, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
-    return findMember(host, [...known.values()]);
+    const listed = deps.hostList.all().filter((one) => one.state !== 'removed');
+    const others = [...listed, ...banned].map(({ peer, name }) => ({ peer, host: name, zone: '', addresses: [] }));
+    const rankOf = (peer: PeerId): number => {
+      if (prefersBanned) return Number(!operator.banned.has(peer));
+      return rankOfHost(deps.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
+    };
+    const known = new Map([...others, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
+    return findMember(
+      host,
+      Array.from(known.values(), (one) => ({ ...one, rank: rankOf(one.peer) })),
+    );
   };
   const routes = liveRoutes({
     ...operator,
@@ -77,7 +96,7 @@ export function openLiveControl(deps: {
       };
     },
     findPeer,
-    isSeeder: deps.trustsPeer(self.peer),
+    isSeeder,
     logger,
   });
   swarm.setPaused(state.value.isPaused);
@@ -85,7 +104,7 @@ export function openLiveControl(deps: {
   swarm.handle({
     onSetting: (setting) => live.follow(setting),
     onMemberRequest: createMemberAnswerer({
-      routes: routes.map((route) => audited(route, audit)),
+      routes: [...routes, ...featureRoutes].map((route) => audited(route, audit)),
       trusts: deps.trustsPeer,
       audit,
       logger,
@@ -96,7 +115,9 @@ export function openLiveControl(deps: {
 
 interface LiveControlDeps {
   readonly self: string;
-  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'setSignedLimit' | 'ban' | 'unban'>;
+  readonly isSeeder: boolean;
+  readonly hosts: HostFile;
+  readonly swarm: Pick<QuarrySwarm, 'rates' | 'setRates' | 'setSignedLimit' | 'ban' | 'unban' | 'disconnect'>;
   readonly settings: SettingFile;
   readonly banned: BannedPeers;
   readonly audit: AuditLog;
@@ -171,6 +192,7 @@ function createLiveControl(deps: LiveControlDeps) {
     unban,
     /** Called by the swarm with a setting that a seeder has signed. */
     async follow(setting: ClusterSetting): Promise<void> {
+      if (isHostChange(setting.change)) return await followHostChange(deps, setting);
       if (setting.change.kind === 'seederBudget') return await followLimit(setting, setting.change.budget);
       const issuer = peerOfPublicKey(setting.issuer);
       // A setting of this host is already in the log, with the operator who made it.
@@ -183,4 +205,19 @@ function createLiveControl(deps: LiveControlDeps) {
       });
     },
   };
+}
+
+async function followHostChange(deps: LiveControlDeps, setting: ClusterSetting): Promise<void> {
+  const { self, hosts, swarm, banned, audit } = deps;
+  const { change } = setting;
+  const isOwnEntry = change.kind === 'host' && change.peer === self;
+  const event = deps.isSeeder && !isOwnEntry && eventOfSetting(setting, hosts);
+  if (event) void audit.note(event);
+  hosts.keep(setting);
+  if (change.kind !== 'removal') return;
+  swarm.disconnect(change.peer);
+  if (!banned.has(change.peer)) return;
+  // The removal keeps the host out from now on, so the warning about its ban can end.
+  await hosts.save();
+  await banned.remove(change.peer);
 }

@@ -1,6 +1,6 @@
 import type { PeerId } from '@quarry/content';
 import { codesOf, isCodedError, isTimeout, messageOf, within } from '@quarry/runtime';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
@@ -33,18 +33,20 @@ export function forwarding(
       const { node: host, ...body } = request.body;
       const node = host === undefined ? deps.self : deps.findPeer(textOf(request.body, 'node'));
       if (node === deps.self) return await route.handle({ ...request, body });
-      const message = { path: route.path, body, for: whoText(request.caller) };
-      return { kind: 'work', run: ({ signal }) => query(node, message, deps, signal) };
+      const call = { path: route.path, body, caller: request.caller };
+      return { kind: 'work', run: ({ signal }) => callMember(node, call, deps, { signal }) };
     },
   };
 }
 
-async function query(
+/** Makes a control call on another host. The result is not checked. Rejects with CONTROL_REMOTE or CONTROL_LOST. */
+export async function callMember(
   node: PeerId,
-  message: object,
+  { path, body, caller }: { readonly path: string; readonly body: Body; readonly caller: Caller },
   { swarm, clock }: { readonly swarm: Pick<QuarrySwarm, 'callMember'>; readonly clock: Clock },
-  signal: AbortSignal,
+  { signal }: Abortable,
 ): Promise<unknown> {
+  const message = { path, body, for: whoText(caller) };
   try {
     const bytes = await within(clock, ANSWER_MS, signal, (options) =>
       swarm.callMember(node, encoded(message), options),

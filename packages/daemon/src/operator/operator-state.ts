@@ -1,16 +1,17 @@
 import { join } from 'node:path';
 import type { PeerId } from '@quarry/content';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
-import { decodeSetting, encodeSetting, isGenuine, subjectOf } from '@quarry/tracker';
+import { subjectOf } from '@quarry/tracker';
 import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
 import * as v from 'valibot';
-import { REMOVED_REASON } from '../cluster/host-outages.ts';
 import { finiteOrNull, limitsOf } from '../common/call-types.ts';
 import type { BannedPeer, ControlSummary } from '../common/call-types.ts';
 import { openStateFile } from '../common/state-file.ts';
 import type { Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { createAuditLog } from '../control/audit-log.ts';
+import { openHostFile } from './host-file.ts';
+import { openSignedFile } from './signed-file.ts';
 
 /** What operators set in earlier runs, and the log of what they change. */
 export type OperatorState = Awaited<ReturnType<typeof openOperatorState>>;
@@ -35,13 +36,15 @@ export async function openOperatorState(
   lifecycle.onClose('the audit log', () => audit.close());
   const state = await openStateFile<SavedState>(join(dataDirectory, 'operator.json'), {
     absent: { isPaused: false, isDraining: false },
-    schema: v.looseObject({ isPaused: v.boolean(), isDraining: v.boolean() }),
+    schema: v.looseObject({ isPaused: v.boolean(), isDraining: v.boolean(), removedPeer: v.optional(v.string()) }),
     loss: 'this host is now neither paused nor drained',
     warnings,
   });
   const settings = await openSettingFile(dataDirectory, deps.cluster, warnings);
+  const hosts = await openHostFile(dataDirectory, deps, lifecycle);
   for (const { change } of settings.all)
-    if (change.kind === 'ban' && change.peer !== deps.self.peer) banned.add(change.peer, change.reason);
+    if (change.kind === 'ban' && change.peer !== deps.self.peer && !hosts.removed.has(change.peer))
+      banned.add(change.peer, change.reason);
   const { budget } = settings;
   let configured = config.limits;
   if (state.value.isPaused || state.value.isDraining || budget)
@@ -51,13 +54,9 @@ export async function openOperatorState(
     });
   return {
     banned,
-    /** The bans that are a problem: without those of hosts that an operator has retired. */
-    bansToReport(): readonly BannedPeer[] {
-      const retired = new Set<string>();
-      for (const { change } of settings.all)
-        if (change.kind === 'ban' && change.reason === REMOVED_REASON) retired.add(change.peer);
-      return banned.all.filter(({ peer }) => !retired.has(peer));
-    },
+    hosts,
+    /** Whether the whole cluster has banned or removed the peer. */
+    isExpelled: (peer: string): boolean => hosts.removed.has(peer) || settings.isBanned(peer as PeerId),
     audit,
     state,
     settings,
@@ -78,6 +77,8 @@ export async function openOperatorState(
 export interface SavedState {
   readonly isPaused: boolean;
   readonly isDraining: boolean;
+  /** Set if the host drains because of `quarry hosts remove`: its peer id at that time. */
+  readonly removedPeer?: string | undefined;
 }
 
 export function summaryOf({ isPaused, isDraining }: SavedState, { budget }: SettingFile): ControlSummary {
@@ -135,12 +136,9 @@ export type SettingFile = Awaited<ReturnType<typeof openSettingFile>>;
  * another cluster do not count.
  */
 async function openSettingFile(directory: string, cluster: Uint8Array, warnings: Warnings) {
-  const isSetting = v.check((signed: string) => readSetting(signed) !== undefined, 'a signed setting');
   const loss = 'this host uses its configuration until the tracker sends it the settings of the cluster again';
-  const options = { absent: [], schema: v.array(v.pipe(v.string(), isSetting)), loss, warnings };
-  const file = await openStateFile<readonly string[]>(join(directory, 'orders.json'), options);
-  const saved = file.value.flatMap((signed) => readSetting(signed) ?? []).filter((one) => isGenuine(one, cluster));
-  const all = new Map(saved.map((one) => [subjectOf(one), one]));
+  const file = await openSignedFile(join(directory, 'orders.json'), { cluster, loss, warnings });
+  const all = new Map(file.saved.map((one) => [subjectOf(one), one]));
   return {
     get all(): readonly ClusterSetting[] {
       return [...all.values()];
@@ -160,17 +158,8 @@ async function openSettingFile(directory: string, cluster: Uint8Array, warnings:
     /** Replaces the earlier setting on the same subject. */
     async keep(setting: ClusterSetting): Promise<void> {
       const next = new Map(all).set(subjectOf(setting), setting);
-      await file.update(() => [...next.values()].map((one) => Buffer.from(encodeSetting(one)).toString('base64')));
+      await file.write(() => next.values());
       all.set(subjectOf(setting), setting);
     },
   };
-}
-
-/** Returns undefined for text that is not a signed setting in base64. */
-function readSetting(signed: string): ClusterSetting | undefined {
-  try {
-    return decodeSetting(Buffer.from(signed, 'base64'));
-  } catch {
-    return undefined; // the file is damaged, or a later version has written it
-  }
 }

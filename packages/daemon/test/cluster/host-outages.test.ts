@@ -6,7 +6,11 @@ const named = (peer: string, host: string) => ({ ...memberOf(peer), host });
 
 test('100 absent hosts make one short warning, and its verbose form names all', () => {
   const names = Array.from({ length: 100 }, (_, index) => `compute-${index + 1}`);
-  const outages = findOutages({ connected: [], absent: names.toReversed().map((name) => named(`id-${name}`, name)) });
+  const outages = findOutages({
+    waiting: [],
+    connected: [],
+    absent: names.toReversed().map((name) => named(`id-${name}`, name)),
+  });
   const problem = '100 hosts are absent, so their Nova gets no images from the cluster';
   expect(outageFindings(outages)).toMatchObject([
     { message: `${problem}: ${names.slice(0, 10).join(', ')} and 90 more`, advice: expect.stringMatching('--verbose') },
@@ -15,8 +19,8 @@ test('100 absent hosts make one short warning, and its verbose form names all', 
 });
 
 test('the old entry of a reinstalled host has its peer id, which the remedy needs', () => {
-  const outages = findOutages({ connected: [named('new', 'c1')], absent: [named('old', 'c1')] });
+  const outages = findOutages({ waiting: [], connected: [named('new', 'c1')], absent: [named('old', 'c1')] });
   expect(outageFindings(outages)).toMatchObject([
-    { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use the peer id') },
+    { message: expect.stringMatching(/: c1 \(old\)$/), advice: expect.stringContaining('use its peer id') },
   ]);
 });

@@ -31,6 +31,8 @@ export interface SignRequester extends Abortable {
 export interface ImageHandlers {
   /** On a seeder: whether Glance lets these tokens download exactly this image now. An error means no. */
   readonly mayDownload: (request: SecretRequest, options: Abortable) => Promise<boolean>;
+  /** Called before this seeder sends a peer the secret of a private image. Must not reject. */
+  readonly onSecret?: (peer: PeerId, image: ImageRef, reason: 'token' | 'upload') => Promise<void>;
   /** The tokens of this host's own account for Glance. Undefined: it has none. Must not reject. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
   /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */

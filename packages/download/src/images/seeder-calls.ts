@@ -164,7 +164,7 @@ export function serveSeederCalls(
       logger.warn('refused a private image, because Glance could not be asked', { image: key.ref, peer, error });
     });
     if (!isAllowed || !context.isSeeder) return NOTHING;
-    logger.info('sent the secret of a private image for a token', { image: key.ref, peer });
+    await handlers.onSecret?.(peer, asImage(key).ref, 'token');
     return await deriveImageSecret(signer, key);
   };
 
@@ -179,7 +179,9 @@ export function serveSeederCalls(
   const answerSign = async (sign: SignRequest, peer: PeerId, { signal }: Abortable): Promise<Uint8Array> => {
     const hasSignedContent = (): Promise<boolean> => provesSignedContent(sign, peer);
     const answer = await handlers.onSignRequest(sign, { peer, signal, hasSignedContent });
-    const mayRead = answer.state === 'signed' && context.isSeeder && (await hasSignedContent());
+    const isPrivate = local.byTopic.get(imageLocator(sign.key))?.some((record) => record.secret) === true;
+    const mayRead = answer.state === 'signed' && context.isSeeder && isPrivate && (await hasSignedContent());
+    if (mayRead) await handlers.onSecret?.(peer, asImage(sign.key).ref, 'upload');
     const secret = mayRead ? await deriveImageSecret(signer, sign.key) : undefined;
     const reason = answer.reason
       .replaceAll(/\p{Cc}/gu, ' ')

@@ -52,7 +52,7 @@ export const doctor: Feature = {
       const state = JSON.stringify([
         node.trackerSummary()?.peer,
         node.network.unreachable().size,
-        node.operator.bansToReport().length,
+        node.operator.banned.all.length,
         self.role === 'seeder' ? node.outages() : passingReasonOf(node.warnings),
       ]);
       if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
@@ -80,7 +80,7 @@ function factsOf({ config, store, swarm, network, operator, trackerSummary, host
     setAside: scheduler.setAside.map(({ peer, reason }) => ({ host: names.get(peer) || peer, reason })),
     strangers: network.strangers(),
     unreachable: network.unreachable(),
-    banned: operator.bansToReport(),
+    banned: operator.banned.all,
     dataFinding: swarm.dataFinding(),
     limits: limitsOf(swarm.rates()),
     originBudget: originBudgetOf(quota),

@@ -39,7 +39,7 @@ const MAX_LIFE_MS = 365 * 86_400_000;
 export const join: Feature = { name: 'join', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { config, clusterKey, network, operator, clock, random, logger } = node;
+  const { config, clusterKey, network, operator, clock, random } = node;
   if (!clusterKey) {
     const refuse = (): never => {
       throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
@@ -48,17 +48,12 @@ async function open(node: Node): Promise<void> {
     return node.serve(revokeJoinTokens, refuse);
   }
   const { createJoinTickets, createJoinToken } = await import('../../cluster/open-network.ts');
+  const { admitHosts } = await import('./admit-hosts.ts');
   const keyFile = joinPath(config.node.dataDirectory, 'join.key');
   const bans = (): Uint8Array[] =>
     operator.settings.all.flatMap((one) => ('peer' in one.change ? [one.signature] : []));
   const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
-  network.handleJoins(async (request) => {
-    const { name, peer, address } = request;
-    const answer = await tickets.redeem(request);
-    if (answer.certificate) logger.info('certified a node for a join token', { name, peer, address });
-    if (answer.clusterKey) logger.warn('gave the cluster key to a new seeder for a join token', { name, address });
-    return answer;
-  });
+  node.onStart(() => network.handleJoins(admitHosts(node, tickets.redeem)));
   node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE, role: wanted } }) => {
     const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
     const lifeMs = parseDuration(String(expires)) ?? 0;

@@ -92,6 +92,7 @@ async function redeem(
   const isChanged = await writeNodeConfig(file, config, { key: key.file, settings });
   const written = joinFileOf(file);
   terminal.note(isChanged ? `The configuration is written to ${written}.` : `${written} was up to date.`);
+  if (key.notice !== undefined) terminal.note(key.notice);
   return isChanged;
 }
 

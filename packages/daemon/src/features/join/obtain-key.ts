@@ -1,6 +1,6 @@
 /** Exchanges a join token for the key file of this host: its credentials for a node, the cluster key for a seeder. */
 import { hostname } from 'node:os';
-import { systemRandom, errorCode } from '@quarry/runtime';
+import { systemRandom, errorCode, isCodedError, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { explainConnection, probePort, tcpOf } from '../../cluster/explain-connection.ts';
@@ -14,6 +14,8 @@ export interface ObtainedKey {
   readonly file: { readonly path: string; readonly content: string } | undefined;
   /** Whether the host has belonged to this cluster before, and keeps its other seeders. */
   readonly isSameCluster: boolean;
+  /** What the operator should know or do next. */
+  readonly notice: string | undefined;
 }
 
 /** Hosts that all join at once can be too many for the seeder. Each tries again after a random part of this time. */
@@ -21,7 +23,7 @@ const MAX_PAUSE_MS = 15_000;
 const MAX_ATTEMPTS = 5;
 
 /**
- * Changes nothing on this host. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses the token.
+ * Changes nothing on this host. Rejects with CliError, or with SWARM_BAD_IDENTITY if the seeder refuses.
  * With `isForced` the host gets a new identity, and may change its cluster.
  */
 export async function obtainKey(
@@ -32,14 +34,28 @@ export async function obtainKey(
   const role = roleOfTicket(token.ticket);
   const own = isForced ? undefined : await findKeys(config, role);
   const identity = own?.joined?.identity ?? (await createIdentity(systemRandom));
-  // A host that has joined this seeder may run the command again, also if the token has ended or the seeder is down.
-  const hasJoined = own !== undefined && config.network.bootstrap.some((one) => one.endsWith(`/p2p/${token.seeder}`));
   const host = { identity, name: hostname(), zone: config.node.zone };
-  const admission = await waitForAdmission(token, host, { clock, signal }).catch((error: unknown) => {
+  let admission: Admission;
+  try {
+    admission = await waitForAdmission(token, host, { clock, signal });
+  } catch (error) {
     signal.throwIfAborted();
-    if (!hasJoined) throw errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
-  });
-  if (!admission) return { file: undefined, isSameCluster: true };
+    const failure = errorCode(error) === 'SWARM_BAD_IDENTITY' ? error : notConnected(token, error);
+    const hasJoined = own !== undefined && config.network.bootstrap.some((one) => one.endsWith(`/p2p/${token.seeder}`));
+    if (!hasJoined || isAboutHost(error)) throw failure;
+    const { name, zone } = own.joined?.certificate ?? host;
+    if (name !== host.name || zone !== host.zone)
+      throw new CliError('CLI_BAD_ARGUMENT', `this host stays "${name}" in the zone "${zone}": ${messageOf(failure)}`, {
+        cause: error,
+      });
+    // Playbooks and containers repeat the command, also after the token has ended or while the seeder is down.
+    const reason = failure === error ? messageOf(error) : explainConnection(token.addresses[0] ?? '', error).message;
+    return {
+      file: undefined,
+      isSameCluster: true,
+      notice: `This host keeps the key that it has. It got no new one, because ${reason}.`,
+    };
+  }
   if (own && Buffer.compare(own.cluster, admission.cluster) !== 0)
     throw new CliError(
       'CLI_BAD_ARGUMENT',
@@ -49,7 +65,15 @@ export async function obtainKey(
     'clusterKey' in admission
       ? { path: config.network.clusterKeyFile, content: `${admission.clusterKey}\n` }
       : { path: hostKeyFileOf(config), content: encodeHostKey(admission) };
-  return { file, isSameCluster: own !== undefined };
+  const isWaiting = 'isWaiting' in admission && admission.isWaiting;
+  const nextStep = `To let this host keep copies of shelved instances, run this on a seeder: quarry hosts approve ${host.name}`;
+  return { file, isSameCluster: own !== undefined, notice: isWaiting ? nextStep : undefined };
+}
+
+/** Whether the seeder has refused the host, and not only its token. */
+function isAboutHost(error: unknown): boolean {
+  const verdict = isCodedError(error) ? error.details.verdict : undefined;
+  return verdict !== undefined && verdict !== 'expired' && verdict !== 'revoked';
 }
 
 /** Tries again while the port of the seeder is open, but the seeder does not answer in time. */

@@ -26,6 +26,8 @@ export interface RehearsedUnshelve {
   readonly peer: string;
   /** Milliseconds after the start. */
   readonly atMs: number;
+  /** False if a number or a zone has selected the host. It then gets a private image only in its own group. */
+  readonly isNamed?: boolean;
 }
 
 export interface Rehearsed {

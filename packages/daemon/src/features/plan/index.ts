@@ -59,6 +59,7 @@ async function openRehearsals(node: Node<{}, typeof metrics>): Promise<void> {
   const { createRehearsals } = await import('./serve-rehearsals.ts');
   const rehearsals = createRehearsals({
     ...node,
+    findObstacle: node.shelved.findObstacle,
     find: async (image, abortOptions) => await images.find(await names.find(image, abortOptions), abortOptions),
   });
   node.onClose(async () => void (await rehearsals.cancel()));

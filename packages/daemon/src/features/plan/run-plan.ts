@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
 import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
-import { chosenHosts, chosenImages } from '../../cli/batch-options.ts';
+import { chosenHosts, chosenImages, namedHosts } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, durationOption } from '../../cli/cli-error.ts';
 import type { Names, Session } from '../../cli/feature-cli.ts';
@@ -41,7 +41,14 @@ export async function rehearse(session: Session, options: PlanFlags, args: reado
   const deadlineMs = durationOption('--deadline', options.deadline ?? '');
   const plan = await forecast(session, options, args);
   terminal.note(`Forecast: ${expectedWords(plan)}. The hosts download now; Ctrl-C stops them.`);
-  const unshelves = plan.unshelves.map(({ image, peer, atSeconds }) => ({ image, peer, atMs: atSeconds * 1000 }));
+  const hasZones = options.allZones === true || options.zone !== undefined;
+  const isNamed = options.file !== undefined || (namedHosts(options).length > 0 && !hasZones);
+  const unshelves = plan.unshelves.map(({ image, peer, atSeconds }) => ({
+    image,
+    peer,
+    atMs: atSeconds * 1000,
+    isNamed,
+  }));
   session.stopLater(CANCEL_MS);
   const result = await send(startRehearsal, { unshelves, deadlineMs }).catch(async (error: unknown) => {
     // The daemon has noticed the lost connection. This call only waits until the hosts are as they were.

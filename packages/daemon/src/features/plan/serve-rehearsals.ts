@@ -12,9 +12,10 @@ import { DaemonError } from '../../common/daemon-error.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Metrics } from '../../metrics/metrics.ts';
+import type { Shelved } from '../../node/connect-shelved.ts';
 import type { DownloadResult, metrics, Rehearsed, RehearsedUnshelve } from './api.ts';
 
-interface RehearsalDeps {
+interface RehearsalDeps extends Pick<Shelved, 'findObstacle'> {
   readonly swarm: Pick<QuarrySwarm, 'members'>;
   readonly requestPins: RequestPins;
   readonly find: (image: string, options: Abortable) => Promise<{ readonly record: ImageRecord }>;
@@ -31,8 +32,14 @@ interface Rehearsals {
   cancel(): Promise<{ readonly wasRunning: boolean }>;
 }
 
+const unshelveSchema = v.object({
+  image: v.string(),
+  peer: v.string(),
+  atMs: amount,
+  isNamed: v.exactOptional(v.boolean()),
+});
 const requestSchema = v.object({
-  unshelves: v.pipe(v.array(v.object({ image: v.string(), peer: v.string(), atMs: amount })), v.nonEmpty()),
+  unshelves: v.pipe(v.array(unshelveSchema), v.nonEmpty()),
   deadlineMs: v.pipe(amount, v.maxValue(2 ** 31 - 1)),
 });
 
@@ -83,7 +90,13 @@ async function rehearse(
 ): Promise<Rehearsed> {
   const { records, problems } = await findRecords(deps, unshelves, { signal });
   const nodes = new Set<string>(deps.swarm.members().flatMap(({ role, peer }) => (role === 'node' ? peer : [])));
-  const possible = unshelves.filter(({ image, peer }) => records.has(image) && nodes.has(peer));
+  const findProblem = ({ image, peer, isNamed = true }: RehearsedUnshelve): string | undefined => {
+    const record = records.get(image);
+    if (!record) return problems.get(image);
+    return nodes.has(peer) ? deps.findObstacle(record, { host: peer, isNamed }) : 'this compute host is not connected';
+  };
+  const problemOf = new Map(unshelves.map((unshelve) => [unshelve, findProblem(unshelve)]));
+  const possible = unshelves.filter((unshelve) => problemOf.get(unshelve) === undefined);
   const wanted = possible.map(({ image, peer, atMs }) => {
     return { host: peer as PeerId, record: records.get(image) as ImageRecord, afterMs: atMs };
   });
@@ -103,8 +116,7 @@ async function rehearse(
     const { image, peer } = unshelve;
     const task = taskOf.get(unshelve);
     const unfinished = { image, peer, endSeconds: null };
-    if (!task)
-      return { ...unfinished, state: 'failed', reason: problems.get(image) ?? 'this compute host is not connected' };
+    if (!task) return { ...unfinished, state: 'failed', reason: problemOf.get(unshelve) };
     const { state, reason, endMs } = task;
     if (state !== 'waiting' && state !== 'filling')
       return {

@@ -18,6 +18,8 @@ export const showCopies = query<number | null, { rest: string }>(`${summaryPaths
 /** The images, and the nodes that should keep them. */
 export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
+  /** The `nodes` that a number or a zone has selected. They get a private image only in its own group. */
+  readonly unnamed?: readonly string[] | undefined;
   /** Time until the pins end. Default: `DEFAULT_LIFE_MS`. */
   readonly lifeMs?: number | undefined;
 }

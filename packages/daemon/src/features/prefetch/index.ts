@@ -2,7 +2,7 @@
 import { counted, formatBytes } from '@quarry/runtime';
 import { absentHostsText, findAbsentHosts } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
-import { addBatchOptions, chosenHosts, chosenImages, hostCountOf } from '../../cli/batch-options.ts';
+import { addBatchOptions, chosenHosts, chosenImages, hostCountOf, namedHosts } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, countOption, durationOption, percentOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -24,6 +24,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const { createPrefetch } = await import('./serve-prefetch.ts');
     const prefetching = createPrefetch({
       ...node,
+      findObstacle: node.shelved.findObstacle,
       find: async (image, options) => await images.find(await names.find(image, options), options),
     });
     node.serve(startPrefetch, async ({ args, ...options }) => {
@@ -42,6 +43,7 @@ function requestOf(args: CallRequest<PrefetchRequest>['args']): PrefetchRequest 
   return {
     images,
     nodes: textsOf(args, 'nodes'),
+    unnamed: args.unnamed === undefined ? [] : textsOf(args, 'unnamed'),
     zones: textsOf(args, 'zones'),
     percent: percentOf(args, 'percent'),
     replicasPerZone: limitOf(args, 'replicasPerZone', Number.isSafeInteger) ?? undefined,
@@ -77,6 +79,7 @@ function addCommands(cli: Cli): void {
     const request: PrefetchRequest = {
       images,
       nodes: hosts ?? [],
+      unnamed: hosts?.filter((host) => !namedHosts(flags).includes(host)),
       zones: hosts ? [] : (flags.zone ?? []),
       percent: percentOption('--percent', flags.percent),
       replicasPerZone: flags.replicas === undefined ? undefined : countOption('--replicas', flags.replicas),

@@ -1,20 +1,23 @@
 /** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
-import { chunkNeeds } from '@quarry/content';
+import { chunkNeeds, publicDomain } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackStore } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import type { HostList } from '../../cluster/host-list.ts';
 import { findMember, withoutIpAddresses } from '../../cluster/member-names.ts';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
 import { findDescriptors } from '../../images/list-images.ts';
+import type { Shelved } from '../../node/connect-shelved.ts';
 import { DEFAULT_LIFE_MS } from './api.ts';
 import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from './api.ts';
 
-export interface PrefetchDeps {
+export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
+  readonly hostList: Pick<HostList, 'groupOf' | 'lastGroupOf'>;
   readonly store: Pick<PackStore, 'findPack'>;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'holdings' | 'findDescriptor'>;
   readonly requestPins: RequestPins;
@@ -79,7 +82,13 @@ export function createPrefetch(deps: PrefetchDeps) {
     },
     async remove(request: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
       const unconfirmed: string[] = [];
-      const byHost = Map.groupBy(await findTasks(deps, request, options), ({ host }) => host);
+      // The groups may have changed since the prefetch, and with them the choice of hosts.
+      const now = await findTasks(deps, request, options);
+      const withoutGroups = await findTasks({ ...deps, findObstacle: () => undefined }, request, options);
+      // The name of a private pin has the id of its manifest, which only the readers of the image may know.
+      const mayHavePin = ({ host, pin }: PinTask): boolean =>
+        pin.record.domain === publicDomain || deps.hostList.lastGroupOf(host) !== undefined;
+      const byHost = Map.groupBy([...now, ...withoutGroups].filter(mayHavePin), ({ host }) => host);
       const removing = Array.from(byHost, async ([host, tasks]) => {
         const names = tasks.map(({ pin }) => nameOfPin(pin));
         if (!(await removePins(deps, host, names))) unconfirmed.push(host);
@@ -91,28 +100,44 @@ export function createPrefetch(deps: PrefetchDeps) {
 }
 
 async function findTasks(
-  { swarm, find }: PrefetchDeps,
+  { swarm, find, findObstacle, hostList }: PrefetchDeps,
   request: PrefetchRequest,
   options: Abortable,
 ): Promise<PinTask[]> {
-  const { lifeMs = DEFAULT_LIFE_MS } = request;
+  const { lifeMs = DEFAULT_LIFE_MS, unnamed = [] } = request;
   const found = new Map<string, FoundManifest['record']>();
   for (const image of request.images) {
     const { record } = await find(image, options);
     found.set(record.ref, record);
   }
   const members = swarm.members();
-  const certified = members.map(withoutIpAddresses);
+  const certified = members.map((one) => ({
+    ...withoutIpAddresses(one),
+    rank: Number(hostList.groupOf(one.peer) === undefined),
+  }));
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
+  const named = new Set(targets.nodes.filter((_, index) => !unnamed.includes(request.nodes[index] ?? '')));
   const nodes = members.filter(({ role }) => role === 'node');
   if (nodes.length === 0)
     throw new DaemonError('DAEMON_NO_NODES', 'no other compute host is connected', { canRetry: true });
   return [...found.values()].flatMap((record) => {
     const { chosen, unknown } = chooseHosts(members, targets, record.ref);
-    if (unknown.length === 0) return chosen.map(({ peer }) => createTask(peer, { owner: 'prefetch', record, lifeMs }));
-    const connected = nodes.map(({ peer, zone }) => `${peer} (${zone})`).join(', ');
-    const message = `no such host or zone: ${unknown.join(', ')}. Connected hosts: ${connected}`;
-    throw new DaemonError('DAEMON_BAD_REQUEST', message, { details: { unknown } });
+    if (unknown.length > 0) {
+      const connected = nodes.map(({ peer, zone }) => `${peer} (${zone})`).join(', ');
+      const message = `no such host or zone: ${unknown.join(', ')}. Connected hosts: ${connected}`;
+      throw new DaemonError('DAEMON_BAD_REQUEST', message, { details: { unknown } });
+    }
+    const obstacles = new Map(
+      nodes.map(({ peer }) => [peer, findObstacle(record, { host: peer, isNamed: named.has(peer) })]),
+    );
+    const candidates = nodes.filter(({ peer }) => targets.nodes.includes(peer) || obstacles.get(peer) === undefined);
+    const allowed = chooseHosts(candidates, targets, record.ref).chosen;
+    // If no host may have the image, the report shows why.
+    return (allowed.length > 0 ? allowed : chosen).map(({ peer }): PinTask => {
+      const task = createTask(peer, { owner: 'prefetch', record, lifeMs });
+      const reason = obstacles.get(peer);
+      return reason === undefined ? task : { ...task, state: 'refused', reason };
+    });
   });
 }
 

@@ -26,7 +26,7 @@ function overviewOf(clock: Clock, table: ReportTable, absent: readonly Member[] 
   const hosts = table.hosts();
   const members = new Map(hosts.filter(({ report }) => report).map((host) => [host.peer, host]));
   const times = { nowMs: clock.now(), wallMs: clock.wallMs(), limitBytesPerSecond: Infinity };
-  const outages = findOutages({ connected: [], absent });
+  const outages = findOutages({ waiting: [], connected: [], absent });
   return makeOverview({ ...times, outages, self: '', hosts, members, names: new Map(), traffic: table.traffic() });
 }
 

@@ -1,0 +1,32 @@
+import { subjectOf } from '@quarry/tracker';
+import type { ClusterSetting, HostEntry } from '@quarry/tracker';
+
+/** What seeders have signed about hosts, by peer id. */
+export interface HostTable {
+  readonly entries: ReadonlyMap<string, HostEntry & Pick<ClusterSetting, 'issuedAtMs'>>;
+  readonly approvals: ReadonlyMap<string, { readonly name: string; readonly group: string }>;
+  readonly removed: ReadonlySet<string>;
+  readonly settings: () => readonly ClusterSetting[];
+  /** Takes a verified setting that is later than the known one on its subject. */
+  keep(setting: ClusterSetting): void;
+}
+
+export function createHostTable(): HostTable {
+  const settings = new Map<string, ClusterSetting>();
+  const entries = new Map<string, HostEntry & Pick<ClusterSetting, 'issuedAtMs'>>();
+  const approvals = new Map<string, { readonly name: string; readonly group: string }>();
+  const removed = new Set<string>();
+  return {
+    entries,
+    approvals,
+    removed,
+    settings: () => [...settings.values()],
+    keep(setting) {
+      const { change, issuedAtMs } = setting;
+      settings.set(subjectOf(setting), setting);
+      if (change.kind === 'host') entries.set(change.peer, { ...change, issuedAtMs });
+      if (change.kind === 'approval') approvals.set(change.peer, change);
+      if (change.kind === 'removal') removed.add(change.peer);
+    },
+  };
+}

@@ -1,0 +1,109 @@
+/** The seeder's side of `quarry hosts`, and of `quarry hosts approve`. */
+import type { ListedHost } from '@quarry/summaries';
+import { digestHex } from '@quarry/content';
+import type { PeerId } from '@quarry/content';
+import type { PinStatus } from '@quarry/pins';
+import { createLifecycle, createSemaphore } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { requestFromEach } from '../../common/timeouts.ts';
+import { textOf, textsOf } from '../../control/control-call.ts';
+import type { CallRequest } from '../../control/control-call.ts';
+import type { Node } from '../../node/node.ts';
+import * as api from './api.ts';
+import { openContacts } from './note-contacts.ts';
+import { planApproval } from './plan-approval.ts';
+import { planRemoval, removeHost } from './remove-host.ts';
+
+export async function connectHosts(node: Node): Promise<void> {
+  const { hostList, swarm, operator, clock } = node;
+  const lifecycle = createLifecycle();
+  node.onClose(() => lifecycle.close());
+  const contacts = await openContacts(node, lifecycle);
+  node.onStart(() => contacts.start());
+  const sorted = () =>
+    hostList
+      .all()
+      .toSorted((a, b) => `${a.name} ${a.peer}`.localeCompare(`${b.name} ${b.peer}`, 'en', { numeric: true }));
+
+  node.serve(api.listHosts, async ({ signal }): Promise<ListedHost[]> => {
+    const keptBytes = await requestKeptBytes(node, { signal });
+    return sorted().map((host) => ({
+      ...host,
+      lastContactMs: host.isConnected ? Math.floor(clock.wallMs()) : contacts.lastContactMs(host.peer),
+      keptBytes: keptBytes.get(host.peer) ?? null,
+    }));
+  });
+
+  node.serve(api.previewApproval, ({ args }) => {
+    const plan = planApproval(requestOf(args), sorted());
+    return { ...plan, digest: digestOfPlan(plan) };
+  });
+  /** Two approvals at once could each end the certificate of the other. */
+  const approving = createSemaphore(1);
+  node.serve(api.approveHosts, ({ args }) =>
+    approving.run(async () => {
+      const plan = planApproval(requestOf(args), sorted());
+      if (args.digest !== undefined && args.digest !== digestOfPlan(plan))
+        throw new DaemonError(
+          'DAEMON_BAD_REQUEST',
+          'the list of hosts has changed meanwhile, so no host was approved. Run the command again',
+        );
+      for (const { host, group, replaces } of plan.approvals) {
+        if (host.state !== 'approved' || host.group !== group)
+          await swarm.publishSetting({ kind: 'approval', peer: host.peer, name: host.name, group });
+        for (const { peer, name } of replaces)
+          await swarm.publishSetting({ kind: 'removal', peer, name, reason: `replaced by ${host.peer}` });
+      }
+      await operator.hosts.save();
+      return plan;
+    }),
+  );
+
+  node.serve(api.previewRemoval, ({ args }) => textsOf(args, 'hosts').map((host) => planRemoval(node, host)));
+  node.serve(api.removeHost, ({ args, caller, signal }) =>
+    removeHost(node, planRemoval(node, textOf(args, 'host')).host, { caller, signal }),
+  );
+}
+
+function requestOf(args: CallRequest<api.ApprovalRequest>['args']): api.ApprovalRequest {
+  const group = args.group === undefined ? undefined : textOf(args, 'group');
+  return { hosts: textsOf(args, 'hosts'), isAll: args.isAll === true, group };
+}
+
+function digestOfPlan({ approvals }: api.ApprovalPlan): string {
+  const facts = approvals.map(({ host, group, replaces }) => [
+    host.peer,
+    host.name,
+    group,
+    replaces.map(({ peer }) => peer),
+  ]);
+  return digestHex(Buffer.from(JSON.stringify(facts)));
+}
+
+/** By peer id, for the hosts that answer. */
+async function requestKeptBytes(
+  { self, swarm, requestPins, clock, logger }: Pick<Node, 'self' | 'swarm' | 'requestPins' | 'clock' | 'logger'>,
+  { signal }: Abortable,
+): Promise<ReadonlyMap<PeerId, number>> {
+  const keptBytes = new Map<PeerId, number>();
+  const request = async (host: PeerId, options: Abortable): Promise<void> => {
+    const { pins } = await requestPins(host, { isListing: true }, options);
+    keptBytes.set(host, countKeptBytes(host, pins));
+  };
+  const hosts = [self, ...swarm.members()].map(({ peer }) => peer);
+  await requestFromEach(hosts, { clock, signal }, request, (peer, error) =>
+    logger.debug('a host did not list its pins', { peer, error }),
+  );
+  return keptBytes;
+}
+
+/** An image with several pins counts once. A host's own pins do not count, nor do the snapshots that it has shelved. */
+function countKeptBytes(host: PeerId, pins: readonly PinStatus[]): number {
+  const byImage = new Map<string, number>();
+  for (const { owner, image, shelvedOn, presentBytes } of pins) {
+    const isOwn = owner === 'operator' || owner === 'rule' || shelvedOn?.host === host;
+    if (!isOwn) byImage.set(image, Math.max(presentBytes, byImage.get(image) ?? 0));
+  }
+  return byImage.values().reduce((sum, bytes) => sum + bytes, 0);
+}

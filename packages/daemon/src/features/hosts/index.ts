@@ -1,0 +1,111 @@
+/** `quarry hosts`: lists the certificates of the cluster, approves hosts, and removes them. Documentation: docs/hosts.md. */
+import { printableData } from '@quarry/runtime';
+import { CliError } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { addConfirmFlags, askToContinue, isInteractive } from '../../cli/confirm.ts';
+import type { ConfirmFlags } from '../../cli/confirm.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import type { ControlCall } from '../../control/control-call.ts';
+import { ControlError } from '../../control/control-error.ts';
+import { parseAuditQuery } from '../../control/read-audit.ts';
+import type { Feature, Node } from '../../node/node.ts';
+import * as api from './api.ts';
+import { approvalText, hostsText, plannedRemovalText, removalText } from './hosts-text.ts';
+import { searchSeeders } from './search-seeders.ts';
+
+export const hosts: Feature = { name: 'hosts', addCommands, open };
+
+async function open(node: Node): Promise<void> {
+  const { openLeaving } = await import('./leaving.ts');
+  const leaving = await openLeaving(node);
+  node.onClose(() => leaving.close());
+  node.addCheck('removed', async () => leaving.findings());
+  node.serve(api.leaveCluster, ({ signal }) => leaving.leave({ signal }));
+  node.serve(api.searchAudit, ({ args, signal }) => searchSeeders(node, parseAuditQuery(args), { signal }));
+  if (node.self.role === 'seeder') {
+    node.memberReports.provide('audit', (query) => node.operator.audit.read(parseAuditQuery(query)));
+    const { connectHosts } = await import('./connect-hosts.ts');
+    return await connectHosts(node);
+  }
+  const calls: ControlCall<unknown, never>[] = [
+    api.listHosts,
+    api.previewApproval,
+    api.approveHosts,
+    api.previewRemoval,
+    api.removeHost,
+  ];
+  for (const call of calls)
+    node.serve(call, () => {
+      throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+    });
+}
+
+function addCommands(cli: Cli): void {
+  const list = cli.program
+    .command('hosts')
+    .description('On a seeder: list, approve and remove hosts')
+    .enablePositionalOptions()
+    .hook('preSubcommand', (parent, child) => {
+      // Otherwise "quarry hosts --data DIR approve" would talk to another daemon.
+      for (const [name, value] of Object.entries(parent.opts())) child.setOptionValue(name, value);
+    })
+    .addHelpText('after', examples('quarry hosts', 'quarry hosts approve --all'));
+  cli.run(list, async ({ send, terminal }) => terminal.result(await send(api.listHosts), hostsText));
+  const approval = list
+    .command('approve')
+    .argument('[host...]', 'Names or peer ids')
+    .description('Let hosts keep the shelved disks of their group')
+    .option('--all', 'Approve all hosts that wait')
+    .option(
+      '--group <name>',
+      'The group of the hosts. Without it, a name keeps its group, and a new one gets "default"',
+    )
+    .addHelpText(
+      'after',
+      examples('quarry hosts approve --all', 'quarry hosts approve compute-7 compute-8 --group bank'),
+    );
+  cli.run(addConfirmFlags(approval), approve);
+  const removal = list
+    .command('remove')
+    .argument('<host...>', 'Names or peer ids')
+    .description('Delete the private images on hosts, and end their certificates')
+    .addHelpText('after', examples('quarry hosts remove compute-7', 'quarry hosts remove compute-7 --dry-run'));
+  cli.run(addConfirmFlags(removal), remove);
+}
+
+async function approve(
+  session: Session,
+  { all: isAll = false, group, dryRun, yes }: ConfirmFlags & { readonly all?: boolean; readonly group?: string },
+  names: readonly string[],
+): Promise<void> {
+  const { send, terminal } = session;
+  const hasNames = names.length > 0;
+  if (isAll === hasNames)
+    throw new CliError('CLI_BAD_ARGUMENT', 'name the hosts, or use --all. "quarry hosts" lists them');
+  const request = { hosts: names, isAll, group };
+  const preview = yes && !dryRun ? undefined : await send(api.previewApproval, request);
+  if (preview) {
+    const text = approvalText(printableData(preview), { isDone: false });
+    if (dryRun || preview.approvals.length === 0) return terminal.result(preview, () => text);
+    // An approval gives away tenants' disks. So a script must say yes, too.
+    if (terminal.isJson) throw new CliError('CLI_BAD_ARGUMENT', '--json needs --yes or --dry-run');
+    if (!(await askToContinue(session, text))) return;
+  }
+  const plan = await send(api.approveHosts, { ...request, digest: preview?.digest });
+  terminal.result(plan, (shown) => (preview ? 'Approved.' : approvalText(shown, { isDone: true })));
+}
+
+async function remove(session: Session, flags: ConfirmFlags, names: readonly string[]): Promise<void> {
+  const { send, terminal } = session;
+  const planned = await send(api.previewRemoval, { hosts: names });
+  const text = printableData(planned).map(plannedRemovalText).join('\n');
+  if (flags.dryRun) return terminal.result(planned, () => text);
+  if (isInteractive(session, flags) && !(await askToContinue(session, text))) return;
+  const removals: api.Removal[] = [];
+  try {
+    for (const host of new Set(planned.map((one) => one.host.peer)))
+      removals.push(await send(api.removeHost, { host }));
+  } finally {
+    if (removals.length > 0) terminal.result(removals, (shown) => shown.map(removalText).join('\n\n'));
+  }
+}

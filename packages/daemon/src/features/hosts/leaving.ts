@@ -1,0 +1,99 @@
+/** The side of the host that `quarry hosts remove` retires. It takes no new images, and deletes the private ones. */
+import type { Finding } from '@quarry/summaries';
+import { asImage, countChunks, limits, publicDomain } from '@quarry/content';
+import type { ImageCatalog, PackStore } from '@quarry/content';
+import type { LazyFiles } from '@quarry/files';
+import type { PinService } from '@quarry/pins';
+import { counted, isTimeout, unlessAborted, within } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import type { ImageLifecycle } from '../../images/image-lifecycle.ts';
+import type { OperatorState } from '../../operator/operator-state.ts';
+import type { LeaveProgress } from './api.ts';
+
+interface LeavingDeps {
+  readonly self: { readonly peer: string };
+  readonly operator: Pick<OperatorState, 'state'>;
+  readonly store: Pick<PackStore, 'inventory' | 'access' | 'discard' | 'readable'>;
+  readonly catalog: Pick<ImageCatalog, 'listRecords'>;
+  readonly images: Pick<ImageLifecycle, 'forget'>;
+  readonly pins: Pick<PinService, 'list' | 'endRequested'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list'>;
+  readonly hostNames: () => ReadonlyMap<string, string>;
+  readonly clock: Clock;
+}
+
+export interface Leaving {
+  /** Begins to delete, or waits a few seconds for the deletion that runs. */
+  leave(options: Abortable): Promise<LeaveProgress>;
+  findings(): readonly Finding[];
+  close(): Promise<void>;
+}
+
+/** A call between hosts ends after ten seconds without an answer. */
+const ANSWER_AFTER_MS = 5000;
+const REMOVED: Finding = {
+  check: 'removed',
+  level: 'error',
+  message: 'an operator has removed this host from the cluster',
+  advice: 'Remove Quarry from this host. To add it again, run "quarry join --force" with a new token.',
+};
+
+export async function openLeaving(deps: LeavingDeps): Promise<Leaving> {
+  const { self, clock } = deps;
+  const { state } = deps.operator;
+  const hasJoinedAgain = state.value.removedPeer !== undefined && state.value.removedPeer !== self.peer;
+  if (hasJoinedAgain) await state.update((saved) => ({ ...saved, isDraining: false, removedPeer: undefined }));
+  let deleting: Promise<LeaveProgress> | undefined;
+  return {
+    async leave({ signal }) {
+      const reason = await findDependents(deps, { signal });
+      if (reason !== undefined) return { state: 'refused', reason };
+      await state.update((saved) => ({ ...saved, isDraining: true, removedPeer: self.peer }));
+      const running = (deleting ??= deletePrivateImages(deps));
+      const settled = Promise.allSettled([running]);
+      try {
+        await within(clock, ANSWER_AFTER_MS, signal, (options) => unlessAborted(settled, options));
+      } catch (error) {
+        if (isTimeout(error)) return { state: 'deleting' };
+        throw error;
+      }
+      deleting = undefined;
+      return await running;
+    },
+    findings: () => (state.value.removedPeer === undefined ? [] : [REMOVED]),
+    close: async () => void (await Promise.allSettled([deleting])),
+  };
+}
+
+/** A lazy file needs the cluster until it is complete. Undefined: the removal harms no instance. */
+async function findDependents(
+  { lazyFiles, pins, hostNames }: LeavingDeps,
+  options: Abortable,
+): Promise<string | undefined> {
+  const files = await lazyFiles.list(options);
+  const instances = files.flatMap((file) => file.instances).join(', ');
+  if (files.length > 0)
+    return `it still fills ${counted(files.length, 'lazy base file')} (instances: ${instances || 'none yet'})`;
+  const hosts = new Set(
+    pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? (hostNames().get(requester) ?? requester) : [])),
+  );
+  return hosts.size > 0 ? `lazy base files on ${[...hosts].join(', ')} still need it` : undefined;
+}
+
+async function deletePrivateImages({ store, catalog, pins, images }: LeavingDeps): Promise<LeaveProgress> {
+  await pins.endRequested('an operator removes this host');
+  const packs = [...store.inventory()].flatMap(({ pack }) => (store.access(pack)?.kind === 'secret' ? pack : []));
+  const records = await Array.fromAsync(catalog.listRecords(), asImage);
+  const refs = new Set(records.flatMap(({ ref, domain }) => (domain === publicDomain ? [] : ref)));
+  let bytes = 0;
+  for (const ref of refs) bytes += (await images.forget(ref, 'purged')).bytes;
+  // The chunks of a failed upload or download belong to no image.
+  bytes += (await store.discard(packs)).bytes;
+  const leftBytes = packs.reduce((sum, pack) => sum + bytesOf(store.readable(pack)), 0);
+  return { state: 'deleted', images: refs.size, bytes, leftBytes };
+}
+
+/** An estimate: most chunks of a disk have this size. */
+function bytesOf(chunks: ReturnType<PackStore['readable']>): number {
+  return chunks ? countChunks(chunks) * limits.fixedChunkBytes : 0;
+}

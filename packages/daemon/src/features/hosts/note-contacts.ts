@@ -1,0 +1,92 @@
+/** A seeder notes when it has last seen each host. The one that is the tracker also lists the hosts that it meets. */
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Network } from '@quarry/network';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import { tryJson } from '@quarry/runtime/schema';
+import type { ClusterSetting, HostEntry, Member } from '@quarry/tracker';
+import * as v from 'valibot';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import { createSaver } from '../../common/state-file.ts';
+import type { Config } from '../../config/config.ts';
+import type { OperatorState } from '../../operator/operator-state.ts';
+import { version } from '../../version.ts';
+
+export interface Contacts {
+  start(): void;
+  /** Unix milliseconds. Null: this seeder has never seen the host. */
+  lastContactMs(peer: string): number | null;
+}
+
+interface ContactDeps {
+  readonly config: Pick<Config, 'node'>;
+  readonly self: Pick<Member, 'peer'>;
+  readonly swarm: Pick<QuarrySwarm, 'members' | 'tracker' | 'publishSetting'>;
+  readonly network: Pick<Network, 'certificateOf' | 'hostOf'>;
+  readonly operator: Pick<OperatorState, 'hosts'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+const EVERY_MS = 1000;
+/** The address of a host that this one has dialled can be a long DNS name. */
+const MAX_ADDRESS_LENGTH = 64;
+/** All hosts save each new entry. So a host that claims one version after another gets only one entry in this time. */
+const NEW_VERSION_AFTER_MS = 600_000;
+
+export async function openContacts(deps: ContactDeps, lifecycle: Lifecycle): Promise<Contacts> {
+  const { self, swarm, clock, logger } = deps;
+  const path = join(deps.config.node.dataDirectory, 'contacts.json');
+  // Without the file, only the times of absent hosts are unknown.
+  const saved = tryJson(v.record(v.string(), v.number()), await readFile(path, 'utf8').catch(() => ''));
+  const seenAtMs = new Map(Object.entries(saved ?? {}));
+  const save = createSaver(deps, lifecycle, {
+    path,
+    what: 'the last contacts',
+    content: () => Object.fromEntries(seenAtMs),
+  });
+  let cancel = (): void => {};
+  lifecycle.onClose('the contacts', () => cancel());
+
+  const round = async (): Promise<void> => {
+    const members = [{ ...self, version }, ...swarm.members()];
+    for (const { peer } of members) seenAtMs.set(peer, Math.floor(clock.wallMs()));
+    save();
+    if (swarm.tracker()?.peer === self.peer) for (const member of members) await listMember(deps, member);
+  };
+  const start = (): void =>
+    void round()
+      .catch((error: unknown) => logger.error('cannot add a host to the list of hosts', { error }))
+      .finally(() => {
+        if (!lifecycle.signal.aborted) cancel = clock.after(EVERY_MS, start);
+      });
+  return { start, lastContactMs: (peer) => seenAtMs.get(peer) ?? null };
+}
+
+async function listMember(
+  { swarm, network, operator, clock }: ContactDeps,
+  member: Pick<Member, 'peer' | 'version'>,
+): Promise<void> {
+  const { peer } = member;
+  const certificate = network.certificateOf(peer);
+  if (!certificate) return;
+  const { role, name, zone, isFromToken } = certificate;
+  const known = operator.hosts.entries.get(peer);
+  const address = known?.address ?? network.hostOf(peer)?.slice(0, MAX_ADDRESS_LENGTH) ?? '';
+  const shown = { peer, role, name, zone, hasClusterKey: !isFromToken, address, version: member.version || 'unknown' };
+  const entry = findNewEntry(known, shown, clock.wallMs());
+  if (entry) await swarm.publishSetting({ ...entry, kind: 'host' });
+}
+
+/** Undefined if the known entry can stay. A node without the cluster key changes its name and zone only by a join. Pure. */
+export function findNewEntry(
+  known: (HostEntry & Pick<ClusterSetting, 'issuedAtMs'>) | undefined,
+  shown: HostEntry,
+  wallMs: number,
+): HostEntry | undefined {
+  if (!known) return shown;
+  const hasOtherFacts = known.name !== shown.name || known.zone !== shown.zone || known.role !== shown.role;
+  if (shown.hasClusterKey && hasOtherFacts) return shown;
+  const isDue = known.version === '' || wallMs - known.issuedAtMs >= NEW_VERSION_AFTER_MS;
+  return isDue && known.version !== shown.version ? { ...known, version: shown.version } : undefined;
+}

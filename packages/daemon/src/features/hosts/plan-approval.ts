@@ -1,0 +1,84 @@
+/** Decides what `quarry hosts approve` does. Afterwards each approved name has one certificate. Pure. */
+import { DEFAULT_GROUP } from '@quarry/pins';
+import { isSameHostName } from '../../cluster/host-list.ts';
+import type { KnownHost } from '../../cluster/host-list.ts';
+import { findMember, rankOfHost } from '../../cluster/member-names.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { Approval, ApprovalPlan, ApprovalRequest } from './api.ts';
+
+const GROUP_NAME = /^\w[\w.-]{0,63}$/;
+
+/** @throws DaemonError DAEMON_BAD_REQUEST if a named host cannot be approved. Then no host is. */
+export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, all: readonly KnownHost[]): ApprovalPlan {
+  if (group !== undefined && !GROUP_NAME.test(group))
+    throw new DaemonError(
+      'DAEMON_BAD_REQUEST',
+      'the name of a group has up to 64 letters, digits, dots, hyphens and underscores',
+    );
+  const hosts = all.filter(({ state }) => state !== 'removed');
+  const chosen = isAll
+    ? hosts.filter(({ state }) => state === 'waiting')
+    : [...new Set(names.map((name) => findHost(name, hosts, rankForApproval)))];
+  const approvals: Approval[] = [];
+  const skipped: ApprovalPlan['skipped'][number][] = [];
+  for (const host of chosen) {
+    const namesakes = namesakesOf(host, hosts);
+    const reason = findObstacle(host, namesakes, chosen);
+    if (reason === undefined) {
+      const replaces = namesakes.filter((other) => !isInService(other));
+      const inherited = replaces.toSorted((a, b) => rankOfHost(a) - rankOfHost(b)).find((other) => other.group)?.group;
+      // A host with the cluster key is in the default group without the choice of an operator.
+      const own = host.hasClusterKey && host.group === DEFAULT_GROUP ? null : host.group;
+      approvals.push({ host, group: group ?? own ?? inherited ?? DEFAULT_GROUP, replaces });
+    } else if (isAll) skipped.push({ host, reason });
+    else throw new DaemonError('DAEMON_BAD_REQUEST', `cannot approve ${host.name} (${host.peer}): ${reason}`);
+  }
+  const replaced = new Set(approvals.flatMap(({ replaces }) => replaces));
+  return { approvals, skipped: skipped.filter(({ host }) => !replaced.has(host)) };
+}
+
+/**
+ * Finds a host by its name or its peer id. A zone or an address does not count, because a host can claim any.
+ * @throws DaemonError DAEMON_BAD_REQUEST unless exactly one host with the lowest rank fits
+ */
+export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (host: KnownHost) => number): KnownHost {
+  const members = hosts.map((host) => ({ peer: host.peer, host: host.name, addresses: [], rank: rankOf(host) }));
+  const peer = findMember(text, members);
+  return hosts.find((host) => host.peer === peer) as KnownHost;
+}
+
+/** If no node with the name is connected, the operator means the one that has just joined. Seeders need no approval. */
+function rankForApproval({ role, isConnected, state }: KnownHost): number {
+  const preferences = [
+    role === 'node' && isConnected && state === 'approved',
+    role === 'node' && isConnected,
+    role === 'node' && state === 'waiting',
+    role === 'node' && state === 'approved',
+    isConnected,
+    true,
+  ];
+  return preferences.indexOf(true);
+}
+
+/** Several nodes may run on the machine of a seeder, as in a trial. They all have its name, and none replaces another. */
+function namesakesOf(host: KnownHost, hosts: readonly KnownHost[]): readonly KnownHost[] {
+  const others = hosts.filter((other) => other !== host && isSameHostName(other.name, host.name));
+  if (host.role === 'node' && others.some(({ role, isConnected }) => role === 'seeder' && isConnected)) return [];
+  return others.filter(({ role }) => role === host.role);
+}
+
+function findObstacle(
+  host: KnownHost,
+  namesakes: readonly KnownHost[],
+  chosen: readonly KnownHost[],
+): string | undefined {
+  if (host.state === 'banned') return 'it is banned';
+  if (isInService(host)) return undefined;
+  if (namesakes.some(isInService)) return 'an approved host with this name is connected. Remove one of the two';
+  const hasRival = namesakes.some((other) => chosen.includes(other) && (other.isConnected || !host.isConnected));
+  return hasRival ? 'several hosts have this name. Approve one of them by its peer id' : undefined;
+}
+
+function isInService({ isConnected, state }: KnownHost): boolean {
+  return isConnected && state === 'approved';
+}

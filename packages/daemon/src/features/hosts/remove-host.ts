@@ -1,0 +1,94 @@
+/** The seeder's side of `quarry hosts remove`. The host deletes its private images first, because it is cut off afterwards. */
+import type { PinService } from '@quarry/pins';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { amount } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import type { KnownHost } from '../../cluster/host-list.ts';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { Caller } from '../../control/control-call.ts';
+import { eventOf, MAX_AUDIT_ENTRIES } from '../../control/read-audit.ts';
+import { callMember } from '../../operator/member-routes.ts';
+import type { OperatorState } from '../../operator/operator-state.ts';
+import { leaveCluster } from './api.ts';
+import type { LeaveProgress, PlannedRemoval, Removal } from './api.ts';
+import { findHost } from './plan-approval.ts';
+import { searchSeeders, type SearchDeps } from './search-seeders.ts';
+
+interface RemovalDeps extends SearchDeps {
+  readonly swarm: Pick<QuarrySwarm, 'requestReport' | 'callMember' | 'publishSetting'>;
+  readonly operator: Pick<OperatorState, 'audit' | 'hosts'>;
+  readonly pins: Pick<PinService, 'list'>;
+  readonly clock: Clock;
+}
+
+const progressSchema = v.variant('state', [
+  v.object({ state: v.literal('deleting') }),
+  v.object({ state: v.literal('refused'), reason: v.string() }),
+  v.object({ state: v.literal('deleted'), images: amount, bytes: amount, leftBytes: amount }),
+]);
+/** Each request takes five seconds. A host that was broken into must not delay its removal for ever. */
+const MAX_REQUESTS = 60;
+
+/**
+ * A removal cannot be undone, so a name with two valid certificates is refused. A second removal changes nothing.
+ * @throws DaemonError DAEMON_BAD_REQUEST
+ */
+export function planRemoval(
+  { self, hostList, pins }: Pick<RemovalDeps, 'self' | 'hostList' | 'pins'>,
+  name: string,
+): PlannedRemoval {
+  const host = findHost(name, hostList.all(), ({ peer, state }) => Number(state === 'removed' || peer === self.peer));
+  if (host.peer === self.peer)
+    throw new DaemonError('DAEMON_BAD_REQUEST', 'a seeder cannot remove itself. Run the command on another seeder');
+  const lazyPins = pins.list().filter(({ owner, requester }) => owner === 'lazy' && requester === host.peer);
+  return { host, lazyFiles: lazyPins.length };
+}
+
+/** @throws DaemonError DAEMON_BAD_REQUEST if instances still need the host to be in the cluster */
+export async function removeHost(
+  deps: RemovalDeps,
+  host: KnownHost,
+  options: Abortable & { readonly caller: Caller },
+): Promise<Removal> {
+  const { peer, name } = host;
+  const progress = host.isConnected ? await awaitLeaving(deps, host, options) : undefined;
+  if (progress?.state === 'refused')
+    throw new DaemonError(
+      'DAEMON_BAD_REQUEST',
+      `${name} was not removed: ${progress.reason}. Run "quarry drain --node ${name}" first. If you do not trust the host, ban it`,
+    );
+  const deleted = progress?.state === 'deleted' ? progress : null;
+  const isClean = deleted?.leftBytes === 0;
+  const reason = isClean ? 'it has deleted its private images' : 'private images may remain on it';
+  if (host.state !== 'removed') await deps.swarm.publishSetting({ kind: 'removal', peer, name, reason });
+  await deps.operator.hosts.save();
+  if (isClean) return { host, deleted, mayRemain: [] };
+  const { entries } = await searchSeeders(
+    deps,
+    { sinceMs: 0, limit: MAX_AUDIT_ENTRIES, keys: 'only', host: peer },
+    options,
+  );
+  const events = entries.toReversed().flatMap((entry) => eventOf(entry) ?? []);
+  const images = new Map(events.map(({ image, imageName }) => [image, { image, name: imageName }]));
+  return { host, deleted, mayRemain: [...images.values()] };
+}
+
+/** Undefined if the host fails or does not answer. */
+async function awaitLeaving(
+  deps: RemovalDeps,
+  { peer }: KnownHost,
+  { caller, signal }: Abortable & { readonly caller: Caller },
+): Promise<LeaveProgress | undefined> {
+  try {
+    for (let requests = 0; requests < MAX_REQUESTS; requests += 1) {
+      const answer = await callMember(peer, { path: leaveCluster.path, body: {}, caller }, deps, { signal });
+      const progress = v.parse(progressSchema, answer);
+      if (progress.state !== 'deleting') return progress;
+    }
+  } catch (error) {
+    signal.throwIfAborted();
+    deps.logger.warn('a host has not deleted its private images before its removal', { peer, error });
+  }
+  return undefined;
+}

@@ -1,0 +1,53 @@
+/** The signed list of hosts, as this host has saved it. `SettingsClient` verifies it, and exchanges it with the others. */
+import { join } from 'node:path';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
+import { createHostTable } from '../cluster/host-table.ts';
+import type { HostTable } from '../cluster/host-table.ts';
+import type { Warnings } from '../common/warnings.ts';
+import { openSignedFile } from './signed-file.ts';
+
+export interface HostFile extends HostTable {
+  /** Resolves when all changes so far are on the disk. Rejects with DAEMON_DIRECTORY_UNUSABLE. */
+  save(): Promise<void>;
+}
+
+interface HostFileDeps {
+  /** The public half of the cluster key. */
+  readonly cluster: Uint8Array;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly warnings: Warnings;
+}
+
+/** A new host receives hundreds of entries at once, and writes them together. */
+const SAVE_AFTER_MS = 500;
+
+/** A change applies at once, also if the disk is full. */
+export async function openHostFile(directory: string, deps: HostFileDeps, lifecycle: Lifecycle): Promise<HostFile> {
+  const { cluster, clock, logger, warnings } = deps;
+  const loss = 'the other hosts send the list of hosts again';
+  const file = await openSignedFile(join(directory, 'hosts.json'), { cluster, loss, warnings });
+  const table = createHostTable();
+  for (const setting of file.saved) table.keep(setting);
+  let cancelSave: (() => void) | undefined;
+  let saving = Promise.resolve();
+  const save = (): Promise<void> => {
+    cancelSave?.();
+    cancelSave = undefined;
+    const writing = file.write(table.settings);
+    saving = writing.catch((error: unknown) => logger.warn('cannot save the list of hosts', { error }));
+    return writing;
+  };
+  lifecycle.onClose('the list of hosts', async () => {
+    if (cancelSave) void save();
+    await saving;
+  });
+  return {
+    ...table,
+    save,
+    keep(setting) {
+      table.keep(setting);
+      cancelSave ??= clock.after(SAVE_AFTER_MS, () => void save());
+    },
+  };
+}

@@ -1,0 +1,86 @@
+// A name has one certificate, and only an operator ends one.
+import type { PeerId } from '@quarry/content';
+import * as fc from 'fast-check';
+import { expect, test } from 'vitest';
+import type { KnownHost } from '../../../src/cluster/host-list.ts';
+import { findNewEntry } from '../../../src/features/hosts/note-contacts.ts';
+import { planApproval } from '../../../src/features/hosts/plan-approval.ts';
+import { findJoinRefusal, MAX_WAITING_HOSTS } from '../../../src/features/join/decide-join.ts';
+
+function hostOf(peer: string, facts: Partial<KnownHost> = {}): KnownHost {
+  const usual = { name: 'c1', zone: 'a', hasClusterKey: false, address: '', version: '1', isConnected: false };
+  return { peer: peer as PeerId, role: 'node', state: 'waiting', group: null, ...usual, ...facts };
+}
+
+const old = hostOf('old', { state: 'approved', group: 'bank' });
+const connected = (host: KnownHost): KnownHost => ({ ...host, isConnected: true });
+const joining = (name: string, isBeside = false) => ({ peer: 'new', name, isBeside: () => isBeside });
+
+test('a token takes no form of the name of a connected host, but a reinstalled host gets its name', () => {
+  for (const name of ['c1', 'C1', 'c1.example.org'])
+    expect(findJoinRefusal(joining(name, true), [connected(old)])).toBe('name-taken');
+  expect(findJoinRefusal(joining('c1'), [old])).toBeUndefined();
+  expect(findJoinRefusal(joining('c1.west'), [connected({ ...old, name: 'c1.east' })])).toBeUndefined();
+});
+
+test('only a node on the machine of a seeder gets the name of that seeder', () => {
+  const hosts = [connected({ ...old, role: 'seeder' })];
+  expect([true, false].map((isBeside) => findJoinRefusal(joining('c1', isBeside), hosts))).toEqual([
+    undefined,
+    'name-taken',
+  ]);
+});
+
+test('a token cannot fill the list', () => {
+  const hosts = Array.from({ length: MAX_WAITING_HOSTS }, (_, index) => hostOf(`p${index}`));
+  expect([hosts, hosts.slice(1)].map((some) => findJoinRefusal(joining('c2'), some))).toEqual(['too-many', undefined]);
+});
+
+test.for([true, false])('a successor gets the group of the certificate that it ends (connected: %s)', (isConnected) => {
+  const host = hostOf('new', { isConnected });
+  for (const request of [{ hosts: ['c1'] }, { hosts: [], isAll: true }])
+    expect(planApproval(request, [old, host]).approvals).toEqual([{ host, group: 'bank', replaces: [old] }]);
+});
+
+test('a machine that took a name during a reboot gets no approval while the host is back', () => {
+  const hosts = [connected(old), connected(hostOf('other'))];
+  expect(planApproval({ hosts: [], isAll: true }, hosts)).toMatchObject({
+    approvals: [],
+    skipped: [{ host: hosts[1] }],
+  });
+  expect(() => planApproval({ hosts: ['other'] }, hosts)).toThrow('an approved host with this name is connected');
+  expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toEqual([
+    { host: hosts[0], group: 'bank', replaces: [hosts[1]] },
+  ]);
+});
+
+test('a zone is no name of a host', () => {
+  expect(() => planApproval({ hosts: ['c2'] }, [hostOf('other', { zone: 'c2' })])).toThrow('no host');
+});
+
+test('--all leaves each name that it approves with one certificate, and ends none that is connected', () => {
+  const facts = fc.record({
+    name: fc.constantFrom('c1', 'C1', 'c2', 'c3'),
+    state: fc.constantFrom('waiting', 'approved'),
+    isConnected: fc.boolean(),
+  });
+  fc.assert(
+    fc.property(fc.array(facts), (all) => {
+      const hosts = all.map((one, index) => hostOf(`p${index}`, one));
+      const { approvals } = planApproval({ hosts: [], isAll: true }, hosts);
+      const ended = approvals.flatMap(({ replaces }) => replaces);
+      expect(ended.filter(({ isConnected }) => isConnected)).toEqual([]);
+      const left = hosts.filter((host) => !ended.includes(host));
+      for (const { host } of approvals)
+        expect(left.filter(({ name }) => name.toLowerCase() === host.name.toLowerCase())).toEqual([host]);
+    }),
+  );
+});
+
+test('a node changes its entry only in the version, and only every ten minutes', () => {
+  const known = { ...old, issuedAtMs: 0 };
+  const shown = { ...old, name: 'c2', version: '2' };
+  expect(findNewEntry(known, shown, 599_999)).toBeUndefined();
+  expect(findNewEntry(known, shown, 600_000)).toMatchObject({ name: 'c1', version: '2' });
+  expect(findNewEntry({ ...known, version: '' }, shown, 0)).toMatchObject({ name: 'c1', version: '2' });
+});
