@@ -44,6 +44,11 @@ export interface TrackerContext<Notice> {
    */
   send(peer: PeerId, notice: Notice, options?: { readonly isPaced: boolean }): void;
   /**
+   * Sends a notice to all hosts within about a second, together with other notices. No host pays for the copies, so a
+   * node must not be able to cause such notices at will.
+   */
+  broadcast(notice: Notice): void;
+  /**
    * The connected members divided by all members that this host knows, from 0 to 1. The shares of the trackers of a
    * split cluster add up to at most 1.
    */

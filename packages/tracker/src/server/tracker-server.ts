@@ -64,7 +64,7 @@ export class Server implements TrackerServer {
   readonly #services = new Map<number, Registered>();
   readonly #credit;
   readonly #unflushed = new Set<Link>();
-  /** Changes of members since the last tick. They precede every other notice, which may name a new member. */
+  /** Broadcasts and changes of members since the last tick. They precede other notices, which may name a new member. */
   #changes: Part[] = [];
   /** The nodes whose updates the next decision handles. They pay for its time. */
   readonly #undecided = new Set<PeerId>();
@@ -98,6 +98,7 @@ export class Server implements TrackerServer {
       credit: this.#credit,
       send: (peer, notice, options) =>
         this.#send(peer, { channel: channel.number, body: channel.notice.encode(notice) }, options?.isPaced),
+      broadcast: (notice) => void this.#changes.push({ channel: channel.number, body: channel.notice.encode(notice) }),
       isSettling: () => clock.now() < this.#settledAtMs && share() < 1,
     });
     this.#services.set(channel.number, {

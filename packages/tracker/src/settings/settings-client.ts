@@ -101,7 +101,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   const sendMissing = (table: ReadonlyMap<string, ClusterSetting>): void =>
     void lock.run(async () => {
       const missing = [...followed.values()].filter((setting) => isNewIn(table, setting));
-      if (missing.length > 0) for (const message of messagesOf(missing)) send(message);
+      if (missing.length > 0) for (const message of messagesOf(missing.map(encodeSetting))) send(message);
     });
   const signAndFollow = (change: SettingChange): Promise<ClusterSetting> =>
     lock.run(async () => {

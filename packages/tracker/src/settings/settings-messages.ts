@@ -2,7 +2,7 @@ import type { PeerId } from '@quarry/content';
 import { pb } from '@quarry/network/messages';
 import { channelNumbers } from '../service.ts';
 import type { Channel } from '../service.ts';
-import { decodeSetting, encodeSetting } from './cluster-setting.ts';
+import { decodeSetting } from './cluster-setting.ts';
 import type { ClusterSetting } from './cluster-setting.ts';
 
 /** Both directions use this message. */
@@ -34,9 +34,8 @@ export function isLastMessage({ settings }: SettingsMessage): boolean {
   return settings.length < MAX_PER_MESSAGE;
 }
 
-/** The messages with these settings. The last one is never full, and may be empty. */
-export function messagesOf(settings: Iterable<ClusterSetting>): SettingsMessage[] {
-  const all = Array.from(settings, encodeSetting);
+/** The messages with these encoded settings. The last one is never full, and may be empty. */
+export function messagesOf(all: readonly Uint8Array[]): SettingsMessage[] {
   return Array.from({ length: Math.floor(all.length / MAX_PER_MESSAGE) + 1 }, (_, at) => ({
     kind: 'known',
     settings: all.slice(at * MAX_PER_MESSAGE, (at + 1) * MAX_PER_MESSAGE),

@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { createSettingsClient, decodeSetting, encodeSetting, serveSettings } from '../../src/index.ts';
 import type { ClusterSetting, SettingChange, SettingsClientDeps } from '../../src/index.ts';
 import { isGenuine, isNewIn, MAX_SETTINGS, signSetting, subjectOf } from '../../src/settings/cluster-setting.ts';
-import { settingsChannel } from '../../src/settings/settings-messages.ts';
+import { messagesOf, settingsChannel, settingsOf } from '../../src/settings/settings-messages.ts';
 import { createLocalCluster } from '../support/local-cluster.ts';
 import type { LocalHost } from '../support/local-cluster.ts';
 
@@ -14,6 +14,16 @@ const budget = (bytesPerSecond: number): SettingChange => ({
   budget: { bytesPerSecond, reads: Infinity },
 });
 const ban = (peer: string): SettingChange => ({ kind: 'ban', peer: peer as PeerId, reason: 'broken into ü' });
+const hostEntry = (peer: string, text = 'ü'): SettingChange & { readonly kind: 'host' } => ({
+  kind: 'host',
+  peer: peer as PeerId,
+  role: 'node',
+  hasClusterKey: false,
+  name: `n${text}`,
+  zone: `z${text}`,
+  address: `a${text}`,
+  version: `v${text}`,
+});
 
 function signerOf(name: string): Signer {
   const der = Buffer.concat([Buffer.from('302e020100300506032b657004220420', 'hex'), Buffer.alloc(32, name)]);
@@ -36,6 +46,8 @@ function createWorld() {
   const { clock } = cluster;
   /** The number of signatures that each host has verified. */
   const checks = new Map<string, number>();
+  /** What hosts have sent to a hostile tracker. */
+  const uploads: SettingChange[] = [];
   const create = (name: string) => {
     const isSeeder = name === 'S' || name === 'T';
     const host = cluster.add(name, { role: isSeeder ? 'seeder' : 'node' });
@@ -50,6 +62,7 @@ function createWorld() {
   return {
     clock,
     checks,
+    uploads,
     add: (name: string, chosen: Partial<SettingsClientDeps> = {}) => {
       const { host, counted, issuer } = create(name);
       const followed: SettingChange[] = [];
@@ -78,7 +91,7 @@ function createWorld() {
       const host: LocalHost = create(name).host;
       host.tracker.serve(settingsChannel, (context) => ({
         join: ({ peer }) => onJoin?.((settings) => context.send(peer, { kind: 'issued', settings })),
-        update() {},
+        update: (_, update) => void uploads.push(...settingsOf(update).map(({ change }) => change)),
       }));
       const send = host.client.open(settingsChannel, { onNotice() {} });
       host.start();
@@ -213,6 +226,64 @@ describe('a setting', () => {
     await clock.advance(5000);
     await expect(full.issue(budget(1))).rejects.toThrow('the disk is full');
     expect(a.followed).toEqual([]);
+  });
+});
+
+describe('the list of hosts', () => {
+  const peer = 'x' as PeerId;
+  const approval: SettingChange = { kind: 'approval', peer, name: 'compute-1', group: 'bank' };
+  const removal: SettingChange = { kind: 'removal', peer, name: 'compute-1', reason: 'sold' };
+  const signEntries = (length: number) =>
+    Promise.all(Array.from({ length }, (_, at) => signed(hostEntry(`x${at}`), 1)));
+
+  test('has a signed form that does not change', async () => {
+    const seeder: SettingChange = { ...hostEntry('y'), role: 'seeder', hasClusterKey: true, zone: '' };
+    const changes = [hostEntry(peer), seeder, { ...hostEntry('z'), hasClusterKey: true }, approval, removal];
+    const encoded = await Promise.all(changes.map(async (change) => encodeSetting(await signed(change, 1.75e12))));
+    expect(encoded.map((bytes) => decodeSetting(bytes).change)).toEqual(changes);
+    expect(createHash('sha256').update(Buffer.concat(encoded)).digest('hex')).toBe(
+      '996a54560c599d1fd32f51eb49aba6862fab304f1344c51b76918daf5d1915aa',
+    );
+  });
+
+  test('has changes that replace neither each other nor a ban', () => {
+    const subjects = [hostEntry(peer), approval, removal, ban(peer)].map((change) => subjectOf({ change }));
+    expect(new Set(subjects).size).toBe(4);
+  });
+
+  test('has no change that is too long for a message', async () => {
+    const entry = hostEntry('x'.repeat(52), 'x'.repeat(63));
+    for (const change of [entry, { ...removal, peer: entry.peer, name: entry.name, reason: 'x'.repeat(255) }]) {
+      const bytes = settingsChannel.update.encode({
+        kind: 'known',
+        settings: [encodeSetting(await signed(change, 9e15))],
+      });
+      expect(settingsOf(settingsChannel.update.decode(bytes))).toMatchObject([{ change }]);
+    }
+    await expect(signed(hostEntry(peer, 'x'.repeat(64)), 1)).rejects.toThrow('one line');
+  });
+
+  test.for([0, 1023, 1024])('goes to a tracker only as far as that lacks it, beside %i entries', async (count) => {
+    const { add, addHostile, uploads, clock } = createWorld();
+    const entries = await signEntries(count);
+    const table = [...entries, await signed({ ...approval, group: 'earlier' }, 1)].map(encodeSetting);
+    addHostile('S', (send) => messagesOf(table).forEach(({ settings }) => send(settings)));
+    add('a', { saved: [...entries, await signed(approval, 2), await signed(removal, 2)] });
+    await clock.advance(5000);
+    expect(uploads).toEqual([approval, removal]);
+  });
+
+  test('reaches all hosts of a large cluster, and the node that brings it keeps its session', async () => {
+    const { add, addHostile, clock } = createWorld();
+    const seeder = add('S');
+    const listener = add('a');
+    for (let at = 0; at < 100; at += 1) addHostile(`h${at}`.replaceAll('0', 'o'));
+    await clock.advance(5000);
+    const saved = Array.from({ length: 1100 }, (_, at) => signed(hostEntry(`x${at}`, 'x'.repeat(63)), 1));
+    const node = add('b', { saved: await Promise.all(saved) });
+    await clock.advance(5000);
+    expect([seeder.followed.length, listener.followed.length]).toEqual([1100, 1100]);
+    expect(node.client.current()?.peer).toBe('S');
   });
 });
 

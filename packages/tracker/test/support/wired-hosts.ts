@@ -80,6 +80,9 @@ export function createWiredHosts(latencyMs = 2): WiredHosts {
               other.listeners.get(channel.number)?.onNotice(channel.notice.decode(bytes)),
             );
           },
+          broadcast(notice) {
+            for (const to of inside.sessions.keys()) this.send(to, notice);
+          },
           share: () => inside.sessions.size / all.size,
           isSettling: () => all.size > 1 && clock.now() < inside.settledAtMs,
         });
