@@ -50,7 +50,8 @@ export interface SwarmDeps extends Credentials {
   readonly admits: (peer: PeerId) => boolean;
   readonly isBanned: (peer: PeerId) => boolean;
   readonly trust: Trust;
-  readonly listedHosts: () => Iterable<HostEntry>;
+  /** By peer id. It changes while the daemon runs. */
+  readonly listedHosts: ReadonlyMap<string, HostEntry>;
   /** Whether the whole cluster has banned or removed the peer. */
   readonly isExpelled: (peer: PeerId) => boolean;
   readonly savedSettings: readonly ClusterSetting[];
@@ -129,7 +130,10 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     publishSetting: (change) => parts.settings.publish(change),
     members,
     absentMembers: () =>
-      [...client.roster().values()].filter(({ peer }) => !client.members().has(peer) && !deps.isExpelled(peer)),
+      [...client.roster().values()]
+        .filter(({ peer }) => !client.members().has(peer) && !deps.isExpelled(peer))
+        // A host can join under another name while its node is stopped.
+        .map((member) => ({ ...member, host: deps.listedHosts.get(member.peer)?.name ?? member.host })),
     tracker: () => client.current(),
     clockAheadMs: () => parts.opened.clockAheadMs(),
     dataAddresses: () => transfer.addresses(),
@@ -226,7 +230,7 @@ async function openParts(
     self: describe,
     disconnectData: (peer) => transfer.disconnect(peer),
     isExpelled: deps.isExpelled,
-    listedHosts: deps.listedHosts,
+    listedHosts: () => deps.listedHosts.values(),
     expectsPeers: config.network.bootstrap.length > 0,
   });
   lifecycle.onClose('the tracker', () => opened.close());

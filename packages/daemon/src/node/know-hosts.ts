@@ -35,7 +35,9 @@ export function knowHosts({ self, operator, swarm, network }: KnowHostsDeps) {
     hostNames: (): ReadonlyMap<string, string> => {
       if (names.size > MAX_NAMES) names.clear();
       for (const { peer, host } of swarm.absentMembers()) if (!names.has(peer)) names.set(peer, host);
-      for (const { peer, name } of operator.hosts.entries.values()) if (!names.has(peer)) names.set(peer, name);
+      // An earlier name stays only if it is the listed one with a port.
+      for (const { peer, name } of operator.hosts.entries.values())
+        if (!names.get(peer)?.startsWith(`${name}:`)) names.set(peer, name);
       for (const [peer, name] of hostNames([{ ...self, addresses: network.addresses() }, ...swarm.members()]))
         names.set(peer, name);
       return names;

@@ -63,7 +63,7 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       isBanned,
       trust,
       isExpelled: operator.isExpelled,
-      listedHosts: () => operator.hosts.entries.values(),
+      listedHosts: operator.hosts.entries,
       savedSettings: [...operator.settings.all, ...operator.hosts.settings()],
       observe(stream) {
         downloads.observe(stream);

@@ -57,7 +57,7 @@ export function openLiveControl(
   const { audit, state } = operator;
   const isSeeder = deps.trustsPeer(self.peer);
   const live = createLiveControl({ ...operator, self: self.peer, isSeeder, swarm, logger });
-  const findPeer = (host: string, { prefersBanned = false } = {}): PeerId => {
+  const findPeer = (host: string, purpose?: 'ban' | 'unban'): PeerId => {
     const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
     // A banned host is no member any more.
     const names = deps.hostNames();
@@ -68,7 +68,9 @@ export function openLiveControl(
     const listed = deps.hostList.all().filter((one) => one.state !== 'removed');
     const others = [...listed, ...banned].map(({ peer, name }) => ({ peer, host: name, zone: '', addresses: [] }));
     const rankOf = (peer: PeerId): number => {
-      if (prefersBanned) return Number(!operator.banned.has(peer));
+      if (purpose === 'unban') return Number(!operator.banned.has(peer));
+      // After a reinstallation, a ban may be meant for the old certificate or the new one. So it needs the peer id.
+      if (purpose === 'ban') return Number(operator.banned.has(peer));
       return rankOfHost(deps.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
     };
     const known = new Map([...others, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));

@@ -43,7 +43,7 @@ interface LiveRoutesDeps {
   /** See `Evacuation.round`. */
   readonly drain: (options: Abortable & { readonly isAnew: boolean }) => Promise<DrainSummary>;
   /** Returns the peer id of the host that an operator means. */
-  readonly findPeer: (host: string, options?: { readonly prefersBanned: boolean }) => string;
+  readonly findPeer: (host: string, purpose: 'ban' | 'unban') => string;
 }
 
 /** What operators change while the daemon runs. Seeders may call these, too. */
@@ -72,9 +72,9 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     const { taken, notTaken } = await swarm.issueSetting(change, options);
     return { taken, notTaken };
   };
-  const peerOf = (args: { readonly peer?: unknown }, { prefersBanned = false } = {}): string => {
+  const peerOf = (args: { readonly peer?: unknown }, purpose: 'ban' | 'unban'): string => {
     const host = textOf(args, 'peer');
-    return PEER_ID.test(host) ? host : deps.findPeer(host, { prefersBanned });
+    return PEER_ID.test(host) ? host : deps.findPeer(host, purpose);
   };
   return [
     routeOf(api.changeLimits, async ({ args, note, signal }) => {
@@ -107,7 +107,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     ),
     routeOf(api.listBans, () => banned.all),
     routeOf(api.ban, async ({ args, signal }) => {
-      const peer = peerOf(args);
+      const peer = peerOf(args, 'ban');
       const reason = reasonOf(args);
       live.checkPeer(peer);
       if (args.isClusterWide === true)
@@ -116,7 +116,7 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
       return { peer };
     }),
     routeOf(api.unban, async ({ args, signal, note }) => {
-      const peer = peerOf(args, { prefersBanned: true });
+      const peer = peerOf(args, 'unban');
       note?.({ before: banned.all.find((one) => one.peer === peer) ?? null });
       if (args.isClusterWide === true)
         return { peer, cluster: await issue({ kind: 'unban', peer: parsePeerId(peer) }, { signal }) };
