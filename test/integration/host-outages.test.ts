@@ -73,8 +73,8 @@ test('a node that is frozen, crashed or stopped is named until it returns or is 
   second = await startSeeder('second', '--bootstrap', first.address);
   await expectOnBoth(node.id, ABSENT);
 
-  await cluster.run('ban', node.id, '--reason', 'removed', '--cluster', '--data', first.directory);
-  await expectOnBoth(node.id, { checks: [], state: 'banned' });
+  await cluster.run('hosts', 'remove', node.id, '--data', first.directory);
+  await expectOnBoth(node.id, { checks: [] });
   for (const seeder of [first, second]) expect(await statusText(seeder)).not.toMatch(/absent|banned/);
 });
 

@@ -17,13 +17,14 @@ import { until } from './support/until.ts';
 
 const quarry = [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', daemonScript];
 /** A host on which nothing was ever configured: /etc and /var/lib are empty. */
-const bareHost = [
+const bareHost = (name: string): string[] => [
   'unshare',
   '--mount',
+  '--uts',
   'sh',
   '-c',
-  'mount -t tmpfs none /etc && mount -t tmpfs none /var/lib && exec "$@"',
-  'sh',
+  'hostname "$0" && mount -t tmpfs none /etc && mount -t tmpfs none /var/lib && exec "$@"',
+  name,
 ];
 
 describeWithNetwork('a storage host and two compute hosts', () => {
@@ -36,7 +37,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
 
   /** Runs a command until it is stopped. Resolves when its daemon is ready. */
   const start = async ({ name, prefix }: Place, ...words: readonly string[]): Promise<RunningProcess> => {
-    const daemon = startProcess(name, [...bareHost, ...quarry, ...words], { signal, prefix });
+    const daemon = startProcess(name, [...bareHost(name), ...quarry, ...words], { signal, prefix });
     lifecycle.onClose(name, () => daemon.stop());
     await daemon.findLine((line) => line.startsWith('ready'));
     return daemon;
@@ -82,7 +83,7 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const [broken, honest] = network.hosts as [Place, Place];
     await until(async () => (await status()).members === 3);
     await run(seeder, 'ban', broken.address, '--reason', 'broken into', '--cluster');
-    const joining = runToEnd([...bareHost, ...quarry, 'join', token], { signal, prefix: broken.prefix });
+    const joining = runToEnd([...bareHost(broken.name), ...quarry, 'join', token], { signal, prefix: broken.prefix });
     await expect(joining).rejects.toThrow('was revoked');
     expect((await status()).swarm.members).toMatchObject([
       { addresses: expect.arrayContaining([expect.stringContaining(`/${honest.address}/`)]) },
@@ -93,8 +94,8 @@ describeWithNetwork('a storage host and two compute hosts', () => {
     const right = parseJoinToken(token);
     const address = network.origin.address.replace(/\d+$/, '250');
     const bad = encodeJoinToken({ ...right, addresses: [`/ip4/${address}/tcp/4747`] });
-    const { prefix } = network.hosts[0] as Place;
-    const joining = runToEnd([...bareHost, ...quarry, 'join', bad], { signal, prefix });
+    const { name, prefix } = network.hosts[0] as Place;
+    const joining = runToEnd([...bareHost(name), ...quarry, 'join', bad], { signal, prefix });
     await expect(joining).rejects.toThrow(/does not answer|there is no route/);
   });
 });

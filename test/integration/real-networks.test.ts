@@ -16,6 +16,7 @@ import { until } from './support/until.ts';
 /** A kernel or a container may have no IPv6. Then all hosts use IPv4. */
 const hasIPv6 = spawnSync('unshare', ['--net', 'ip', 'addr', 'add', '2a00:1::1/64', 'dev', 'lo']).status === 0;
 const SIX = hasIPv6 ? '2a00:1::3/64' : '11.0.0.3/24';
+const WITH_HOST_NAME = ['unshare', '--uts', 'sh', '-c', 'hostname "$0" && exec "$@"'];
 
 describeWithNetwork('a cluster in a real network', () => {
   const lifecycle = createLifecycle();
@@ -43,6 +44,8 @@ describeWithNetwork('a cluster in a real network', () => {
   const command = (host: string, ...words: string[]) => [
     'nsenter',
     netOption(net + host),
+    ...WITH_HOST_NAME,
+    host,
     ...nodeCommand(daemonScript, ...words, '--data', join(root, host)),
   ];
   const run = async (host: string, ...words: string[]) => (await runToEnd(command(host, ...words), { signal })).stdout;

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { buffer } from 'node:stream/consumers';
 import { imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
 import { glanceRecord } from '../../../packages/origin/test/support/glance-like.ts';
@@ -56,6 +57,12 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     const entry = entries.get(id);
     if (!entry) return void response.writeHead(404).end();
     if (!isFile) return sendJson(response, entry.record);
+    if (request.method === 'PUT')
+      return void buffer(request).then((bytes) => {
+        entry.bytes = bytes;
+        Object.assign(entry.record, glanceRecord(id, bytes), { disk_format: 'raw' });
+        response.writeHead(204).end();
+      });
     if (request.headers['x-auth-token'] === LISTING_TOKEN) return void response.writeHead(403).end();
     // The gateway asks with this range whether the caller may read the image.
     if (request.headers.range === `bytes=${entry.bytes.length}-`) return void response.writeHead(416).end();
@@ -67,6 +74,15 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     /** Number of requests for the data of an image. */
     readsOf: ({ id }: GlanceImage): number => entries.get(id)?.reads ?? 0,
+    /** Adds the private snapshot of a shelved instance, which waits for its upload. Returns its id. */
+    queueSnapshot(): string {
+      const id = randomUUID();
+      const bytes = Buffer.alloc(0);
+      const queued = { status: 'queued', size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
+      const fields = { visibility: 'private', owner: 'a', disk_format: 'raw', image_type: 'snapshot' } as const;
+      entries.set(id, { bytes, record: { ...glanceRecord(id, bytes), ...queued, ...fields }, reads: 0 });
+      return id;
+    },
     deactivate: ({ id }: GlanceImage): void =>
       void Object.assign(entries.get(id)?.record ?? {}, { status: 'deactivated' }),
     delete: ({ id }: GlanceImage): void => void entries.delete(id),

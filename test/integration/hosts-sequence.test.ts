@@ -1,0 +1,77 @@
+// One random sequence with real daemons and disks. packages/pins/test/groups.test.ts tries many on a virtual clock.
+import { createSeededRandom } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { undrain } from '../../packages/daemon/src/control/control-api.ts';
+import { approveHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
+import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
+import type { NamedHost } from './support/named-hosts.ts';
+import { until } from './support/until.ts';
+
+const SEED = 78;
+const STEPS = { join: 1, approve: 7, shelve: 5, drain: 1, remove: 1 };
+
+interface Snapshot {
+  readonly id: string;
+  readonly shelvedOn: NamedHost;
+  /** Undefined: its host waited for approval, so the snapshot follows that host. */
+  readonly group: string | undefined;
+  /** The names of the hosts that could rightly get it at some time. */
+  readonly allowed: Set<string>;
+}
+
+test('private bytes reach only approved hosts of the right group, and leave a removed host', async () => {
+  const site = await startSite();
+  onTestFinished(() => site.stop());
+  const { client } = site.seeder.member();
+  const random = createSeededRandom(SEED);
+  const pick = <Item>(items: readonly Item[]): Item => items[Math.floor(random.next() * items.length)] as Item;
+  const hosts = await Promise.all([0, 1, 2].map((number) => site.add(`host-${number}`)));
+  const removed = new Set<NamedHost>();
+  const groups = new Map<NamedHost, string>();
+  const hostsOf = (group: string | undefined) => hosts.filter((host) => group && groups.get(host) === group);
+  const snapshots: Snapshot[] = [];
+  let secondCopies = 0;
+
+  const actions: Record<keyof typeof STEPS, (host: NamedHost) => Promise<unknown>> = {
+    join: async () => hosts.push(await site.add(`host-${hosts.length}`, { flags: ['--zone', 'far'] })),
+    async approve(host) {
+      const group = pick(['bank', 'clinic']);
+      groups.set(host, group);
+      await client.call(approveHosts, { hosts: [host.name], group });
+    },
+    async shelve(host) {
+      const id = await site.shelve(host);
+      snapshots.push({ id, shelvedOn: host, group: groups.get(host), allowed: new Set([host.name]) });
+      const others = hostsOf(groups.get(host)).filter((other) => other !== host && !removed.has(other));
+      if (others.length === 0) return;
+      await until(async () => (await Promise.all(others.map((other) => hasPinned(other, id)))).includes(true));
+      expect(await findOnDisks(id, others)).toHaveLength(1);
+      secondCopies += 1;
+    },
+    async drain(host) {
+      await runOn(host, 'drain');
+      await host.client.call(undrain, {});
+    },
+    async remove(host) {
+      removed.add(host);
+      await client.call(removeHost, { host: host.name });
+    },
+  };
+  const steps = Object.entries(STEPS)
+    .flatMap(([kind, length]) =>
+      Array.from({ length }, () => ({ kind: kind as keyof typeof STEPS, at: random.next() })),
+    )
+    .sort((a, b) => a.at - b.at);
+  const history: string[] = [];
+  for (const { kind } of steps) {
+    const host = pick(hosts.filter((one) => !removed.has(one)));
+    history.push(`${kind} ${host.name}`);
+    await actions[kind](host);
+    for (const { id, shelvedOn, group = groups.get(shelvedOn), allowed } of snapshots) {
+      for (const { name } of hostsOf(group)) allowed.add(name);
+      const forbidden = hosts.filter((one) => removed.has(one) || !allowed.has(one.name));
+      expect(await findOnDisks(id, forbidden), history.join(', ')).toEqual([]);
+    }
+  }
+  expect(secondCopies, history.join(', ')).toBeGreaterThan(1);
+});

@@ -1,0 +1,226 @@
+// The life of hosts that join with a token. The tests share one cluster, and each continues where the last one ended.
+import { readFile, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { decodeSetting } from '@quarry/tracker';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { version } from '../../packages/daemon/src/version.ts';
+import { runQuarry } from './support/cluster.ts';
+import type { Seeder } from './support/glance-seeder.ts';
+import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
+import type { NamedHost, Site } from './support/named-hosts.ts';
+import { until } from './support/until.ts';
+
+let site: Site;
+let second: Seeder;
+let bank1: NamedHost;
+let bank2: NamedHost;
+let shared: NamedHost;
+let stranger: NamedHost;
+/** The snapshot that `bank1` has shelved. */
+let disk: string;
+
+const run = (...words: string[]) => runOn(site.seeder, ...words);
+const attempt = (...words: string[]) => runQuarry([...words, '--data', site.seeder.directory]);
+const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
+const statusText = async (): Promise<string> => (await attempt('status')).out.replaceAll(/\s+/g, ' ');
+const entryOf = async ({ id }: NamedHost) => (await site.list()).find(({ peer }) => peer === id);
+const holdersOf = (snapshot: string) => findOnDisks(snapshot, [bank1, bank2, shared, stranger]);
+/** The part of the limit that the connected hosts may use. */
+const usableShare = async (): Promise<number> =>
+  Number(/^quarry_origin_budget_granting_ratio (.+)$/m.exec(await site.seeder.member().client.call(showMetrics))?.[1]);
+const nodesOf = async (seeder: Seeder) =>
+  (await site.list(seeder))
+    .filter(({ role }) => role === 'node')
+    .map(({ peer, name, zone, state, group }) => ({ peer, name, zone, state, group }));
+
+/** The seeder signs the version of a host a moment after its first connection. */
+async function hasSavedVersion({ directory }: NamedHost, { id }: NamedHost): Promise<boolean> {
+  const saved = JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[];
+  const changes = saved.map((text) => decodeSetting(Buffer.from(text, 'base64')).change);
+  return changes.some((change) => change.kind === 'host' && change.peer === id && change.version === version);
+}
+
+beforeAll(async () => {
+  site = await startSite();
+  [bank1, bank2, shared] = await Promise.all([site.add('bank-1'), site.add('bank-2'), site.add('shared')]);
+});
+afterAll(() => site?.stop());
+
+test('hosts, status and audit show a certificate before its first use', async () => {
+  // A seeder prefers another zone for a second copy.
+  const machine = { flags: ['--zone', 'far'] };
+  const { out, err } = await site.joinAs('stranger', machine);
+  expect(out + err).toContain('quarry hosts approve stranger');
+  const table = await run('hosts');
+  expect(table).toMatch(/host +state +zone +group +version +last contact +keeps for others/i);
+  expect(table).toMatch(/stranger +waiting +far +- +- +never/);
+  expect(await statusText()).toMatch(/4 hosts wait for approval.*: bank-1, bank-2, shared, stranger/);
+  expect(await run('audit')).toMatch(/stranger .* joined from 127.0.0.1/);
+  await expect.poll(usableShare).toBe(1);
+  stranger = await site.start('stranger', machine);
+});
+
+test('an approval shows its hosts, and needs a yes on a seeder', async () => {
+  const { code, err } = await attempt('hosts', 'approve', '--all');
+  expect(code).not.toBe(0);
+  expect(err).toMatch(/This approves 4 hosts.*stranger +far +default.*Continue\?.*add --yes/s);
+  const onNode = await runQuarry(['hosts', 'approve', '--all', '--yes', '--data', stranger.directory]);
+  expect(onNode).toMatchObject(refusal('on a seeder'));
+  expect(new Set((await nodesOf(site.seeder)).map(({ state }) => state))).toEqual(new Set(['waiting']));
+});
+
+test('a host keeps its own snapshot, and only an approved host of its group gets a copy', async () => {
+  await run('hosts', 'approve', 'shared', '--yes');
+  disk = await site.shelve(bank1);
+  await run('hosts', 'approve', 'bank-1', 'bank-2', '--group', 'bank', '--yes');
+  await until(() => hasPinned(bank2, disk));
+  expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
+  const table = await run('hosts');
+  expect(table).toMatch(new RegExp(`bank-1 +approved +default +bank +${RegExp.escape(version)} +now +0 B`));
+  expect(table).toMatch(/bank-2 +approved .* 256.0 KiB/);
+  expect(await statusText()).toMatch(/1 host waits for approval[^:]*: stranger/);
+});
+
+test('a prefetch and a rehearsal leave the group only for an approved host that the operator names', async () => {
+  await run('prefetch', disk, '--all-zones');
+  expect((await attempt('rehearse', disk, '--hosts', '4')).out).toContain('belongs to the group "bank"');
+  for (const command of ['prefetch', 'rehearse']) {
+    const { code, out } = await attempt(command, disk, '--hosts', 'stranger');
+    expect(code).not.toBe(0);
+    expect(out).toContain('waits for approval');
+  }
+  expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
+  expect(await run('audit', '--image', disk)).not.toMatch(/shared|stranger/);
+  await run('prefetch', disk, '--hosts', 'shared');
+  expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2', 'shared']);
+});
+
+test('a token cannot take the name of a connected host, or expel one that reboots', async () => {
+  const twin = { disk: 'twin' };
+  expect(await site.joinAs('Bank-2.example', twin)).toMatchObject(refusal('a connected host has the name'));
+  await site.powerOff(bank2);
+  expect(await site.joinAs('bank-2', twin)).toMatchObject({ code: 0 });
+  bank2 = await site.start('bank-2');
+  expect(await entryOf(bank2)).toMatchObject({ state: 'approved', group: 'bank' });
+  expect(await run('hosts', 'approve', '--all', '--dry-run')).toMatch(/bank-2 .* still waits/);
+});
+
+test('a reinstalled host has its name at once, and its approval ends the old certificate', async () => {
+  const old = bank2;
+  await site.powerOff(old);
+  bank2 = await site.start('bank-2', { disk: 'twin' });
+  await run('limits', '--node', 'bank-2');
+  expect(await attempt('ban', 'bank-2', '--reason', 'reinstalled', '--cluster')).toMatchObject(refusal('peer id'));
+  expect(await entryOf(old)).toMatchObject({ state: 'approved', lastContactMs: expect.any(Number) });
+  await expect.poll(usableShare).toBeCloseTo(5 / 6);
+  expect(await holdersOf(disk)).not.toContain('bank-2');
+
+  expect(await run('hosts', 'approve', 'bank-2', '--yes')).toContain('has ended');
+  expect([await entryOf(old), await entryOf(bank2)]).toMatchObject([{ state: 'removed' }, { group: 'bank' }]);
+  await expect.poll(usableShare).toBe(1);
+  await until(() => hasPinned(bank2, disk));
+});
+
+test('a connected host deletes its private bytes at its removal, and its pins on the seeder end', async () => {
+  const { client } = site.seeder.member();
+  const hasDrainPin = async () => (await client.call(showPins)).pins.some(({ owner }) => owner === 'drain');
+  const own = await site.shelve(shared);
+  await until(async () => {
+    await client.call(evictPacks, { maxBytes: 0 });
+    await runOn(shared, 'drain');
+    return await hasDrainPin();
+  });
+  expect(await holdersOf(own)).toEqual(['shared']);
+
+  expect(await run('hosts', 'remove', 'shared')).toContain('It has deleted 2 private images');
+  expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
+  await expect.poll(hasDrainPin).toBe(false);
+  await expect.poll(usableShare).toBe(1);
+  expect(await statusText()).not.toContain('shared');
+  expect(await run('audit', '--host', 'shared')).toMatch(/joined.*was approved.*for a prefetch.*was removed/s);
+});
+
+test('a removed host comes back only with a new identity, which waits for approval', async () => {
+  await shared.kill();
+  expect(await site.joinAs('shared')).toMatchObject(refusal('has removed this host'));
+  expect(await site.joinAs('shared', { flags: ['--force'] })).toMatchObject({ code: 0 });
+  shared = await site.start('shared');
+  expect(await entryOf(shared)).toMatchObject({ state: 'waiting' });
+  expect((await shared.client.call(showStatus)).control).toMatchObject({ isDraining: false });
+  await until(() => hasSavedVersion(bank1, shared));
+});
+
+test('join reports each refusal on a host that has joined before', async () => {
+  const machine = { disk: 'stranger', flags: ['--zone', 'far'] };
+  const ended = await site.newToken();
+  await run('join', '--revoke');
+  await site.powerOff(stranger);
+  const repeated = await site.joinAs('stranger', machine, ended);
+  expect([repeated.code, repeated.out + repeated.err]).toEqual([0, expect.stringContaining('was revoked')]);
+  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('stays "stranger"'));
+  expect(await site.joinAs('bank-1', machine)).toMatchObject(refusal('a connected host has the name'));
+  expect(await site.joinAs('renamed', machine)).toMatchObject({ code: 0 });
+  await run('ban', 'renamed', '--reason', 'unknown', '--cluster');
+  expect(await site.joinAs('renamed', machine)).toMatchObject(refusal('is banned'));
+});
+
+test('a ban frees the share of a host, and a removal ends the warning', async () => {
+  await expect.poll(usableShare).toBe(1);
+  expect(await statusText()).toContain('banned');
+  await run('hosts', 'remove', 'renamed');
+  expect(await statusText()).not.toMatch(/banned|absent|renamed|stranger/);
+});
+
+test('two seeders agree on the list, also after each has changed it while the other was down', async () => {
+  second = await site.startSeeder('second', ...site.seeder.joining);
+  await expect.poll(() => nodesOf(second)).toEqual(await nodesOf(site.seeder));
+  await site.seeder.kill('SIGTERM');
+  await runOn(second, 'hosts', 'approve', '--all', '--group', 'lab', '--yes');
+  await second.kill('SIGTERM');
+  await site.seeder.start();
+  await run('hosts', 'approve', 'bank-2', '--group', 'clinic', '--yes');
+  await second.start();
+  for (const seeder of [site.seeder, second])
+    await expect
+      .poll(async () => (await nodesOf(seeder)).flatMap(({ state, group }) => (state === 'removed' ? [] : group)))
+      .toEqual(['bank', 'clinic', 'lab']);
+  await expect.poll(() => nodesOf(second)).toEqual(await nodesOf(site.seeder));
+  for (const seeder of [site.seeder, second])
+    await until(async () => (await seeder.member().client.call(showStatus)).members === 5);
+  expect(await statusText()).not.toContain('banned');
+});
+
+test('audit and the removal of an absent host know the keys that another seeder gave out', async () => {
+  const keys = async (): Promise<string> => await runOn(second, 'audit', '--image', disk);
+  await expect.poll(keys).toMatch(/bank-1 .*bank-2 .*to keep the shelved snapshot.*shared .*for a prefetch/s);
+  await bank2.kill();
+  await until(async () => (await site.list(second)).some(({ peer, isConnected }) => peer === bank2.id && !isConnected));
+  expect(await runOn(second, 'hosts', 'remove', 'bank-2')).toMatch(
+    new RegExp(`not connected.*may remain.*${disk}`, 's'),
+  );
+  await expect.poll(() => entryOf(bank2)).toMatchObject({ state: 'removed' });
+
+  await second.kill('SIGTERM');
+  expect((await attempt('audit', '--image', disk)).err).toContain('did not answer');
+  await run('hosts', 'remove', second.id);
+  await expect.poll(usableShare).toBe(1);
+});
+
+test('a seeder with only the cluster key gets the list back, and keeps the share of an absent host', async () => {
+  await site.powerOff(shared);
+  const before = await nodesOf(site.seeder);
+  const savedOn = async ({ directory }: { readonly directory: string }) =>
+    new Set(JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[]);
+  await until(async () => (await savedOn(site.seeder)).isSubsetOf(await savedOn(bank1)));
+  await site.seeder.kill();
+  await rm(site.seeder.directory, { recursive: true });
+  await site.seeder.start();
+  await expect.poll(() => nodesOf(site.seeder)).toEqual(before);
+  await expect.poll(usableShare).toBeCloseTo(2 / 3);
+  const status = await statusText();
+  expect(status).toMatch(/1 host is absent[^:]*: shared/);
+  expect(status).not.toMatch(/banned|approval/);
+  expect(await site.joinAs('bank-2')).toMatchObject(refusal('has removed this host'));
+});
