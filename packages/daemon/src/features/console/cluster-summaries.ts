@@ -37,9 +37,10 @@ export function createClusterSummaries(
 ): ShowSummary {
   const { clock, self, swarm, operator } = node;
   const isTracker = (): boolean => swarm.tracker()?.peer === self.peer && mayShowCluster(node);
+  const isAdmitted = (peer: string): boolean => !operator.banned.has(peer) && !operator.hosts.removed.has(peer);
   const facts = () => ({
     wallMs: clock.wallMs(),
-    hosts: table.hosts().filter(({ peer }) => peer === self.peer || (isTracker() && !operator.banned.has(peer))),
+    hosts: table.hosts().filter(({ peer }) => peer === self.peer || (isTracker() && isAdmitted(peer))),
     members: new Map([self, ...swarm.members()].map((member) => [member.peer as string, member])),
   });
   /** A host can only report its own downloads. */

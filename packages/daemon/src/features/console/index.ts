@@ -34,6 +34,7 @@ async function open(node: Node): Promise<void> {
     members: () => swarm.members(),
     tracker: () => node.trackerSummary()?.peer ?? null,
     banned: () => operator.banned.all,
+    removed: operator.hosts.removed,
   });
   const withHosts = <T extends { readonly node: string }>(summaries: readonly T[]): readonly WithHost<T>[] => {
     const hosts = node.hostNames();

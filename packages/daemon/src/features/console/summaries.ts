@@ -94,6 +94,8 @@ interface ClusterSummaryDeps {
   /** Peer id of the host that is the tracker. */
   readonly tracker: () => string | null;
   readonly banned: () => readonly BannedPeer[];
+  /** Peer ids. The set changes while the daemon runs. */
+  readonly removed: ReadonlySet<string>;
 }
 
 /** What the tracker knows of the hosts. */
@@ -125,7 +127,7 @@ export function createClusterSummary(deps: ClusterSummaryDeps): (reported: Repor
     const members: MemberSummary[] = [{ ...self, host: hosts.get(self.peer) ?? '', state: figures.state, figures }];
     for (const [peer, { member, atMs }] of seen) {
       if (banned.has(peer)) continue;
-      if (nowMs - atMs > SHOW_SILENT_MS) {
+      if (nowMs - atMs > SHOW_SILENT_MS || deps.removed.has(peer)) {
         seen.delete(peer);
         continue;
       }

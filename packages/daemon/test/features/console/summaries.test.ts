@@ -41,6 +41,7 @@ describe('the cluster', () => {
       members: () => members,
       tracker: () => 'me',
       banned: () => banned,
+      removed: new Set(),
     });
     const summary = () => make({ figures: said, silent: [] });
     const states = (): Record<string, string> =>
