@@ -8,6 +8,7 @@ import {
   madeExplanation,
   madeFetches,
   madeHealth,
+  madeHostList,
   madeImages,
   madeLimits,
   madeOverview,
@@ -53,6 +54,7 @@ export async function serveMadeConsole(of: {
     [
       routeOf(query(summaryPaths.session), () => session),
       routeOf(query(summaryPaths.cluster), () => cluster),
+      routeOf(query(summaryPaths.hostList), () => madeHostList(cluster)),
       routeOf(query(summaryPaths.overview), () => madeOverview(of.hosts ?? Math.min(300, of.members))),
       routeOf(query('/v1/images'), () => ({ event: 'done', result: images })),
       routeOf(query(summaryPaths.transfers), () => madeTransfers(of.transfers, Date.now())),

@@ -11,6 +11,7 @@ import type { Browser, BrowserContext, Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
 import { changeLimits, listImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { approveHosts, listHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
 import { stormReport } from '../../packages/storm/src/watch/storm-report.ts';
 import { recorded, unshelved } from '../../packages/storm/test/support/recordings.ts';
 import { made as madeResult, resultOf } from '../../packages/storm/test/support/storm-results.ts';
@@ -163,12 +164,15 @@ describeWithChromium('the console', () => {
       });
     });
 
-    test('a node shows the running download, and where it comes from', async () => {
+    test('a node shows the running download with its sources, and the hosts without their groups', async () => {
       await open({ url: urls.node }, async (page) => {
         await show(page, 'downloads');
         const row = page.getByLabel('Running downloads').locator('tbody tr');
         await row.filter({ hasText: 'other' }).waitFor();
         await row.filter({ hasText: /seeders|other hosts/ }).waitFor();
+        await show(page, 'hosts');
+        await page.locator('tbody tr', { hasText: 'rack-1' }).waitFor();
+        expect(await page.locator('thead').innerText()).not.toContain('Group');
       });
     });
 
@@ -219,6 +223,27 @@ describeWithChromium('the console', () => {
         await page.getByLabel('Recent downloads').getByRole('button', { name: 'base', exact: true }).click();
         await page.locator('h4', { hasText: 'base on' }).waitFor();
         await page.locator('meter').first().waitFor();
+      });
+    });
+
+    test('a host that joins, is approved and is removed appears in the hosts and in the audit log', async () => {
+      const { token } = await say('seeder', 'join', '--show');
+      const config = join(cluster.root, 'new.toml');
+      await writeFile(config, '');
+      await say('new', 'join', String(token), '--no-start', '--zone', 'rack-3', '--config', config);
+      const peer = (await seeder.client.call(listHosts)).find(({ zone }) => zone === 'rack-3')?.peer ?? '';
+      await open({ url: urls.control }, async (page) => {
+        const expectRows = async (host: RegExp, event: string): Promise<void> => {
+          await show(page, 'hosts');
+          await page.locator('tbody tr', { hasText: 'rack-3' }).filter({ hasText: host }).waitFor();
+          await show(page, 'audit');
+          await page.getByText(`${peer.slice(-8)}) ${event}`).waitFor();
+        };
+        await expectRows(/waiting, absent.*never/, 'joined from 127.0.0.1');
+        await seeder.client.call(approveHosts, { hosts: [peer], group: 'bank' });
+        await expectRows(/bank/, 'was approved into the group "bank"');
+        await seeder.client.call(removeHost, { host: peer });
+        await expectRows(/removed/, 'was removed');
       });
     });
 

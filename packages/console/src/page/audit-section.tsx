@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
-import type { AuditEntry, Caller } from '@quarry/summaries';
-import { formatDateTime } from './format.ts';
+import type { AuditEntry } from '@quarry/summaries';
+import { formatDateTime, shortPeer, withShortPeers } from './format.ts';
 import { ReadOnly, QueryContent, Table, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
@@ -13,11 +13,20 @@ const PHASES: Readonly<Record<AuditEntry['phase'], string>> = {
   failed: '✕ failed',
 };
 
+/** The request of the events `join`, `approve` and `remove`. */
+type HostEvent = Readonly<Partial<Record<'host' | 'peer' | 'address' | 'group' | 'reason' | 'signedAt', string>>>;
+
+const EVENT_TEXTS = new Map<string, (event: HostEvent) => string>([
+  ['join', ({ address }) => `joined from ${address || 'an unknown address'}`],
+  ['approve', ({ group }) => `was approved into the group "${group}"`],
+  ['remove', ({ reason = '' }) => `was removed: ${withShortPeers(reason)}`],
+]);
+
 const COLUMNS: readonly Column<AuditEntry>[] = [
-  { title: 'When', show: ({ at }) => formatDateTime(Date.parse(at)) },
-  { title: 'Who', show: ({ who }) => whoText(who), by: ({ who }) => whoText(who) },
+  { title: 'When', show: (entry) => formatDateTime(Date.parse(eventOf(entry)?.signedAt ?? entry.at)) },
+  { title: 'Who', show: whoText, by: whoText },
   { title: 'Change', show: ({ action }) => action, by: ({ action }) => action },
-  { title: 'Request', show: ({ what }) => JSON.stringify(what) },
+  { title: 'Details', show: detailsText },
   {
     title: 'Result',
     show: ({ phase, error }) => (
@@ -33,20 +42,27 @@ export function AuditSection(): VNode {
   const { session } = usePage();
   /** The answer of a call that can take long. */
   const query = useQuery<{ readonly result?: readonly AuditEntry[] }>(
-    session?.mayControl ? `/v1/audit?limit=${LINES}` : undefined,
+    session?.mayControl ? `/v1/audit?limit=${LINES}&keys=none` : undefined,
     EVERY_MS,
   );
   if (session && !session.mayControl) return <ReadOnly />;
   return (
     <QueryContent query={query} what="the audit log">
       {({ result = [] }) => (
-        <Table
-          label="Changes"
-          rows={latestLines(result)}
-          columns={COLUMNS}
-          keyOf={({ change }) => String(change)}
-          textOf={(entry) => JSON.stringify(entry)}
-        />
+        <>
+          {session?.role === 'seeder' && (
+            <p class="notice">
+              To see which hosts got a private image, run <code>quarry audit --image IMAGE</code>.
+            </p>
+          )}
+          <Table
+            label="Changes"
+            rows={latestLines(result)}
+            columns={COLUMNS}
+            keyOf={({ change }) => String(change)}
+            textOf={(entry) => `${detailsText(entry)} ${JSON.stringify(entry)}`}
+          />
+        </>
       )}
     </QueryContent>
   );
@@ -57,13 +73,25 @@ function latestLines(entries: readonly AuditEntry[]): readonly AuditEntry[] {
   return [...new Map(entries.map((entry) => [entry.change, entry])).values()].sort((a, b) => b.change - a.change);
 }
 
-function whoText(who: Caller): string {
+/** Undefined: the entry is about a command. */
+function eventOf({ action, what }: AuditEntry): HostEvent | undefined {
+  return EVENT_TEXTS.has(action) ? (what as HostEvent | undefined) : undefined;
+}
+
+function detailsText(entry: AuditEntry): string {
+  const event = eventOf(entry);
+  const textOf = EVENT_TEXTS.get(entry.action);
+  if (!event?.peer || !textOf) return JSON.stringify(entry.what);
+  return `${event.host} (${shortPeer(event.peer)}) ${textOf(event)}`;
+}
+
+function whoText({ who, action }: AuditEntry): string {
   switch (who.via) {
     case 'console':
       return `${who.name} in the console`;
     case 'socket':
       return `${who.claimedUser ?? `uid ${who.ownerUid}`} on the host`;
     case 'swarm':
-      return who.for ?? `host ${who.peer.slice(-8)}`;
+      return who.for ?? `${EVENT_TEXTS.has(action) ? 'seeder' : 'host'} ${who.peer.slice(-8)}`;
   }
 }

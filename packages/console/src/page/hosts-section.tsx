@@ -1,28 +1,43 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { summaryPaths } from '@quarry/summaries';
-import type { ClusterSummary, MemberSummary } from '@quarry/summaries';
+import type { ClusterSummary, ListedHost } from '@quarry/summaries';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
-import { ReadOnly, QueryContent, Table, useChange, useQuery } from './page.tsx';
+import { contactText, hostRows, isWaiting, stateText, urgencyOf } from './host-rows.ts';
+import type { HostRow } from './host-rows.ts';
+import { ReadOnly, QueryContent, Table, useChange, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
 
 const EVERY_MS = 5000;
+/** For each request of the list, the seeder requests the pins of all hosts. */
+const LIST_EVERY_MS = 60_000;
 
-const nameOf = ({ host, peer }: MemberSummary): string => hostName({ host, node: peer });
-const stateText = (state: MemberSummary['state']): string => (state === 'silent' ? 'absent' : state);
-const isOdd = ({ state }: MemberSummary): number => Number(state !== 'ok');
+const nameOf = ({ host, peer }: HostRow): string => hostName({ host, node: peer });
+const groupOf = ({ role, listed }: HostRow): string => (role === 'node' && listed?.group) || '';
+const versionOf = ({ figures, listed }: HostRow): string => figures?.version || listed?.version || '';
 
-const columnsFor = (tracker: string | null): readonly Column<MemberSummary>[] => [
+const LIST_COLUMNS: readonly Column<HostRow>[] = [
+  { title: 'Group', show: groupOf, by: groupOf },
+  { title: 'Last contact', show: contactText, by: contactText },
+  {
+    title: 'Keeps for others',
+    show: ({ listed }) => typeof listed?.keptBytes === 'number' && formatBytes(listed.keptBytes),
+    by: ({ listed }) => listed?.keptBytes ?? 0,
+  },
+];
+
+const columnsFor = (tracker: string | null, hasList: boolean): readonly Column<HostRow>[] => [
   { title: 'Host', show: nameOf, by: nameOf },
   { title: 'Role', show: ({ peer, role }) => (peer === tracker ? `${role}, tracker` : role), by: ({ role }) => role },
   { title: 'Zone', show: ({ zone }) => zone, by: ({ zone }) => zone },
   {
     title: 'State',
-    show: ({ state }) => <span class={state === 'ok' ? '' : 'failed'}>{stateText(state)}</span>,
-    by: isOdd,
+    show: (row) => <span class={urgencyOf(row) > 0 ? 'failed' : ''}>{stateText(row)}</span>,
+    by: urgencyOf,
   },
+  ...(hasList ? LIST_COLUMNS : []),
   {
-    title: 'Store',
+    title: 'Cache',
     show: ({ figures }) =>
       figures &&
       `${formatBytes(figures.presentBytes)}${figures.maxBytes > 0 ? ` (${formatPercent(figures.presentBytes / figures.maxBytes)})` : ''}`,
@@ -39,26 +54,33 @@ const columnsFor = (tracker: string | null): readonly Column<MemberSummary>[] =>
     show: ({ figures }) => figures && formatRate(figures.sentBytesPerSecond),
     by: ({ figures }) => figures?.sentBytesPerSecond ?? 0,
   },
-  { title: 'Memory', show: ({ figures }) => figures && formatBytes(figures.rssBytes) },
-  { title: 'Version', show: ({ figures }) => figures?.version, by: ({ figures }) => figures?.version ?? '' },
+  { title: 'Version', show: versionOf, by: versionOf },
 ];
 
 export function HostsSection(): VNode {
   const query = useQuery<ClusterSummary>(summaryPaths.cluster, EVERY_MS);
+  const hasList = usePage().session?.role === 'seeder';
+  const list = useQuery<readonly ListedHost[]>(hasList ? summaryPaths.hostList : undefined, LIST_EVERY_MS);
   const [chosen, setChosen] = useState<string>();
   return (
     <QueryContent query={query} what="the hosts">
       {({ members, self, tracker }) => {
-        const member = members.find(({ peer }) => peer === chosen);
+        const rows = hostRows(members, list.value ?? []);
+        const member = rows.find(({ peer }) => peer === chosen);
         return (
           <>
             {member && <Host key={member.peer} member={member} isSelf={member.peer === self} again={query.again} />}
+            {hasList && (
+              <QueryContent query={list} what="groups and approvals">
+                {() => rows.some(isWaiting) && <ApprovalNotice />}
+              </QueryContent>
+            )}
             <Table
               label="Hosts"
-              rows={members.toSorted((a, b) => isOdd(b) - isOdd(a))}
-              columns={columnsFor(tracker)}
+              rows={rows}
+              columns={columnsFor(tracker, hasList)}
               keyOf={({ peer }) => peer}
-              textOf={({ peer, host, zone, role, state }) => [peer, host, zone, role, stateText(state)].join(' ')}
+              textOf={(row) => [row.peer, row.host, row.zone, row.role, groupOf(row), stateText(row)].join(' ')}
               chosen={chosen}
               choose={(row) => setChosen(row?.peer)}
             />
@@ -69,9 +91,18 @@ export function HostsSection(): VNode {
   );
 }
 
+function ApprovalNotice(): VNode {
+  return (
+    <p class="notice warning">
+      A waiting host keeps no shelved disks for others. If it is yours, run <code>quarry hosts approve HOST</code> on a
+      seeder.
+    </p>
+  );
+}
+
 /** The changes that an operator can make to a host. */
-function Host({ member, isSelf, again }: { member: MemberSummary; isSelf: boolean; again: () => void }): VNode {
-  const { peer, role, state, reason } = member;
+function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; again: () => void }): VNode {
+  const { peer, role, state, reason, figures, listed } = member;
   const change = useChange(again);
   const name = nameOf(member);
   const node = isSelf ? {} : { node: peer };
@@ -90,12 +121,15 @@ function Host({ member, isSelf, again }: { member: MemberSummary; isSelf: boolea
       <p>
         <code>{peer}</code>
       </p>
+      {listed?.address && <p>Joined from {listed.address}</p>}
+      {figures && <p>Memory: {formatBytes(figures.rssBytes)}</p>}
       {reason !== undefined && <p>Banned: {reason}</p>}
       <ReadOnly />
       <div class="tools">
-        {state === 'banned' ? (
-          button('End the ban', '/v1/unban', { peer, isClusterWide: true }, `All hosts accept ${name} again.`)
-        ) : (
+        {state === 'removed' && <p>This certificate has ended.</p>}
+        {state === 'banned' &&
+          button('End the ban', '/v1/unban', { peer, isClusterWide: true }, `All hosts accept ${name} again.`)}
+        {state !== 'banned' && state !== 'removed' && (
           <>
             {button('Drain', '/v1/drain', node, 'This host takes no new images. Seeders copy what only it has.')}
             {button('End drain', '/v1/undrain', node, 'This host takes new images again.')}

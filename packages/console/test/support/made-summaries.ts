@@ -10,6 +10,7 @@ import type {
   HostProgress,
   ImageListing,
   Limits,
+  ListedHost,
   MemberSummary,
   Overview,
   Savings,
@@ -70,6 +71,27 @@ export function madeCluster(count: number, zones: number): ClusterSummary {
     };
   });
   return { self: members[0]?.peer ?? '', tracker: members[0]?.peer ?? null, members };
+}
+
+/** The last member waits for approval. */
+export function madeHostList({ members }: ClusterSummary): readonly ListedHost[] {
+  return members.map(({ peer, host, role, zone, figures }, index): ListedHost => {
+    const isWaiting = index === members.length - 1;
+    return {
+      peer,
+      name: host,
+      role,
+      zone,
+      state: isWaiting ? 'waiting' : 'approved',
+      group: isWaiting ? null : 'default',
+      hasClusterKey: role === 'seeder',
+      address: host,
+      version: '0.1.0',
+      isConnected: figures !== null,
+      lastContactMs: MADE_AT_MS,
+      keptBytes: figures && figures.presentBytes / 4,
+    };
+  });
 }
 
 /** A storm that has run for a minute. The host `compute-0` is the slowest. Without hosts nothing has happened yet. */

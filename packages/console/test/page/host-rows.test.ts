@@ -1,0 +1,48 @@
+import type { ListedHost, MemberSummary } from '@quarry/summaries';
+import { expect, test } from 'vitest';
+import { contactText, hostRows, stateText } from '../../src/page/host-rows.ts';
+
+function member(peer: string, state: MemberSummary['state']): MemberSummary {
+  return { peer, host: peer, zone: 'rack-1', role: 'node', state, figures: null };
+}
+
+function listed(peer: string, state: ListedHost['state'], version = '0.1.0'): ListedHost {
+  const unknown = { group: null, address: '', lastContactMs: null, keptBytes: null };
+  return {
+    peer,
+    name: peer,
+    zone: 'rack-1',
+    role: 'node',
+    state,
+    version,
+    hasClusterKey: false,
+    isConnected: false,
+    ...unknown,
+  };
+}
+
+function show(members: readonly MemberSummary[], list: readonly ListedHost[]): readonly string[] {
+  return hostRows(members, list).map((row) => `${row.host}: ${stateText(row)}; ${contactText(row)}`);
+}
+
+test('each certificate has one row, with waiting hosts first and removed hosts last', () => {
+  const members = [member('old', 'silent'), member('good', 'ok'), member('new', 'ok')];
+  const list = [
+    listed('old', 'removed'),
+    listed('good', 'approved'),
+    listed('new', 'waiting'),
+    listed('unused', 'waiting', ''),
+  ];
+  expect(show(members, list)).toEqual([
+    'new: waiting; now',
+    'unused: waiting, absent; never',
+    'good: ok; now',
+    'old: removed; unknown',
+  ]);
+});
+
+test('an older list hides no ban, no end of a ban, and no new member', () => {
+  const members = [{ ...member('bad', 'banned'), host: '' }, member('repaired', 'ok'), member('new', 'ok')];
+  const list = [listed('bad', 'waiting'), listed('repaired', 'banned')];
+  expect(show(members, list)).toEqual(['bad: banned; unknown', 'repaired: ok; now', 'new: ok; now']);
+});
