@@ -1,5 +1,6 @@
 # Quarry beside the nova-compute of openstack-helm or Atmosphere. docs/containers.md explains how to use this file.
-# It has no quarry-files: a new pod could not take over the mount, and guests would get I/O errors.
+# Each new host waits until you run "quarry hosts approve" on a seeder.
+# This file has no quarry-files: a new pod could not take over the mount, and guests would get I/O errors.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

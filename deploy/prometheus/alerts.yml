@@ -80,8 +80,8 @@ groups:
           description: Quarry on this host is stopped, has failed, or cannot reach a seeder. The host gets no images from the cluster.
           runbook: |
             1. Run `quarry status` on the host. If many hosts are absent, check the last change of their settings, and see QuarrySeveralTrackers.
-            2. If the host will not return, run `quarry ban HOST --reason removed --cluster` on a seeder.
-            3. If the host was reinstalled, do the same with its old peer id. `quarry status` on a seeder shows it.
+            2. If the host will not return, run `quarry hosts remove HOST` on a seeder.
+            3. If the host was reinstalled, run `quarry hosts approve HOST` on a seeder. That ends its old certificate.
 
       - alert: QuarryHostOnlyPasses
         expr: max by (job, host) (max_over_time(quarry_host_passing[2m])) > 0

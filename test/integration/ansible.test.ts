@@ -1,13 +1,34 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
+import { listHosts } from '../../packages/daemon/src/features/hosts/api.ts';
+import { showJoinToken } from '../../packages/daemon/src/features/join/index.ts';
+import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
+import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { describeWith } from '../setup/describe-with.ts';
+import { createCluster, daemonScript } from './support/cluster.ts';
 
 const playbook = resolve(import.meta.dirname, '../../deploy/ansible/site.yml');
+
+/** Returns a line of the inventory. On that host, the command `quarry` uses this data directory. */
+async function addHost(name: string, dataDirectory: string): Promise<string> {
+  const bin = `${dataDirectory}-bin`;
+  const quarry = nodeCommand(daemonScript)
+    .map((word) => `'${word}'`)
+    .join(' ');
+  const scripts = {
+    quarry: `command=$1\nshift\nexec ${quarry} "$command" --data '${dataDirectory}' "$@"`,
+    python: `PATH='${bin}':$PATH exec /usr/bin/python3 "$@"`,
+  };
+  await mkdir(bin);
+  for (const [file, text] of Object.entries(scripts))
+    await writeFile(join(bin, file), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+  return `${name} ansible_connection=local ansible_python_interpreter=${bin}/python`;
+}
 
 describeWith(['ansible-core'], 'the Ansible role', () => {
   test('says in check mode what it would do, and does nothing', async () => {
@@ -35,5 +56,45 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
     } finally {
       await rm(directory, { recursive: true, force: true });
     }
+  });
+
+  test('approves its own node but no other host with that name, and reports only real changes', async () => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    const path = (name: string): string => join(cluster.root, name);
+    await writeFile(path('image'), 'an image');
+    const seeder = await cluster.startSeeder([path('image')]);
+    const { token } = await seeder.client.call(showJoinToken, {});
+    for (const name of ['node', 'stranger']) {
+      await writeFile(path(`${name}.toml`), '');
+      const flags = ['--config', path(`${name}.toml`), '--data', path(name), '--listen', '/ip4/127.0.0.1/tcp/0'];
+      expect(await cluster.run('join', token, '--no-start', ...flags)).toMatchObject({ code: 0 });
+    }
+    const node = await startDaemon('node', nodeCommand(daemonScript, 'node', '--json', '--config', path('node.toml')), {
+      onStart: (started) => onTestFinished(async () => void (await started.stop())),
+    });
+    const inventory = [
+      await addHost('node', path('node')),
+      '[quarry_seeders]',
+      await addHost('seeder', seeder.directory),
+    ];
+    await writeFile(path('inventory'), inventory.join('\n'));
+    const tasks = ['', 'bank', ''].map((group) => ({
+      include_role: { name: join(dirname(playbook), 'roles/quarry'), tasks_from: 'approve' },
+      vars: { quarry_group: group },
+    }));
+    await writeFile(path('play.yml'), JSON.stringify([{ hosts: 'node', gather_facts: false, tasks }]));
+
+    const { stdout } = await promisify(execFile)(
+      '/usr/bin/ansible-playbook',
+      ['-i', path('inventory'), path('play.yml')],
+      {
+        env: { ...process.env, ANSIBLE_NOCOLOR: 'true', ANSIBLE_STDOUT_CALLBACK: 'default' },
+      },
+    );
+    expect(stdout.match(/\w+(?=: \[node -> seeder)/g)).toEqual(['changed', 'changed', 'ok']);
+    const nodes = (await seeder.client.call(listHosts)).filter(({ role }) => role === 'node');
+    expect(nodes.find(({ peer }) => peer === node.nodeId)).toMatchObject({ state: 'approved', group: 'bank' });
+    expect(nodes.filter(({ peer }) => peer !== node.nodeId)).toMatchObject([{ state: 'waiting' }]);
   });
 });

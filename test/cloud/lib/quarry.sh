@@ -24,11 +24,21 @@ purge_package() {
 
 has_join_command() { on controller quarry join --show > "$CLOUD/join-command"; }
 
+# join_cluster HOST: also approves the host. After a purge, that ends its old certificate.
 join_cluster() {
   local command
   [ ! -e "$CLOUD/$1/etc/quarry/quarry.d/join.toml" ] || return 0
   read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
   on "$1" "${command[@]}" --glance http://controller:9292
+  on controller quarry hosts approve "$1" --yes
+}
+
+# check_approved HOST: fails unless the host has exactly one valid certificate, which is approved.
+check_approved() {
+  local states
+  states=$(on controller quarry hosts --json |
+    jq -r --arg name "$1" '.[] | select(.name == $name and .state != "removed") | .state')
+  [ "$states" = approved ] || fail "the certificates of $1 are: $states"
 }
 
 install_quarry() {

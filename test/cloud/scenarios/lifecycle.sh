@@ -20,6 +20,7 @@ join_fast_unshelve() {
   has_join_command
   read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
   on c2 "${command[@]}" --fast-unshelve
+  check_approved c2
   on c2 quarry doctor --verbose | grep -q 'can be prepared on this host' || fail "doctor finds the host unfit"
   id=$(create "$(new_image)" c1)
   shelve "$id"

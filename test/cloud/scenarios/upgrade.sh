@@ -124,6 +124,7 @@ lazy_reinstall() {
   ! unit_states c2 | grep -xE 'ActiveState=active|UnitFileState=enabled' || fail "a purge did not forget the services"
   has_join_command
   join_cluster c2
+  check_approved c2
   use_mode lazy
 
   id=$(create "$(image_id tiny)" c1)

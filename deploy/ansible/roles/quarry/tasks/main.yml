@@ -118,3 +118,11 @@
     state: started
     daemon_reload: true
   when: quarry_start and not ansible_check_mode
+
+# A node shows a new certificate only after its restart.
+- name: Apply the changes
+  ansible.builtin.meta: flush_handlers
+
+- name: Approve the node
+  ansible.builtin.import_tasks: approve.yml
+  when: quarry_role == "node" and quarry_approve_on | length > 0 and quarry_start and not ansible_check_mode
