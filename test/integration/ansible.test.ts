@@ -71,7 +71,7 @@ describeWith(['ansible-core'], 'the Ansible role', () => {
       expect(await cluster.run('join', token, '--no-start', ...flags)).toMatchObject({ code: 0 });
     }
     const node = await startDaemon('node', nodeCommand(daemonScript, 'node', '--json', '--config', path('node.toml')), {
-      onStart: (started) => onTestFinished(async () => void (await started.stop())),
+      onStart: (started) => onTestFinished(() => started.stop()),
     });
     const inventory = [
       await addHost('node', path('node')),
