@@ -28,9 +28,10 @@ export {
   type DescribedManifest,
 } from './fill-manifest.ts';
 export { createClusterImages } from './images/cluster-images.ts';
+export { digestOfContent } from './images/digest-of-content.ts';
 export type * from './images/images-port.ts';
 export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
-export { addPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
+export { addPacks, addPublicPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';

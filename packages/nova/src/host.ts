@@ -1,5 +1,6 @@
 /** The parts of this package that commands use. Loads nothing that only the daemon needs. */
 export { provideBaseDirectory } from './base-directory.ts';
+export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
 export { parseNovaConfig } from './placer/nova-config.ts';

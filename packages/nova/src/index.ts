@@ -2,10 +2,11 @@
  * nova: all that knows the files and the API of nova-compute. This entry is the part that runs in the daemon.
  *   prepare/   decides whether a base file and a disk replace Nova's download, and gets their bytes. Start at `preparer.ts`
  *   placer/    the process of Nova's user that writes them, and its client. Start at `placer.ts`
- *   doctor/    explains why a host cannot do that
+ *   doctor/    explains why a host cannot do that, and compares base files with their images
  */
 export { checkBaseFiles } from './doctor/check-base-files.ts';
 export { checkDisks } from './doctor/check-disks.ts';
+export { verifyBaseFiles, type SignedForms } from './doctor/verify-base-files.ts';
 export { watchNovaUse, type NovaUse } from './doctor/watch-nova-use.ts';
 export { findLazyInstances, removeOwnFiles } from './lazy-instances.ts';
 export { createNovaFileNames } from './nova-file-names.ts';

@@ -19,9 +19,15 @@ export function lazyFindings(files: readonly LazyFileSummary[], { failed, unserv
       `no process serves the lazy files of ${unserved.join(', ')}`,
       'Run "systemctl start quarry-files". Until then, reads wait or fail.',
     );
-  for (const { name, instances, problem } of files) {
+  for (const { name, instances, problem, isForged } of files) {
     const users = instances.length > 0 ? ` (instances: ${instances.join(', ')})` : '';
-    if (problem !== null)
+    if (isForged)
+      add(
+        'error',
+        `the lazy file of ${name}${users} differs from the signed image`,
+        'Rebuild or delete these instances.',
+      );
+    else if (problem !== null)
       add('warning', `the lazy file of ${name}${users} is not being filled: ${problem}`, 'Check that a seeder runs.');
   }
   return findings;

@@ -1,18 +1,27 @@
 /**
- * A node cuts each upload, and offers it to the seeders. An offer is a record in the catalog with the node's own
- * signature, so it survives a restart and keeps its packs, but no host believes it. It ends when the image is signed.
+ * A node offers the seeders each record in its catalog that they have not signed: its own for an upload that it has cut,
+ * and all those of an earlier cluster key. Such a record survives a restart and keeps its packs, but no host believes
+ * it. The offer ends when the image is signed.
  */
-import { imageKeyOf, isOfImage } from '@quarry/content';
-import type { ImageKey, ImageRecord, Signer } from '@quarry/content';
-import { fillFromManifest, findManifest, openImageFile } from '@quarry/download';
-import type { DownloadDeps, SeederCalls, SignAnswer } from '@quarry/download';
-import { removeImage } from '@quarry/image';
-import { errorCode } from '@quarry/runtime';
+import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicDomain } from '@quarry/content';
+import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
+import { addPublicPacks, fillFromManifest, findManifest, isTrusted, openImageFile } from '@quarry/download';
+import type { DownloadDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry/download';
+import { isAllPresent, rangeOf, removeImage } from '@quarry/image';
+import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 
 export interface OffersDeps extends DownloadDeps {
-  readonly signer: Pick<Signer, 'publicKey'>;
+  readonly signer: Signer;
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
+}
+
+/** `key` is that of the record, so it can be the key of a guest view. */
+interface Offer {
+  readonly key: ImageKey;
+  readonly record: ImageRecord;
+  /** Runs one round of the offer when it has its turn. */
+  readonly inTurn: (round: () => Promise<Outcome>) => Promise<Outcome>;
 }
 
 type Outcome = SignAnswer['state'] | 'unanswered';
@@ -22,16 +31,19 @@ const FIRST_PAUSE_MS = 200;
 const MAX_PAUSE_MS = { working: 5000, unanswered: 5000, refused: 600_000 } as const;
 /** Time for the lookup of a record that a seeder has just signed. */
 const SEARCH_MS = 2000;
+/** Maximum number of rounds at once for the records of an earlier key. A host can have thousands of them. */
+const MAX_ROUNDS = 4;
 
 /** Offers the images in the catalog, and each later one, until the lifecycle closes. */
 export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promise<void> {
-  const { catalog, signer, logger } = deps;
+  const { catalog, signer, trust, logger } = deps;
   const running = new Map<string, { readonly ending: AbortController; readonly record: ImageRecord }>();
   const tasks = new Set<Promise<void>>();
-  const isOffer = ({ publisher }: ImageRecord): boolean => Buffer.compare(publisher, signer.publicKey) === 0;
+  const rounds = createSemaphore(MAX_ROUNDS);
+  const isOffer = (record: ImageRecord): boolean => !isTrusted(trust, record);
 
   const follow = (ref: string, record: ImageRecord | undefined): void => {
-    if (running.get(ref)?.record.manifest === record?.manifest) return;
+    if (record && isSameRecord(record, running.get(ref)?.record)) return;
     running.get(ref)?.ending.abort(new Error('the offer has ended'));
     running.delete(ref);
     const key = record && imageKeyOf(record);
@@ -40,7 +52,8 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     const ending = new AbortController();
     const signal = AbortSignal.any([ending.signal, lifecycle.signal]);
     running.set(ref, { ending, record });
-    const task = offer(deps, key, record, { signal })
+    const inTurn: Offer['inTurn'] = (round) => (isOwnRecord(signer, record) ? round() : rounds.run(round, { signal }));
+    const task = runOffer(deps, { key, record, inTurn }, { signal })
       .catch((error: unknown) => {
         if (!signal.aborted) logger.error('an offer failed', { image: ref, error });
       })
@@ -53,18 +66,37 @@ export async function startOffers(deps: OffersDeps, lifecycle: Lifecycle): Promi
     stopWatching();
     await Promise.all(tasks);
   });
-  for await (const record of catalog.listRecords()) if (isOffer(record)) follow(record.ref, record);
+  const offers = (await Array.fromAsync(catalog.listRecords())).filter(isOffer);
+  // An image shares the packs of older ones. The seeder takes its manifest as it is only if it knows these.
+  for (const record of offers.sort((a, b) => a.publishedAtMs - b.publishedAtMs)) follow(record.ref, record);
+}
+
+function isSameRecord(record: ImageRecord, other: ImageRecord | undefined): boolean {
+  return other !== undefined && Buffer.compare(record.signature, other.signature) === 0;
+}
+
+async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): Promise<void> {
+  const { record } = offer;
+  await repeatOffer(deps, offer, { signal });
+  const { packs } = await removeImage(deps, record.ref, { which: (other) => isSameRecord(record, other) });
+  deps.logger.debug('offer ended', { image: record.ref, packs: packs.length });
 }
 
 /** Repeats an offer until it has ended. While a seeder works on it, its chunks stay, even beyond the cache's size. */
-async function repeatOffer(deps: OffersDeps, key: ImageKey, record: ImageRecord, { signal }: Abortable): Promise<void> {
+async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { signal }: Abortable): Promise<void> {
   const { store, catalog, clock } = deps;
-  const packs = (await catalog.findManifest(record.manifest, { signal }))?.packs ?? [];
+  const manifest = await catalog.findManifest(record.manifest, { signal });
+  const round = async (): Promise<Outcome> => {
+    if (manifest && record.domain !== publicDomain) await addPublicPacks(deps, manifest, { signal });
+    const kind = canSend(deps, record, manifest) ? 'offer' : 'follow';
+    const request = { kind, key: asImage(key), offer: record } as const;
+    const outcome = await askSeeders(deps, request, { signal });
+    return outcome === 'signed' && !(await takeSigned(deps, request, { signal })) ? 'refused' : outcome;
+  };
   for (let pauseMs = FIRST_PAUSE_MS; ; ) {
-    const reference = store.reference(packs);
+    const reference = store.reference(manifest?.packs ?? []);
     try {
-      let outcome = await askSeeders(deps, key, record, { signal });
-      if (outcome === 'signed' && !(await takeSigned(deps, key, record, { signal }))) outcome = 'refused';
+      const outcome = await inTurn(round);
       if (outcome === 'signed' || outcome === 'gone') return;
       if (outcome !== 'working') reference.release();
       await clock.sleep(pauseMs, { signal });
@@ -75,26 +107,30 @@ async function repeatOffer(deps: OffersDeps, key: ImageKey, record: ImageRecord,
   }
 }
 
-async function offer(deps: OffersDeps, key: ImageKey, record: ImageRecord, { signal }: Abortable): Promise<void> {
-  const { logger } = deps;
-  await repeatOffer(deps, key, record, { signal });
-  const which = (other: ImageRecord): boolean =>
-    Buffer.compare(other.publisher, record.publisher) === 0 && isOfImage(record)(other);
-  const { packs } = await removeImage(deps, key.ref, { which });
-  logger.debug('offer ended', { image: key.ref, packs: packs.length });
+/**
+ * Whether a seeder can check Glance's hash with the chunks of this host, and those of the base image. If not, an offer
+ * would only make it read the store. The host then waits until the seeder has signed the image for another reason.
+ */
+function canSend({ store, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
+  if (isOwnRecord(signer, record)) return true;
+  // Only the guest view of a raw image has the size, and the bytes, of the file in Glance.
+  if (manifest?.imageBytes !== record.imageBytes) return false;
+  const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
+  const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : store.present(pack));
+  return isAllPresent({ present }, manifest, rangeOf(manifest.imageBytes));
 }
 
 /** The first seeder that takes the offer decides. The image is gone only if all seeders report that. */
 async function askSeeders(
   { swarm, logger }: OffersDeps,
-  key: ImageKey,
-  record: ImageRecord,
+  request: SignRequest,
   { signal }: Abortable,
 ): Promise<Outcome> {
+  const { key } = request;
   const states = new Set<Outcome>();
   for (const seeder of swarm.seedersFor(key.ref)) {
     try {
-      const { state, reason } = await swarm.askSeeder(seeder, { kind: 'offer', key, offer: record }, { signal });
+      const { state, reason } = await swarm.askSeeder(seeder, request, { signal });
       if (state === 'signed' || state === 'working') return state;
       logger.info('a seeder does not take an offer', { image: key.ref, peer: seeder, reason });
       states.add(state);
@@ -112,10 +148,19 @@ async function askSeeders(
  * Stores the signed record. If the seeder has signed another manifest, this host copies its chunks into those packs,
  * so that it is a source all the same. Resolves to false if that is not possible now.
  */
-async function takeSigned(deps: OffersDeps, key: ImageKey, own: ImageRecord, { signal }: Abortable): Promise<boolean> {
+async function takeSigned(
+  deps: OffersDeps,
+  request: SignRequest & { readonly offer: ImageRecord },
+  { signal }: Abortable,
+): Promise<boolean> {
+  const { key, offer: own } = request;
   const { catalog, logger } = deps;
   try {
-    const found = await findManifest(deps, { ...key, domain: undefined }, { searchMs: SEARCH_MS, signal });
+    const found = await findManifest(
+      deps,
+      { ...key, ref: own.ref, domain: undefined },
+      { searchMs: SEARCH_MS, signal },
+    );
     if (!found) return false;
     const { record, manifest } = found;
     const offered = manifest.id === own.manifest ? undefined : await catalog.findManifest(own.manifest, { signal });
@@ -127,8 +172,8 @@ async function takeSigned(deps: OffersDeps, key: ImageKey, own: ImageRecord, { s
     }
     await catalog.putRecord(record, { signal });
     // A seeder pins a snapshot only on a host that proves that it has the signed manifest.
-    if (manifest.id !== own.manifest) await askSeeders(deps, key, record, { signal });
-    logger.info('offer signed', { image: key.ref, isSameManifest: manifest.id === own.manifest });
+    if (manifest.id !== own.manifest) await askSeeders(deps, request, { signal });
+    logger.info('offer signed', { image: own.ref, isSameManifest: manifest.id === own.manifest });
     return true;
   } catch (error) {
     signal.throwIfAborted();

@@ -9,6 +9,7 @@ import { exists, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
+import { findSignedView } from '../images/find-signed-view.ts';
 import { readDiskRoom } from '../images/store-budget.ts';
 import type { Core } from './node.ts';
 
@@ -61,9 +62,11 @@ async function hostOf(parts: Parts): Promise<LazyFilesHost> {
   };
 }
 
-function imagesOf({ pinLazyView, swarm, images, labels }: Parts): LazyImages {
+function imagesOf(parts: Parts): LazyImages {
+  const { pinLazyView, swarm, images, labels } = parts;
   return {
     keep: ({ record }) => pinLazyView(record),
+    findSigned: (record, options) => findSignedView(parts, record, options),
     hasTombstone: (record) => swarm.hasTombstone(record),
     forget: ({ record, manifest }) => images.forget(record.ref, 'deleted', (other) => other.manifest === manifest.id),
     nameOf: (image) => labels.of(image).name,

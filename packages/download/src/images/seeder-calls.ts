@@ -7,6 +7,7 @@ import {
   imageLocator,
   isImageProof,
   makeImageProof,
+  possibleViewKey,
 } from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -169,10 +170,14 @@ export function serveSeederCalls(
   };
 
   const provesSignedContent = async ({ key, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
-    const records = local.byTopic.get(imageLocator(key)) ?? [];
-    const signed = proof && records.find(context.isTrusted);
-    const ofContent = signed && (await secrets.ofContent(signed));
-    return !!proof && !!ofContent && isImageProof(proof, ofContent, peer, network.peerId);
+    if (!proof) return false;
+    // A host may have only the guest view.
+    for (const form of [key, possibleViewKey(key) ?? []].flat()) {
+      const signed = local.byTopic.get(imageLocator(form))?.find(context.isTrusted);
+      const ofContent = signed && (await secrets.ofContent(signed));
+      if (ofContent && isImageProof(proof, ofContent, peer, network.peerId)) return true;
+    }
+    return false;
   };
 
   const waiters = createExpiringMap<string, true>(context.clock, WAITING);

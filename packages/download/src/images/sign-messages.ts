@@ -22,6 +22,7 @@ export interface SignRequest {
    */
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt';
   readonly key: ImageKey;
+  /** The host's record of the image or of its guest view. With `follow`, it only selects the content of the proof. */
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;

@@ -1,5 +1,5 @@
 import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import { createSemaphore, type Clock, type Random, type AbortOptions } from '@quarry/runtime';
+import { createSemaphore, type Clock, type Logger, type Random, type AbortOptions } from '@quarry/runtime';
 import { ImageError, storeFailure } from '@quarry/image';
 import { retryUntilFound } from './find-image.ts';
 
@@ -58,6 +58,25 @@ export async function addPacks(
   const add = (descriptor: PackDescriptor) => adding.run(() => store.addPack(descriptor, { signal }), { signal });
   for (const result of await Promise.allSettled(Array.from(descriptors, add)))
     if (result.status === 'rejected') throw storeFailure('the packs of an image were saved', result.reason, signal);
+}
+
+/**
+ * Stores the missing descriptors of an image's public packs, without their chunks. A host that keeps only the changes of
+ * a snapshot needs them to offer it to a new seeder. Only logs a failure, and rejects with the signal's reason.
+ */
+export async function addPublicPacks(
+  deps: Parameters<typeof getDescriptors>[0] & { readonly store: PackStore; readonly logger: Logger },
+  manifest: Manifest,
+  { signal }: AbortOptions,
+): Promise<void> {
+  const packs = manifest.packs.filter((pack) => !manifest.secrets.has(pack) && !deps.store.present(pack));
+  try {
+    const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: 0, signal });
+    await addPacks(deps, descriptors.values(), { signal });
+  } catch (error) {
+    signal?.throwIfAborted();
+    deps.logger.debug('cannot store the digests of a base image', { error });
+  }
 }
 
 /**

@@ -1,12 +1,13 @@
 /** The parts of the daemon that lazy files need, besides the store and the swarm. */
 import type { RequestListener } from 'node:http';
 import type { ImageRecord, ImageRef } from '@quarry/content';
-import type { ImageFileDeps } from '@quarry/download';
+import type { ImageFileDeps, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
-import type { AbortOptions, FileNames } from '@quarry/runtime';
+import type { Abortable, AbortOptions, FileNames } from '@quarry/runtime';
 import type { GuestView } from './lazy-port.ts';
 
 export interface LazyFilesDeps extends ImageFileDeps {
+  readonly trust: Trust;
   readonly downloads: Downloads;
   readonly fileNames: FileNames;
   readonly host: LazyFilesHost;
@@ -27,6 +28,11 @@ export interface LazyFilesHost {
 export interface LazyImages {
   /** Asks the seeders to keep the chunks of a view, also after its image is deleted. A restart ends the request. */
   keep(view: GuestView): KeptView;
+  /**
+   * Has a seeder sign the image of an untrusted record, and finds its view. Undefined if this host does not get one.
+   * @throws SwarmError SWARM_NOT_SIGNED
+   */
+  findSigned(record: ImageRecord, options: Abortable): Promise<GuestView | undefined>;
   /** Whether a seeder has announced the deletion of the image. */
   hasTombstone(record: ImageRecord): boolean;
   /** Deletes the view of a deleted image on this host. */

@@ -9,6 +9,8 @@ export type LazyErrorCode =
   | 'LAZY_NO_PEERS'
   /** Earlier guests still read a complete copy of the lazy file, so the new base file is whole. */
   | 'LAZY_FILE_EXISTS'
+  /** An earlier cluster key has signed other bytes for a lazy file than its image has. */
+  | 'LAZY_UNTRUSTED'
   /** The directory of lazy files cannot be used. */
   | 'LAZY_DIRECTORY_UNUSABLE';
 

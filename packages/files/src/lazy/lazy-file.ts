@@ -6,7 +6,7 @@
 import { lstat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { asImage, findFormats } from '@quarry/content';
-import { listImage, openImageFile } from '@quarry/download';
+import { isTrusted, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import { dataBytesOf, rangeOf, type ImageRange } from '@quarry/image';
@@ -14,6 +14,7 @@ import { codesOf, createSemaphore, errorCode, exists, messageOf, syncDirectory }
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
+import { confirmView } from './confirm-view.ts';
 import { fillFromBase } from './fill-from-base.ts';
 import { findHoles } from './find-holes.ts';
 import type { LazyFilesDeps } from './lazy-deps.ts';
@@ -44,19 +45,23 @@ const MAX_PAUSE_MS = 8000;
 const LINGER_MS = 2000;
 /** The links go if no host has had a missing chunk for this time. A reboot of the controller is shorter. */
 const ABANDON_MS = 15 * 60_000;
-const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_PARTS']);
+const NO_SOURCE = new Set(['SWARM_NO_SOURCE', 'IMAGE_UNKNOWN_PARTS', 'SWARM_NOT_SIGNED', 'LAZY_NO_PEERS']);
 
 /** The caller runs `add`, `drop` and `remove` one at a time. */
 export class LazyFile {
   state: LazyState;
   isComplete = false;
+  /** Whether a seeder of this cluster has signed another disk for the image. */
+  isForged = false;
   /** The error of the last round. */
   problem: string | undefined;
   readonly #deps: LazyFileDeps;
   readonly #stop = new AbortController();
   readonly #saving = createSemaphore(1);
   readonly #name: string;
-  readonly #seederPins: SeederPins;
+  #seederPins: SeederPins;
+  /** Whether a seeder of this cluster has signed the content. See `confirm-view.ts`. */
+  #isConfirmed: boolean;
   /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
@@ -81,12 +86,14 @@ export class LazyFile {
     this.state = state;
     this.#name = state.view.manifest.id;
     this.#seederPins = createSeederPins(deps, state.view);
+    this.#isConfirmed = isTrusted(deps.trust, state.view.record);
     this.#wasListed = state.owners.size > 0;
   }
 
   /** Resolves to the verified bytes of a short range. Rejects as `ImageFile.read`, and when the file is complete. */
   readonly read = async (range: ImageRange, options: Abortable): Promise<Uint8Array> => {
     if (this.isComplete) throw new Error('the lazy file is complete');
+    if (!this.#isConfirmed) throw new Error('only an earlier cluster key has signed the lazy file');
     if ((this.isIdle || this.state.base) && !this.#open().has(range))
       await fillFromBase(this.#deps, this.#open(), this.state, { range, isUrgent: true, ...options });
     return await this.#readFromCluster(range, options);
@@ -218,6 +225,7 @@ export class LazyFile {
     this.isComplete = await exists(raw);
     if (!this.isComplete) {
       if (this.isIdle && !(await this.#findUse(options))) return;
+      if (!this.#isConfirmed) await this.#confirm(options);
       await this.#begin(options);
       await this.#fill(options);
       await fileNames.rename(await this.#open().link(options), raw);
@@ -269,10 +277,33 @@ export class LazyFile {
     return true;
   }
 
+  async #confirm(options: Abortable): Promise<void> {
+    await this.#save(await confirmView(this.#deps, this.state, options));
+    this.#seederPins.release();
+    this.#seederPins = createSeederPins(this.#deps, this.state.view);
+    this.#isConfirmed = true;
+  }
+
   /** Acts on the errors of a round that the next round would only repeat. */
   async #repair(codes: readonly string[], options: Abortable): Promise<void> {
     if (codes.includes('EACCES')) await this.#deps.linkServiceOf(this.state.directory)?.restoreAccess?.(options);
     if (codes.some((code) => NO_SOURCE.has(code))) await this.#abandonIfDead(options);
+    if (codes.includes('LAZY_UNTRUSTED')) await this.#abandonForged(options);
+  }
+
+  /** The links go at once. `status` names the instances of the file until Nova has fetched the image again. */
+  async #abandonForged(options: Abortable): Promise<void> {
+    this.isForged = true;
+    const { directory, owners } = this.state;
+    for (const [label, openedAtMs] of owners) {
+      const link = { name: this.#name, directory, label, isReplaceable: true };
+      const linkService = this.#deps.linkServiceOf(directory);
+      const abandoned = await linkService?.abandonLink?.(link, options);
+      if (!abandoned || (abandoned.isUsed && !(await exists(abandoned.path)))) continue;
+      const instances = await linkService?.findInstances?.(link, options);
+      this.#deps.logger.error('removed a forged lazy file. Rebuild its earlier instances', { image: label, instances });
+      this.#deps.onDone(this, label, openedAtMs);
+    }
   }
 
   /** A running guest keeps its handle. So the file stays, and is filled from what the owner fetches instead. */
@@ -297,7 +328,7 @@ export class LazyFile {
     const { clock, host } = this.#deps;
     const { directory, owners } = this.state;
     await this.#noteDeletion();
-    const mayRemove = this.state.isDeleted || host.isDraining();
+    const mayRemove = this.state.isDeleted || host.isDraining() || !this.#isConfirmed;
     for (const [label, openedAtMs] of owners) {
       const link = { name: this.#name, directory, label, mayRemove };
       const found = (await this.#deps.linkServiceOf(directory)?.checkLink?.(link, options)) ?? 'used';
@@ -306,7 +337,7 @@ export class LazyFile {
       if (isGone) this.#deps.onDone(this, label, openedAtMs);
     }
     // This comes last, because it fails for ever if the image is deleted and the store has lost its descriptors.
-    if (!this.#hasBegun) await this.#begin(options);
+    if (!this.#hasBegun && this.#isConfirmed) await this.#begin(options);
     return !this.isIdle;
   }
 

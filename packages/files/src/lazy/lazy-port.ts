@@ -61,6 +61,8 @@ export interface LazyFileSummary {
   readonly instances: readonly string[];
   /** Why the download does not continue. Null: no error. */
   readonly problem: string | null;
+  /** Set if an earlier cluster key has signed other bytes than the image has. */
+  readonly isForged?: boolean;
 }
 
 export interface IdleLink extends LazyOwner {

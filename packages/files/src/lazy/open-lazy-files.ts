@@ -196,7 +196,7 @@ function checkIsHere({ store }: LazyFilesDeps, { record, manifest }: GuestView):
 
 async function describe(
   { store, images, clock }: LazyFilesDeps,
-  { state: { view, directory, owners }, problem }: LazyFile,
+  { state: { view, directory, owners }, problem, isForged }: LazyFile,
   linkService: LinkService | undefined,
   options: AbortOptions,
 ): Promise<LazyFileSummary> {
@@ -210,5 +210,6 @@ async function describe(
     ).catch(() => []); // the list of lazy files is useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
   const progress = progressOf(store, view.manifest);
-  return { file, image, name: images.nameOf(image), directory, ...progress, instances, problem: problem ?? null };
+  const trouble = { problem: problem ?? null, ...(isForged && { isForged }) };
+  return { file, image, name: images.nameOf(image), directory, ...progress, instances, ...trouble };
 }

@@ -12,6 +12,7 @@ import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
 import { createDownloadTable } from '@quarry/download/records';
+import type { GuestView } from '../../src/lazy/lazy-port.ts';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
 import { listenAt } from './listen-at.ts';
 import { readLazy } from './read-lazy.ts';
@@ -24,6 +25,10 @@ export async function createLazyHost(seeder: TestNode) {
   await mkdir(directory);
   /** Conditions that a test changes, and counts that it checks. */
   const world = {
+    /** The seeder that the host trusts after its next start. */
+    seeder,
+    /** The view that this seeder has signed for the image of an earlier one. */
+    signed: undefined as GuestView | undefined,
     mayFill: false,
     isSeederAway: false,
     /** No host has the chunks. Each fetch then gives up after five minutes of the clock. */
@@ -86,7 +91,7 @@ export async function createLazyHost(seeder: TestNode) {
     const { packs, images: catalog } = disk;
     const failing = { readChunks: orFail(packs.readChunks), writePiece: orFail(packs.writePiece) };
     const store: PackStore = { ...packs, ...failing };
-    const deps = { ...connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]), clock };
+    const deps = { ...connect({ ...createTestNode(), store, catalog }, [world.seeder], [world.seeder]), clock };
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
       const isBackground = options?.priority === 'background';
       const chunks = wants.flatMap((want) => [...chunksOf(want.chunks)]);
@@ -125,6 +130,7 @@ export async function createLazyHost(seeder: TestNode) {
               release: () => void (world.references -= 1),
             };
           },
+          findSigned: async () => world.signed,
           hasTombstone: () => false,
           forget: ({ record }) => removeImage(deps, record.ref),
           nameOf: (image) => image,

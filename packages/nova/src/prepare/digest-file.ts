@@ -14,7 +14,7 @@ const BLOCKS_UNDER_WAY = 4;
 export async function digestFile(
   compute: Pick<Compute, 'blocks' | 'digests'>,
   file: FileHandle,
-  { signal }: Abortable,
+  { signal, onPosition }: Abortable & { readonly onPosition?: (offset: number) => void },
 ): Promise<DiskDigests> {
   const { size } = await file.stat();
   const pool = compute.blocks.openPool();
@@ -25,6 +25,7 @@ export async function digestFile(
     try {
       for (const { offset, length } of blocks) {
         signal.throwIfAborted();
+        onPosition?.(offset);
         const block = await readFully(file, buffer.subarray(0, length), offset);
         const clusters = Array.from({ length: Math.ceil(length / CLUSTER_BYTES) }, (_, i) =>
           block.subarray(i * CLUSTER_BYTES, (i + 1) * CLUSTER_BYTES),

@@ -50,9 +50,9 @@ export async function findPinNeeds(
 
 async function findManifest(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {
   if (!record) {
-    const listed = await findListed(deps.catalog, pin);
+    const listed = await findListed(deps, pin);
     if (listed) return listed;
-    throw refusal('the image was deleted');
+    throw refusal('the image was deleted, or only an earlier cluster key has signed it');
   }
   const options = { record, searchMs: SEARCH_MS, signal };
   const { found, reason } = await findImage({ ...deps, origin: undefined }, record.ref, options);

@@ -1,6 +1,6 @@
 /** The work of the pins that copy an image to this host: for a prefetch, for a drain, and for a shelved snapshot. */
 import { asImage, type Manifest, type PackId } from '@quarry/content';
-import { listImage, openImageFile } from '@quarry/download';
+import { addPublicPacks, listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import { bytesInRanges, type ImageRange } from '@quarry/image';
@@ -46,6 +46,7 @@ export function createSnapshotWork(deps: FillDeps): PinWork {
     choosePacks: ({ secrets }) => [...secrets.keys()],
     maxDownloads: 1,
     async fill(file, packs, options) {
+      await addPublicPacks(deps, file.manifest, options);
       for (const slice of sliceRanges(rangesInPacks(file.manifest, packs), SLICE_BYTES)) {
         const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
         await clock.sleep(pace.take(clock.now(), wantedBytes - presentBytes), options);

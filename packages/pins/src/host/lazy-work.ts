@@ -4,7 +4,7 @@
  */
 import { countChunks, isGuestView, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
-import type { FoundManifest } from '@quarry/download';
+import type { FoundManifest, Trust } from '@quarry/download';
 import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
 import { createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -16,6 +16,7 @@ import type { PinJob, PinWork } from './pin-work.ts';
 export interface LazyDeps {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;
+  readonly trust: Trust;
   /** Signed manifests that are not in the catalog, and into whose packs this seeder has copied its own chunks. */
   readonly restored: () => readonly FoundManifest[];
   /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
@@ -25,7 +26,7 @@ export interface LazyDeps {
 }
 
 export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
-  const { store, catalog } = deps;
+  const { store } = deps;
   const copying = createSemaphore(1);
   return {
     async complete(job) {
@@ -40,12 +41,12 @@ export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
       await job.save(packs);
       if (packs.some((pack) => !store.present(pack))) throw refusal('the image was deleted');
       // The cache may have evicted chunks until the pin was saved, and their packs stay known.
-      if (await findListed(catalog, job.pin)) await findWholeView(deps, job);
+      if (await findListed(deps, job.pin)) await findWholeView(deps, job);
       return undefined;
     },
     async cleanUp({ pin, packs }, others) {
       if (packs.length === 0 || findSameView(others(), pin) || deps.hasLostRecords()) return;
-      if (!(await findListed(catalog, pin))) await removeUnnamedPacks(deps);
+      if (!(await findListed(deps, pin))) await removeUnnamedPacks(deps);
     },
   };
 }
@@ -60,10 +61,11 @@ function findSameView(saved: Iterable<SavedPin>, { image, manifest }: Pin): Save
 
 /** Only a host that has read the view knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
 async function findWholeView(
-  { store, catalog, restored }: LazyDeps,
+  { store, catalog, trust, restored }: LazyDeps,
   { pin, record }: PinJob,
 ): Promise<readonly PackId[]> {
-  const found = (await findListed(catalog, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
+  const found =
+    (await findListed({ catalog, trust }, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
   const isProven = found && record && isGuestView(record.ref) && isOfImage(found.record)(record);
   if (isProven && isAllPresent(store, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
   throw refusal('this seeder does not have the whole guest view');

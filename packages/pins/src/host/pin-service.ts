@@ -171,7 +171,8 @@ export class PinService {
       await known.renew(pin.untilMs);
       return known;
     }
-    if (known && !known.isReported) return known; // the requester learns once why its pin has ended
+    // The requester learns once why its pin has ended. A pin of an earlier run may be that of another cluster.
+    if (known?.record && !known.isReported) return known;
     // The refusals of a stranger count too, because they take memory for a minute.
     const counted = from.isTrusted ? this.#live() : [...this.#pins.values()].filter((other) => other !== known);
     const pinCount = counted.filter(

@@ -1,7 +1,7 @@
 /** What a host does for one pin. Each owner has its `PinWork`, and `../open-pins.ts` lists them. */
 import { countChunks, plainBytesOf } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import type { FoundManifest } from '@quarry/download';
+import { isTrusted, type FoundManifest, type Trust } from '@quarry/download';
 import { rangeNeeds } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
@@ -32,12 +32,12 @@ export interface PinWork {
   noteRequested?(image: ImageRef): void;
 }
 
-/** The record and the manifest of a pin, if the catalog has them. */
+/** The record and the manifest of a pin, if the catalog has them. An earlier cluster key does not count. */
 export async function findListed(
-  catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>,
+  { catalog, trust }: { readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>; readonly trust: Trust },
   { image, manifest: id }: Omit<PinName, 'owner'>,
 ): Promise<FoundManifest | undefined> {
-  const record = (await catalog.findRecords(image)).find(({ manifest }) => manifest === id);
+  const record = (await catalog.findRecords(image)).find((one) => one.manifest === id && isTrusted(trust, one));
   const manifest = record && (await catalog.findManifest(id));
   return record && manifest && { record, manifest };
 }

@@ -1,8 +1,18 @@
 /**
  * Gets an offered manifest from its host, and checks all that can be checked without the chunks. A digest is not a
- * right: an offer may name only public packs that the seeder knows, and packs that were made for this image alone.
+ * right: a signed manifest names only public packs that the seeder knows, and packs that were made for this image alone.
  */
-import { chunkNeeds, countChunks, isOfImage, limits, publicDomain } from '@quarry/content';
+import {
+  asImage,
+  chunkNeeds,
+  countChunks,
+  decodeManifest,
+  encodeManifest,
+  isGuestView,
+  isOfImage,
+  limits,
+  publicDomain,
+} from '@quarry/content';
 import type { Domain, ImageKey, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { addPacks, type DescribedManifest } from '@quarry/download';
 import { withoutThoseInUse } from '@quarry/image';
@@ -19,7 +29,7 @@ function badOffer(reason: string): SeederError {
 }
 
 /**
- * `image` is what the origin states.
+ * `image` is what the origin states. The guest view of a raw image has the bytes of that image, so it is an offer too.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; the signal's reason
  */
 export async function requestOffered(
@@ -28,17 +38,19 @@ export async function requestOffered(
   image: ImageKey & { readonly domain: Domain },
   { signal }: Abortable,
 ): Promise<Manifest> {
-  const isSameImage = record.ref === image.ref && isOfImage(image)(record) && record.domain === image.domain;
+  const isSameImage = asImage(record).ref === image.ref && isOfImage(image)(record) && record.domain === image.domain;
   if (!isSameImage) throw badOffer('its size, hash or owner is not that in Glance');
-  const manifest = await swarm.requestManifest(peer, record, { signal });
+  const sent = await swarm.requestManifest(peer, record, { signal });
   signal.throwIfAborted();
-  if (!manifest) throw new SeederError('SEEDER_LATE_OFFER', 'the host did not send its manifest');
+  if (!sent) throw new SeederError('SEEDER_LATE_OFFER', 'the host did not send its manifest');
+  const manifest = isGuestView(record.ref) ? decodeManifest(encodeManifest({ ...sent, hash: image.hash })) : sent;
   if (!isOfKey(manifest, image)) throw badOffer('its manifest is that of another image');
   return manifest;
 }
 
 /**
- * Checks the packs of an offered manifest, and stores their descriptors. After an error, some of them may be stored.
+ * Checks the packs of an offered manifest, and stores their descriptors. Resolves to false if it names public packs of
+ * other images that the seeder does not know. Some descriptors may be stored then, and after an error.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
@@ -46,12 +58,15 @@ export async function addOfferedPacks(
   { peer }: Offer,
   manifest: Manifest,
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
-): Promise<void> {
+): Promise<boolean> {
   const ownPacks = new Set(manifest.packs.filter((pack) => store.access(pack)?.kind !== 'open'));
-  if (ownPacks.size > maxOwnPacks(manifest)) throw badOffer('it names more new packs than the image can fill');
+  if (manifest.secrets.size > maxOwnPacks(manifest)) throw badOffer('it names more new packs than the image can fill');
   const knownPacks = [...ownPacks].filter((pack) => store.access(pack) !== undefined);
   const unusedPacks = await withoutThoseInUse(catalog, knownPacks, { signal });
   if (unusedPacks.length < knownPacks.length) throw badOffer('it names a pack of another private image');
+  const isPublic = manifest.domain === publicDomain;
+  if (!isPublic && ownPacks.values().some((pack) => !manifest.secrets.has(pack))) return false;
+  if (ownPacks.size > maxOwnPacks(manifest)) return false;
 
   for (const part of manifestParts(manifest)) {
     const descriptors = new Map<PackId, PackDescriptor>();
@@ -64,21 +79,27 @@ export async function addOfferedPacks(
       if (ownPacks.has(pack)) onBytes(descriptor.digests.length);
       descriptors.set(pack, descriptor);
     }
-    checkOwnPacks({ manifest: part, descriptors }, ownPacks);
+    const oversized = findOversizedPack({ manifest: part, descriptors }, ownPacks);
+    if (oversized && isPublic) return false;
+    if (oversized) throw badOffer(`pack ${oversized} has chunks that are not in the image`);
     await addPacks({ store }, descriptors.values(), { signal });
   }
+  return true;
 }
 
 /** The readers of the image can read all of each new pack, so it must contain nothing else. */
-function checkOwnPacks({ manifest, descriptors }: DescribedManifest, ownPacks: ReadonlySet<PackId>): void {
+function findOversizedPack(
+  { manifest, descriptors }: DescribedManifest,
+  ownPacks: ReadonlySet<PackId>,
+): PackId | undefined {
   const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
   for (const [pack, used] of chunkNeeds(manifest, descriptorOf)) {
     if (!ownPacks.has(pack)) continue;
     const { domain, chunkCount } = descriptorOf(pack);
-    if (domain === publicDomain && manifest.domain !== publicDomain)
-      throw badOffer(`it names the public pack ${pack}, which belongs to no image of this seeder`);
-    if (countChunks(used) < chunkCount) throw badOffer(`pack ${pack} has chunks that are not in the image`);
+    if (domain !== manifest.domain) throw badOffer(`pack ${pack} has another owner than the image`);
+    if (countChunks(used) < chunkCount) return pack;
   }
+  return undefined;
 }
 
 function isOfKey({ imageBytes, hash }: Manifest, key: ImageKey): boolean {

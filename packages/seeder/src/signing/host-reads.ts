@@ -7,7 +7,9 @@ import { CodedError, type Abortable } from '@quarry/runtime';
 import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
-type HostReadDeps = Pick<AdoptDeps, 'store' | 'swarm' | 'clock'>;
+interface HostReadDeps extends Pick<AdoptDeps, 'swarm' | 'clock'> {
+  readonly store: Pick<PackStore, 'findPack'>;
+}
 
 interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
   readonly slack: Slack;
@@ -66,7 +68,11 @@ export function readThrough(
 }
 
 /** See `ViewMakerDeps.withHosts`. */
-export function withHosts(deps: HostReadDeps, domain: Domain, { signal }: Abortable): StoredImageDeps['store'] {
+export function withHosts(
+  deps: Pick<AdoptDeps, 'store' | 'swarm' | 'clock'>,
+  domain: Domain,
+  { signal }: Abortable,
+): StoredImageDeps['store'] {
   const options = { signal, slack: createSlack(domain), awaitsSource: false, onBytes() {} };
   return readThrough(deps.store, { readAbsent: createHostReader(deps, options) });
 }

@@ -5,6 +5,7 @@ import { fillFromSwarm } from '@quarry/download';
 import { checkImageHash, withoutThoseInUse } from '@quarry/image';
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
 import { addOfferedPacks, requestOffered } from './check-offer.ts';
+import { cutOffer } from './cut-offer.ts';
 import { copyForeignPacks, createForeignReader } from './foreign-chunks.ts';
 import { createHostReader, readThrough } from './host-reads.ts';
 import { tryReserve, usingRoom } from './room.ts';
@@ -13,7 +14,7 @@ import { withinSlack } from './slack.ts';
 
 /**
  * Computes the origin's hash over the offered chunks, and signs the manifest if it is equal. After an error, the packs
- * that the offer has brought are deleted. Undefined if the image has no hash.
+ * that the offer has brought are deleted. Undefined if the image has no hash. See also `cutOffer`.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER, SEEDER_NO_ROOM; ImageError; as `confirm` and the signal
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
@@ -25,8 +26,15 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
   const manifest = await withinSlack(clock, slack, job, (paced) => requestOffered(deps, offer, wanted, paced));
   const newPacks = manifest.packs.filter((pack) => store.access(pack) === undefined);
   const reference = store.reference(manifest.packs);
+  const removeNewPacks = async (): Promise<void> => {
+    reference.release();
+    await store.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
+  };
   try {
-    await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced));
+    if (!(await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced)))) {
+      await removeNewPacks();
+      return await cutOffer(deps, job, offer, manifest);
+    }
     const newBytes = await countMissingBytes(deps, manifest, job);
     job.progress.leftBytes = newBytes + image.imageBytes;
     await storeIfFitting(deps, job, manifest, newBytes);
@@ -35,8 +43,7 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
     await signManifest(deps, image, manifest, job);
     return { manifest, way: 'offered', newBytes };
   } catch (error) {
-    reference.release();
-    if (!job.signal.aborted) await store.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
+    if (!job.signal.aborted) await removeNewPacks();
     throw error;
   } finally {
     reference.release();

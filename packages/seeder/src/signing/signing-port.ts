@@ -11,10 +11,11 @@ import type { Slack } from './slack.ts';
  * Signs images. Laws:
  * - A signed manifest has the bytes of its image: this seeder has compared it with the origin's hash, or with the
  *   origin's bytes if there is no hash, or a seeder has signed it for this hash.
- * - A manifest that exists is used. The seeder cuts an image only if no seeder has signed it and no offer is true.
+ * - A manifest that exists is used. The seeder cuts the origin's image only if no seeder has signed it and no offer is true.
  * - When `signImage` resolves, this seeder has the record, the manifest and all descriptors. It has all chunks if the
  *   demand is `kept`, or if it has read the origin.
- * - Unless the demand is `kept`, a true offer or another seeder's signature needs no room and no read of the image.
+ * - Unless the demand is `kept`, a true offer or another seeder's signature needs no read of the image. It needs no
+ *   room either, except for an offer with unknown public packs.
  */
 export interface Signing {
   /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_ROOM, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
@@ -104,7 +105,7 @@ export interface Offer {
 
 export interface SignedImage {
   readonly manifest: Manifest;
-  /** `adopted`: a seeder had signed it. `offered`: a host has cut it. `cut`: this seeder has cut it. */
+  /** `adopted`: a seeder had signed it. `offered`: it came from hosts. `cut`: it came from the origin. */
   readonly way: 'adopted' | 'offered' | 'cut';
   /** Bytes of the chunks that this seeder did not have before. */
   readonly newBytes: number;

@@ -1,4 +1,4 @@
-import type { ImageRef, PeerId } from '@quarry/content';
+import { asImage, type ImageRef, type PeerId } from '@quarry/content';
 import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { mayAwaitOffer, shareOwnerOf } from '../fair-share.ts';
@@ -42,7 +42,7 @@ export function createOfferTable(
 
   return {
     add(offer) {
-      const { ref } = offer.record;
+      const { ref } = asImage(offer.record);
       const known = offers.get(ref) ?? [];
       if (known.length >= MAX_OFFERS || known.some(({ peer }) => peer === offer.peer)) return false;
       offers.set(ref, [...known, offer]);

@@ -3,7 +3,7 @@
  * which the seeder asks Glance. With a wrong size or hash, a host gets the same answer as for an unknown id, except
  * that an image which Glance hides from the seeder is refused for any key.
  */
-import { isGlanceId, isOfImage } from '@quarry/content';
+import { asImage, isGlanceId, isOfImage } from '@quarry/content';
 import type { ImageRef, OriginImage, PeerId } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
@@ -109,7 +109,8 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
     return isNew;
   }
   if (image.stage !== 'queued') return false;
-  if (kind === 'offer') return offer?.ref === ref && offers.add({ peer, record: offer }) && table.request(ref, 'offer');
+  if (kind === 'offer' && offer && asImage(offer).ref === ref)
+    return offers.add({ peer, record: offer }) && table.request(ref, 'offer');
   if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
   if (kind !== 'leave' || ['never', 'ended'].includes(waiters.find(ref))) return false;
   waiters.leave(ref, peer);

@@ -39,7 +39,8 @@ const lies = {
     offerOf({ ...scene, image: { ...scene.image, domain: BLUE } }, scene.chunks),
   'the public domain': (scene) => offerOf({ ...scene, image: { ...scene.image, domain: publicDomain } }, scene.chunks),
   'a pack of another project': (scene) => offerOf(scene, scene.chunks, BLUE),
-  'an unknown public pack': (scene) => offerOf(scene, scene.chunks, publicDomain),
+  'a wrong chunk in an unknown public pack': (scene) =>
+    offerOf(scene, scene.chunks.with(scene.at, FOREIGN), publicDomain),
   async 'a pack of another private image'({ seeder, host, image, chunks }) {
     const twin = await putImage(seeder, `twin-of-${host.peer}`, Buffer.concat(chunks));
     const { packs } = (await seeder.signing.signImage(seeder.origin, twin, {})).manifest;

@@ -1,4 +1,5 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
+import type { BaseFileVerdict } from '@quarry/nova/host';
 import { summaryPaths } from '@quarry/summaries';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
@@ -20,6 +21,8 @@ import type { DaemonFacts } from './host.ts';
  * hosts.
  */
 export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
+/** Compares Nova's base files with their signed images. */
+export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
 /** The quick checks, for the console. */
 export const showHealth = query<HealthSummary>(summaryPaths.health);
 
@@ -47,6 +50,9 @@ export const doctor: Feature = {
       lazyFindings(await node.lazyFiles.list(options), await node.lazyFiles.findReaders()),
     );
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
+    node.serve(verifyBases, async (request) =>
+      (await import('./compare-base-files.ts')).compareBaseFiles(node, request),
+    );
     node.serve(showHealth, () => {
       // The status and the console show the current state beside the findings, so they must not be about an earlier one.
       const state = JSON.stringify([
@@ -104,7 +110,7 @@ function addCommands(cli: Cli): void {
     .command('doctor')
     .description('Find problems of this host, and say how to solve them')
     .option('--quick', 'Skip the checks that take seconds')
-    .option('--verify', 'Also have the daemon read its whole store, and drop damaged chunks')
+    .option('--verify', "Also check each chunk in the cache, and each of Nova's base files")
     .option('--verbose', 'Also show the checks that found no problem')
     .addHelpText(
       'after',
@@ -119,7 +125,7 @@ function addCommands(cli: Cli): void {
       const findings = passing ? [passing.finding] : [];
       if (!passing || passing.mayAskNode) {
         findings.push(...(await runChecks(session, isThorough)).findings, ...(await examineNova(session)));
-        if (verify) findings.push(await examineChunks(session));
+        if (verify) findings.push(await examineChunks(session), ...(await examineBaseFiles(session)));
       }
       const health = healthOf(findings);
       terminal.result(health, (result) => toText(result, verbose === true));
@@ -167,6 +173,11 @@ async function examineChunks({ send }: Session): Promise<Finding> {
         advice:
           'Quarry deleted the damaged chunks, and downloads them again when they are needed. Check the disk and the memory of this host',
       };
+}
+
+async function examineBaseFiles({ send }: Session): Promise<readonly Finding[]> {
+  const { baseFileFindings } = await import('@quarry/nova/host');
+  return await baseFileFindings(await send(verifyBases));
 }
 
 const MARKS: Readonly<Record<Finding['level'], string>> = { ok: 'ok     ', warning: 'WARNING', error: 'ERROR  ' };

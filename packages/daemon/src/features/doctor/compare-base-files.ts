@@ -1,0 +1,60 @@
+/** The daemon's side of `quarry doctor --verify` for Nova's base files: it finds their signed images. */
+import { resolve } from 'node:path';
+import { asImage, guestViewRef, imageKeyOf } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
+import { findManifest, usableRecords, type ClusterImages } from '@quarry/download';
+import type { Compute } from '@quarry/image';
+import { verifyBaseFiles, type SignedForms } from '@quarry/nova';
+import type { BaseFileVerdict } from '@quarry/nova/host';
+import { messageOf, type Abortable } from '@quarry/runtime';
+import type { Config } from '../../config/config.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import type { WorkOptions } from '../../control/control-call.ts';
+import { findSignedView } from '../../images/find-signed-view.ts';
+import type { ImageLabels } from '../../images/image-names.ts';
+import type { OffersDeps } from '../../images/offers.ts';
+
+interface CompareDeps extends OffersDeps {
+  readonly config: Config;
+  readonly swarm: OffersDeps['swarm'] & Pick<ClusterImages, 'listRecords'>;
+  readonly labels: Pick<ImageLabels, 'all'>;
+  readonly compute: Compute;
+}
+
+/** A daemon without a gateway serves no Nova, and has no base files. Rejects with the signal's reason. */
+export async function compareBaseFiles(
+  node: CompareDeps,
+  { signal, onProgress }: WorkOptions,
+): Promise<readonly BaseFileVerdict[]> {
+  const { config, catalog, swarm, labels } = node;
+  if (config.gateway.glance === '') return [];
+  const directory = resolve(novaSectionOf(config).instancesPath, '_base');
+  try {
+    const own = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
+    const records = [...own, ...(await swarm.listRecords({ signal }))];
+    const images = [...records.map(({ ref }) => ref), ...labels.all().map(([ref]) => ref as ImageRef)];
+    return await verifyBaseFiles({ ...node, findSigned: (...args) => findSigned(node, ...args) }, directory, {
+      images,
+      signal,
+      onProgress: (progress) => onProgress?.({ step: 'comparing the base file of', ...progress }),
+    });
+  } catch (error) {
+    signal.throwIfAborted();
+    return [{ path: directory, image: undefined, result: 'unchecked', reason: messageOf(error) }];
+  }
+}
+
+/** A record of an earlier cluster key only names the size and the hash for which the seeder is asked. */
+async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable): Promise<SignedForms> {
+  const { catalog, swarm, trust } = deps;
+  const own = [...(await catalog.findRecords(ref)), ...(await catalog.findRecords(guestViewRef(ref)))];
+  const record =
+    own.find((one) => usableRecords([one], trust, one).length > 0) ??
+    usableRecords(await swarm.findRecords(ref, { signal }), trust, { ref })[0] ??
+    own[0];
+  const key = record && imageKeyOf(asImage(record));
+  if (!key) throw new Error('its image is deleted, or not signed, or private and no longer in the cache of this host');
+  const view = await findSignedView(deps, record, { signal });
+  if (view || (await findManifest(deps, { ...key, domain: undefined }, { searchMs: 0, signal }))) return { key, view };
+  throw new Error('its image is private, and the copy in the cache of this host is false or incomplete');
+}

@@ -1,0 +1,47 @@
+/** Explains the result of `verify-base-files.ts`. The command runs this, because the daemon may not read disks. */
+import { dirname } from 'node:path';
+import { counted, messageOf } from '@quarry/runtime';
+import { findInstancesOn } from '../placer/instance-files.ts';
+import type { Finding } from './finding.ts';
+
+export interface BaseFileVerdict {
+  readonly path: string;
+  /** Undefined if this host does not know which image the file stands for. */
+  readonly image: string | undefined;
+  readonly result: 'right' | 'wrong' | 'unchecked';
+  /** Why the file is `unchecked`. */
+  readonly reason?: string;
+}
+
+const check = 'base file contents';
+const WRONG_ADVICE =
+  'Stop its instances, and delete the file. Nova then downloads the image again. The instances have read wrong data, so rebuild or delete them.';
+const UNCHECKED_ADVICE =
+  'After a break-in, treat the file as wrong (docs/security.md). Do not delete a file that an instance uses unless Glance still has its image.';
+
+/** An error for each wrong file, a warning for each unchecked one, and the number of right ones. Never rejects. */
+export async function baseFileFindings(verdicts: readonly BaseFileVerdict[]): Promise<Finding[]> {
+  const findings: Finding[] = [];
+  for (const { path, image, result, reason } of verdicts) {
+    if (result === 'right') continue;
+    const users = await describeUsers(path).catch((error: unknown) => `Cannot list its instances: ${messageOf(error)}`);
+    if (result === 'wrong') {
+      const message = `${path} differs from the signed image ${image}. ${users}`;
+      findings.push({ check, level: 'error', message, advice: WRONG_ADVICE });
+    } else {
+      const message = `could not check ${path}${image ? ` (image ${image})` : ''}: ${reason}. ${users}`;
+      findings.push({ check, level: 'warning', message, advice: UNCHECKED_ADVICE });
+    }
+  }
+  const message = `found the signed image in ${verdicts.length - findings.length} of ${counted(verdicts.length, 'file')}`;
+  return [...findings, { check, level: 'ok', message, advice: '' }];
+}
+
+async function describeUsers(base: string): Promise<string> {
+  const nova = { instancesPath: dirname(dirname(base)) };
+  const certain = await findInstancesOn(nova, base, { countsUnreadable: false });
+  const possible = await findInstancesOn(nova, base, { countsUnreadable: true });
+  if (possible.length === 0) return 'No instance has it as its backing file';
+  if (possible.length === certain.length) return `Instances that use it: ${certain.join(', ')}`;
+  return `Instances that may use it (only root can read all disks): ${possible.join(', ')}`;
+}

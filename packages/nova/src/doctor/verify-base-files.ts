@@ -1,0 +1,120 @@
+/** For `quarry doctor --verify`: compares each file in Nova's image cache with the image that its name stands for. */
+import { open, stat, type FileHandle } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { isGlanceId } from '@quarry/content';
+import type { ImageKey, ImageRef, PackDescriptor } from '@quarry/content';
+import { getDescriptors } from '@quarry/download';
+import type { FoundManifest, ImageFileDeps } from '@quarry/download';
+import { lazyRawPath } from '@quarry/files/protocol';
+import { createImageHasher, type Compute } from '@quarry/image';
+import { messageOf, type Abortable } from '@quarry/runtime';
+import {
+  baseFilesOf,
+  exists,
+  ignoreMissing,
+  lazyNameAt,
+  listBaseFiles,
+  ownDirectoryIn,
+} from '../placer/instance-files.ts';
+import { compareDisks, digestsOfView } from '../prepare/compare-disks.ts';
+import { digestFile } from '../prepare/digest-file.ts';
+import type { BaseFileVerdict } from './base-file-findings.ts';
+
+/** The forms of an image that a seeder of this cluster has signed. */
+export interface SignedForms {
+  readonly key: ImageKey;
+  /** Undefined if the seeder has made no guest view. */
+  readonly view: FoundManifest | undefined;
+}
+
+interface VerifyDeps extends Pick<ImageFileDeps, 'store' | 'swarm' | 'clock' | 'random'> {
+  readonly compute: Compute;
+  /** Rejects with the reason if this host gets no signed record of the image. */
+  readonly findSigned: (image: ImageRef, options: Abortable) => Promise<SignedForms>;
+}
+
+interface VerifyOptions extends Abortable {
+  /** The images that this host can name. The name of a base file is only a hash of the id. */
+  readonly images: readonly ImageRef[];
+  /** Reports the position in the file that is being read. */
+  readonly onProgress: (progress: { image: ImageRef; doneBytes: number; totalBytes: number }) => void;
+}
+
+interface ReadOptions extends Abortable {
+  readonly onPosition: (offset: number) => void;
+}
+
+const READ_BYTES = 2 ** 20;
+/** Maximum time for which peers are asked for a descriptor. */
+const SEARCH_MS = 5000;
+
+/** Reads one file at a time, and changes none. Rejects with the signal's reason, or if it cannot list the directory. */
+export async function verifyBaseFiles(
+  deps: VerifyDeps,
+  baseDirectory: string,
+  options: VerifyOptions,
+): Promise<BaseFileVerdict[]> {
+  const ids = options.images.filter((image) => isGlanceId(image) && image === image.toLowerCase());
+  const imageAt = new Map(ids.map((image) => [baseFilesOf({ baseDirectory }, image).base, image]));
+  const verdicts: BaseFileVerdict[] = [];
+  for (const { base: path } of (await listBaseFiles(baseDirectory).catch(ignoreMissing)) ?? []) {
+    if (!(await exists(path))) continue;
+    const image = imageAt.get(path);
+    try {
+      if (!image) throw new Error('this host does not know its image, and no seeder has signed it as a public one');
+      verdicts.push({ path, image, result: (await isRight(deps, path, image, options)) ? 'right' : 'wrong' });
+    } catch (error) {
+      options.signal.throwIfAborted();
+      verdicts.push({ path, image, result: 'unchecked', reason: messageOf(error) });
+    }
+  }
+  options.signal.throwIfAborted();
+  return verdicts;
+}
+
+/** Rejects with the reason if the file cannot be compared. */
+async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options: VerifyOptions): Promise<boolean> {
+  const { signal, onProgress } = options;
+  const { key, view } = await deps.findSigned(image, { signal });
+  const lazyName = await lazyNameAt(base);
+  const path = lazyName === undefined ? base : lazyRawPath(ownDirectoryIn(dirname(base)), lazyName);
+  if (lazyName !== undefined && !(await exists(path))) {
+    // Each read of an incomplete file is compared with the manifest that the file is named after.
+    if (lazyName === view?.manifest.id) return true;
+    throw new Error('it is a lazy file that is not complete yet');
+  }
+  if (!(await stat(path)).isFile()) throw new Error('it is not a regular file');
+  await using file = await open(path);
+  const { size } = await file.stat();
+  const reading = { signal, onPosition: (doneBytes: number) => onProgress({ image, doneBytes, totalBytes: size }) };
+  if (size === view?.manifest.imageBytes && (await isView(deps, file, view, reading))) return true;
+  // Nova keeps Glance's file as it is for a kernel, and with `force_raw_images = false`.
+  if (size === key.imageBytes) return await hasHash(file, key, reading);
+  if (view) return false;
+  throw new Error('Nova has converted it, and no seeder has made a raw image to compare it with');
+}
+
+async function isView(deps: VerifyDeps, file: FileHandle, { manifest }: FoundManifest, options: ReadOptions) {
+  const descriptors = await getDescriptors(deps, manifest, { searchMs: SEARCH_MS, signal: options.signal });
+  const signed = digestsOfView(manifest, (pack) => descriptors.get(pack) as PackDescriptor);
+  const { data, zeroed } = compareDisks(await digestFile(deps.compute, file, options), signed);
+  return data.length + zeroed.length === 0;
+}
+
+async function hasHash(file: FileHandle, { hash, imageBytes }: ImageKey, { signal, onPosition }: ReadOptions) {
+  const hasher = createImageHasher(hash.algorithm, imageBytes);
+  const buffer = Buffer.alloc(READ_BYTES);
+  try {
+    for (let offset = 0; offset < imageBytes; ) {
+      signal.throwIfAborted();
+      onPosition(offset);
+      const { bytesRead } = await file.read(buffer, 0, READ_BYTES, offset);
+      if (bytesRead === 0) return false;
+      await hasher.update(buffer.subarray(0, bytesRead));
+      offset += bytesRead;
+    }
+    return (await hasher.finish()).value === hash.value;
+  } finally {
+    await hasher.discard();
+  }
+}

@@ -1,0 +1,61 @@
+import { createHash, randomUUID } from 'node:crypto';
+import { mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createCompute } from '@quarry/image';
+import fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { CHUNK, publishView } from '../../files/test/lazy/sample-view.ts';
+import { connect } from '../../image/test/support/fetch-node.ts';
+import { createTestNode } from '../../image/test/support/test-node.ts';
+import { verifyBaseFiles } from '../src/doctor/verify-base-files.ts';
+import { baseFilesOf, lazyTargetOf } from '../src/placer/instance-files.ts';
+
+async function start() {
+  const baseDirectory = await mkdtemp(join(tmpdir(), 'quarry-verify-'));
+  const compute = createCompute({ maxThreads: 1 });
+  onTestFinished(() => compute.close());
+  onTestFinished(() => rm(baseDirectory, { recursive: true }));
+  const seeder = createTestNode();
+  const view = await publishView(seeder, randomUUID(), [1, 0, 2, 0]);
+  const { ref, imageBytes } = view.record;
+  const hash = { algorithm: 'sha256', value: createHash('sha256').update(view.bytes).digest('hex') } as const;
+  const findSigned = async () => ({ key: { ref, imageBytes, hash }, view });
+  const deps = { ...connect(createTestNode(), [seeder], [seeder]), compute, findSigned };
+  const verify = async (more: Partial<Parameters<typeof verifyBaseFiles>[2]> = {}): Promise<string[]> => {
+    const options = { images: [ref], signal: new AbortController().signal, onProgress() {}, ...more };
+    return (await verifyBaseFiles(deps, baseDirectory, options)).map(({ result }) => result);
+  };
+  const path = baseFilesOf({ baseDirectory }, ref).base;
+  await writeFile(path, view.bytes);
+  return { view, path, verify };
+}
+
+test('a base file is wrong with any other byte, a cluster of zeros, or another size', async () => {
+  const { view, path, verify } = await start();
+  const { bytes } = view;
+  const expectWrong = async (content: Uint8Array): Promise<void> => {
+    await writeFile(path, content);
+    expect(await verify()).toEqual(['wrong']);
+  };
+  expect(await verify()).toEqual(['right']);
+  await expectWrong(Buffer.from(bytes).fill(0, 0, CHUNK));
+  await expectWrong(bytes.subarray(0, -CHUNK));
+  const withOtherByte = (at: number) => expectWrong(bytes.with(at, bytes.readUInt8(at) ^ 1));
+  await fc.assert(fc.asyncProperty(fc.nat(bytes.length - 1), withOtherByte), { numRuns: 10 });
+});
+
+test('the file of an unknown image, and a link to another lazy file, do not count as right', async () => {
+  const { path, verify } = await start();
+  expect(await verify({ images: [] })).toEqual(['unchecked']);
+  await rm(path);
+  await symlink(lazyTargetOf('0'.repeat(64)), path);
+  expect(await verify()).toEqual(['unchecked']);
+});
+
+test('a comparison reports its progress, and has no result if it is interrupted', async () => {
+  const { verify } = await start();
+  const ending = new AbortController();
+  const onProgress = (): void => ending.abort(new Error('interrupted'));
+  await expect(verify({ signal: ending.signal, onProgress })).rejects.toThrow('interrupted');
+});

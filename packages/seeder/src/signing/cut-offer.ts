@@ -1,0 +1,101 @@
+/**
+ * An offer from before a new cluster key can name public packs that this seeder has not made. It must not take those
+ * over: they could contain guesses about later private images. So it takes only the bytes, and cuts them itself.
+ */
+import { chunkOffset, fullChunkSet, limits, publicDomain } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackStore, ReadChunks } from '@quarry/content';
+import { createDescriptorCache, dataBytesOf, ingestImage, readStoredImage } from '@quarry/image';
+import type { StoredImageDeps } from '@quarry/image';
+import { SeederError } from '../seeder-error.ts';
+import { createForeignReader } from './foreign-chunks.ts';
+import { createHostReader, readThrough } from './host-reads.ts';
+import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
+import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
+
+/** Maximum size of one buffer of zeros. */
+const ZERO_BYTES = 2 ** 20;
+
+/**
+ * Cuts the bytes of an offered manifest, and signs the result if they have the origin's hash. Stores no offered pack.
+ * @throws SeederError SEEDER_LATE_OFFER, SEEDER_NO_ROOM; as `ingestImage`
+ */
+export async function cutOffer(deps: SigningDeps, job: Job, offer: Offer, offered: Manifest): Promise<SignedImage> {
+  const { ref, domain, imageBytes, hash: expectedHash } = job.image;
+  await job.room?.reserve(dataBytesOf(offered), { mayEvict: true });
+  const { manifest, report } = await withinSlack(deps.clock, job.slack, job, (paced) => {
+    const { signal } = paced;
+    const store = openOfferedPacks(deps, { ...job, signal }, offer, offered);
+    const bytes = readBytes({ store, logger: deps.logger, compute: deps.compute }, offered, paced);
+    const options = { signal, confirm: job.confirm, discardOnFailure: true };
+    return ingestImage(deps, { ref, domain, imageBytes, expectedHash, bytes }, options);
+  });
+  return { manifest, way: 'offered', newBytes: report.newBytes };
+}
+
+/** Yields the whole image, in buffers that the caller owns. */
+async function* readBytes(deps: StoredImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
+  for await (const { length, bytes } of readStoredImage(deps, manifest, { signal })) {
+    for (let leftBytes = length; leftBytes > 0; ) {
+      const buffer = bytes ? Buffer.from(bytes) : Buffer.alloc(Math.min(leftBytes, ZERO_BYTES));
+      leftBytes -= buffer.length;
+      onBytes(buffer.length);
+      yield buffer;
+    }
+  }
+}
+
+/** The cache as if it had all offered packs. */
+function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered: Manifest): StoredImageDeps['store'] {
+  const { store, swarm, clock } = deps;
+  const { signal } = job;
+  const requestPack = async (pack: PackId): Promise<PackDescriptor> => {
+    const options = { secret: offered.secrets.get(pack), signal };
+    const descriptor = (await store.findPack(pack, { signal })) ?? (await swarm.requestDescriptor(peer, pack, options));
+    if (descriptor) return descriptor;
+    throw new SeederError('SEEDER_LATE_OFFER', `the host did not send pack ${pack}`);
+  };
+  const findPack = createDescriptorCache({ store: { findPack: requestPack } }, offered, { signal });
+  const reading = { signal, slack: createSlack(offered.domain), awaitsSource: true, onBytes() {} };
+  const fromHosts = createHostReader({ store: { findPack }, swarm, clock }, reading);
+  const cache = readThrough(store, { readAbsent: fromHosts, readForeign: createForeignReader(deps, job) });
+  const byDigest = createDigestReader({ store, findPack, fromCache: cache.readChunks, fromHosts });
+  const allChunks = fullChunkSet(limits.maxChunksPerPack);
+  return {
+    ...cache,
+    findPack,
+    readable: () => allChunks,
+    readChunks(pack, ...rest) {
+      if (offered.secrets.has(pack)) return fromHosts(pack, ...rest);
+      return store.access(pack) ? cache.readChunks(pack, ...rest) : byDigest(pack, ...rest);
+    },
+  };
+}
+
+interface DigestSources {
+  readonly store: Pick<PackStore, 'findChunks'>;
+  readonly findPack: (pack: PackId) => Promise<PackDescriptor>;
+  readonly fromCache: ReadChunks;
+  readonly fromHosts: ReadChunks;
+}
+
+/** The result reads an unknown public pack. Perhaps no host has its chunks, so the seeder's public packs come first. */
+function createDigestReader({ store, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
+  return async (pack, first, count, { into, signal } = {}) => {
+    const descriptor = await findPack(pack);
+    const digests = descriptor.digests.subarray(first * limits.digestBytes, (first + count) * limits.digestBytes);
+    const locations = await store.findChunks(digests, { domains: [publicDomain], signal });
+    const offsetOf = (index: number): number => chunkOffset(descriptor, first + index) - chunkOffset(descriptor, first);
+    const result = into ?? new Uint8Array(offsetOf(count));
+    for (let index = 0; index < count; ) {
+      const location = locations[index];
+      let end = index + 1;
+      while (!location && end < count && !locations[end]) end += 1;
+      const bytes = location
+        ? await fromCache(location.pack, location.chunk, 1, { signal })
+        : await fromHosts(pack, first + index, end - index, { signal });
+      result.set(bytes, offsetOf(index));
+      index = end;
+    }
+    return result;
+  };
+}

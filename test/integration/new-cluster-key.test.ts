@@ -1,0 +1,198 @@
+// A seeder forges base files, and is installed anew. With real daemons, a real Glance and Nova's own code.
+import { randomBytes, randomUUID } from 'node:crypto';
+import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { guestViewRef, imageKeyOf, imageRef, type ImageRecord } from '@quarry/content';
+import { ingestImage } from '@quarry/image';
+import { generateClusterKey, loadClusterKey, loadIdentity } from '@quarry/network';
+import { systemRandom } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { runToEnd, startProcess } from '@quarry/storm';
+import type { HealthSummary } from '@quarry/summaries';
+import { expect, onTestFinished, test } from 'vitest';
+import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { streamOf } from '../../packages/image/test/support/streams.ts';
+import { createTestNode } from '../../packages/image/test/support/test-node.ts';
+import { baseFilesOf } from '../../packages/nova/src/placer/instance-files.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { startNovaClient } from '../openstack/nova-client.ts';
+import { startNovaApi } from '../openstack/start-nova-api.ts';
+import { createCluster, daemonScript, type Cluster, type Member } from './support/cluster.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
+import { BOOT_SECTOR } from './support/lazy-host.ts';
+import { writeRandom } from './support/unshelve-site.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+const DISK_BYTES = 4 * MIB;
+const { signal } = new AbortController();
+const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+
+const newDisk = (): Buffer => Buffer.concat([BOOT_SECTOR, randomBytes(2 * MIB)], DISK_BYTES);
+
+function stoppedLater<Service extends { stop(): Promise<void> }>(service: Service): Service {
+  onTestFinished(() => service.stop());
+  return service;
+}
+
+async function readMetric({ client }: Member, name: string): Promise<number> {
+  const lines = (await client.call(showMetrics)).split('\n');
+  return Number(lines.find((line) => line.startsWith(`${name} `))?.split(' ')[1] ?? 0);
+}
+
+async function hasBothCopies(host: Member): Promise<boolean> {
+  const pins = await readMetric(host, 'quarry_pins{owner="shelve"}');
+  return pins === 2 && (await readMetric(host, 'quarry_incomplete_pins{owner="shelve"}')) === 0;
+}
+
+/** Signs other bytes as the guest views of these images, as an intruder on the seeder can. */
+async function forgeViews({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
+  await seeder.kill();
+  const node = createTestNode();
+  const disk = await createDiskStore(node, { directory: join(seeder.directory, 'store'), reserveBytes: 0 });
+  const own = await loadIdentity(join(seeder.directory, 'identity.key'), systemRandom);
+  const signer = { ...own, authority: await loadClusterKey(keyFile) };
+  for (const image of images) {
+    const [record] = (await disk.images.findRecords(imageRef(image))) as [ImageRecord];
+    const view = { ref: guestViewRef(record.ref), viewOf: imageKeyOf(record), domain: record.domain };
+    await disk.images.removeRecords(view.ref);
+    const deps = { ...node, store: disk.packs, catalog: disk.images, signer };
+    await ingestImage(deps, { ...view, bytes: streamOf(newDisk()) });
+  }
+  await disk.close();
+  await seeder.start();
+}
+
+async function joinAgain(cluster: Cluster, { directory }: Member, seeder: Seeder): Promise<void> {
+  const shown = await cluster.run('join', '--show', '--socket', seeder.member().process.socket);
+  const token = shown.out.trim().replace('quarry join ', '');
+  const places = ['--config', `${directory}.toml`, '--data', directory];
+  expect(await cluster.run('join', token, '--force', '--no-start', ...places)).toMatchObject({ code: 0 });
+}
+
+async function startSite() {
+  const cluster = stoppedLater(await createCluster());
+  const at = (name: string): string => join(cluster.root, name);
+  const glance = stoppedLater(await startGlance({ dir: at('glance'), signal }));
+  const nova = stoppedLater(await startNovaClient(cluster.root));
+  const snapshots = new Map<string, string>();
+  const api = stoppedLater(await startNovaApi((instance) => snapshots.get(instance)));
+  const baseDirectory = at('instances/_base');
+  await mkdir(baseDirectory, { recursive: true });
+  const ofNova = ['--unshelve-nova', api.url];
+  const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${at('instances')}`, ...ofNova];
+  stoppedLater(startProcess('the placer', [process.execPath, daemonScript, ...words]));
+  return {
+    cluster,
+    glance,
+    at,
+    snapshots,
+    preparing: [...ofNova, '--unshelve-instances', at('instances'), '--unshelve-placer', at('placer')],
+    baseOf: (image: string): string => baseFilesOf({ baseDirectory }, image).base,
+    novaOn: ({ url }: { url: string }) => nova.at(url, identity, { DEFAULT: { instances_path: at('instances') } }),
+    startSeeder: () => startGlanceSeeder(cluster, glance.url, { token: identity.token }),
+    startHost: (name: string, flags: readonly string[]) => startGatewayNode(cluster, name, glance.url, flags),
+    async publish(name: string, diskFormat: 'raw' | 'qcow2', visibility: string, disk = newDisk()): Promise<string> {
+      await writeFile(at('disk'), disk);
+      await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', diskFormat, at('disk'), at(name)]);
+      return (await glance.createImage({ name, diskFormat, path: at(name), more: { visibility } })).id;
+    },
+    /** The exit code of `doctor --verify`, and its findings about base files as lines. */
+    async verify({ process: { socket } }: Member) {
+      const { code, out } = await cluster.run('doctor', '--quick', '--verify', '--json', '--socket', socket);
+      const findings = (JSON.parse(out) as HealthSummary).findings.filter(
+        ({ check }) => check === 'base file contents',
+      );
+      return { code, lines: findings.map(({ level, message }) => `${level}: ${message}`).sort() };
+    },
+  };
+}
+
+describeWithOpenStack('after a new cluster key', () => {
+  test('a second copy alone serves an unshelve, and the doctor finds the forged base files', async () => {
+    const site = await startSite();
+    const { cluster, at, baseOf, novaOn, startHost } = site;
+    const old = await site.startSeeder();
+    const baseDisk = newDisk();
+    const images = {
+      // The base image has its chunks in the pack of this image, which the new seeder will never make.
+      retired: await site.publish('retired', 'raw', 'community', Buffer.concat([baseDisk, randomBytes(MIB)])),
+      base: await site.publish('base', 'qcow2', 'community', baseDisk),
+      raw: await site.publish('raw', 'raw', 'community'),
+      ofProject: await site.publish('of-project', 'qcow2', 'shared'),
+      forged: await site.publish('forged', 'raw', 'community'),
+      forgedOfProject: await site.publish('forged-of-project', 'qcow2', 'shared'),
+    };
+    const { base, raw, ofProject, forged, forgedOfProject } = images;
+    for (const image of Object.values(images)) await old.seed(image, { getsView: true });
+    await forgeViews(cluster, old, [forged, forgedOfProject]);
+
+    const shelving = await startHost('shelving', old.joining);
+    let keeping = await startHost('keeping', old.joining);
+    await copyFile(at('base'), at('snapshot'));
+    await writeRandom(at('snapshot'), 3, 1);
+    const instance = randomUUID();
+    const upload = { path: at('snapshot'), base, instance, name: 'web-shelved', format: 'qcow2' } as const;
+    const snapshot = await novaOn(shelving).shelve(upload);
+    site.snapshots.set(instance, snapshot);
+    // This snapshot shares no pack, so it keeps its manifest under the new key.
+    await writeFile(at('rewritten'), newDisk());
+    const rewritten = await novaOn(shelving).shelve({
+      ...upload,
+      path: at('rewritten'),
+      format: 'raw',
+      instance: randomUUID(),
+    });
+    await until(() => hasBothCopies(keeping));
+    let compute = await startHost('compute', [...old.joining, ...site.preparing]);
+    const victim = randomUUID();
+    await novaOn(compute).spawnDisk({ instance: victim, image: forged });
+    for (const image of [raw, ofProject, forgedOfProject])
+      await novaOn(compute).spawnDisk({ instance: randomUUID(), image });
+
+    // One host joins with a token, and the other one certifies itself with the new key.
+    await Promise.all([old.kill(), shelving.kill(), keeping.kill('SIGTERM'), compute.kill('SIGTERM')]);
+    await rm(old.directory, { recursive: true });
+    await writeFile(cluster.keyFile, generateClusterKey(systemRandom));
+    const earlierRequests = (await readAccessLog(site.glance)).length;
+    const seeder = await site.startSeeder();
+    await seeder.seed(base, { getsView: true });
+    await joinAgain(cluster, keeping, seeder);
+    keeping = await startHost('keeping', seeder.joining);
+    compute = await startHost('compute', [...seeder.joining, ...site.preparing]);
+    await hasSigned(keeping, [snapshot]);
+    await until(() => seeder.hasView(raw));
+    await until(() => hasBothCopies(keeping));
+
+    const disk = await novaOn(compute).unshelveDisk({ instance, snapshot, base, diskBytes: DISK_BYTES });
+    await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk.path, at('snapshot')]);
+    expect(await readMetric(compute, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(1);
+
+    expect(await site.verify(compute)).toEqual({
+      code: 2,
+      lines: [
+        `error: ${baseOf(forged)} differs from the signed image ${forged}. Instances that use it: ${victim}`,
+        'ok: found the signed image in 4 of 6 files',
+        expect.stringMatching(`^warning: could not check ${baseOf(forgedOfProject)} .* is false or incomplete`),
+      ],
+    });
+    for (const image of [forged, forgedOfProject]) {
+      await rm(baseOf(image));
+      await novaOn(compute).spawnDisk({ instance: randomUUID(), image });
+    }
+    // Nova keeps the file of Glance with `force_raw_images = false`.
+    await rm(baseOf(ofProject));
+    await copyFile(at('of-project'), baseOf(ofProject));
+    expect((await site.verify(compute)).lines).toEqual(['ok: found the signed image in 6 of 6 files']);
+
+    // The store has sent only the images whose true file no host had, and each of them once.
+    const log = (await readAccessLog(site.glance)).slice(earlierRequests);
+    const countReads = (image: string): number => readsOfImageData(log, image).length;
+    expect([base, ofProject, forged, forgedOfProject].map(countReads)).toEqual([1, 1, 1, 1]);
+    expect([snapshot, rewritten, raw, images.retired].map(countReads)).toEqual([0, 0, 0, 0]);
+    expect(await seeder.countSigned()).toMatchObject({ offered: 3, cut: 3 });
+  });
+});
