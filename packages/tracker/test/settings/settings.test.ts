@@ -46,7 +46,7 @@ function createWorld() {
   const { clock } = cluster;
   /** The number of signatures that each host has verified. */
   const checks = new Map<string, number>();
-  /** What hosts have sent to a hostile tracker. */
+  /** The changes that hosts have sent to a hostile tracker. */
   const uploads: SettingChange[] = [];
   const create = (name: string) => {
     const isSeeder = name === 'S' || name === 'T';
