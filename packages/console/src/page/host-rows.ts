@@ -26,16 +26,16 @@ export function hostRows(members: readonly MemberSummary[], list: readonly Liste
 /** 1: the host needs an operator. 0: it works. -1: it was removed. */
 export function urgencyOf(row: HostRow): number {
   if (row.state === 'removed') return -1;
-  return Number(row.state !== 'ok' || isWaiting(row));
+  return Number(row.state !== 'ok' || needsApproval(row));
 }
 
-export function isWaiting({ state, listed }: HostRow): boolean {
+export function needsApproval({ state, listed }: HostRow): boolean {
   return listed?.state === 'waiting' && state !== 'banned';
 }
 
 export function stateText(row: HostRow): string {
   const text = row.state === 'silent' ? 'absent' : row.state;
-  if (!isWaiting(row)) return text;
+  if (!needsApproval(row)) return text;
   return row.state === 'ok' ? 'waiting' : `waiting, ${text}`;
 }
 

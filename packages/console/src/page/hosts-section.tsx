@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, ListedHost } from '@quarry/summaries';
 import { formatBytes, formatPercent, formatRate, hostName } from './format.ts';
-import { contactText, hostRows, isWaiting, stateText, urgencyOf } from './host-rows.ts';
+import { contactText, hostRows, needsApproval, stateText, urgencyOf } from './host-rows.ts';
 import type { HostRow } from './host-rows.ts';
 import { ReadOnly, QueryContent, Table, useChange, usePage, useQuery } from './page.tsx';
 import type { Column } from './page.tsx';
@@ -72,7 +72,7 @@ export function HostsSection(): VNode {
             {member && <Host key={member.peer} member={member} isSelf={member.peer === self} again={query.again} />}
             {hasList && (
               <QueryContent query={list} what="groups and approvals">
-                {() => rows.some(isWaiting) && <ApprovalNotice />}
+                {() => rows.some(needsApproval) && <ApprovalNotice />}
               </QueryContent>
             )}
             <Table

@@ -30,7 +30,7 @@ export async function confirm(
   if (!flags.dryRun && !isInteractive(session, flags)) return true;
   const affected = await preview();
   const text = toText(affectedText(printableData(affected)));
-  if (!flags.dryRun) return await askToContinue(session, text);
+  if (!flags.dryRun) return await promptToContinue(session, text);
   session.terminal.result(affected, () => text);
   return false;
 }
@@ -41,7 +41,7 @@ export function isInteractive({ terminal }: Session, { yes }: ConfirmFlags): boo
 }
 
 /** Shows the text, and asks. The end of the input means no, which sets the exit code. */
-export async function askToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
+export async function promptToContinue({ terminal, signal }: Session, text: string): Promise<boolean> {
   terminal.note(...text.split('\n'));
   if (await promptYesNo('Continue? [y/N] ', { input: process.stdin, output: process.stderr, signal })) return true;
   terminal.note(process.stdin.isTTY ? 'Nothing was changed.' : 'Nothing was changed. In a script, add --yes.');

@@ -2,7 +2,7 @@
 import { printableData } from '@quarry/runtime';
 import { CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
-import { addConfirmFlags, askToContinue, isInteractive } from '../../cli/confirm.ts';
+import { addConfirmFlags, promptToContinue, isInteractive } from '../../cli/confirm.ts';
 import type { ConfirmFlags } from '../../cli/confirm.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import type { ControlCall } from '../../control/control-call.ts';
@@ -89,7 +89,7 @@ async function approve(
     if (dryRun || preview.approvals.length === 0) return terminal.result(preview, () => text);
     // An approval gives away tenants' disks. So a script must say yes, too.
     if (terminal.isJson) throw new CliError('CLI_BAD_ARGUMENT', '--json needs --yes or --dry-run');
-    if (!(await askToContinue(session, text))) return;
+    if (!(await promptToContinue(session, text))) return;
   }
   const plan = await send(api.approveHosts, { ...request, digest: preview?.digest });
   terminal.result(plan, (shown) => (preview ? 'Approved.' : approvalText(shown, { isDone: true })));
@@ -100,7 +100,7 @@ async function remove(session: Session, flags: ConfirmFlags, names: readonly str
   const planned = await send(api.previewRemoval, { hosts: names });
   const text = printableData(planned).map(plannedRemovalText).join('\n');
   if (flags.dryRun) return terminal.result(planned, () => text);
-  if (isInteractive(session, flags) && !(await askToContinue(session, text))) return;
+  if (isInteractive(session, flags) && !(await promptToContinue(session, text))) return;
   const removals: api.Removal[] = [];
   try {
     for (const host of new Set(planned.map((one) => one.host.peer)))

@@ -6,7 +6,7 @@ import type { HostList, KnownHost } from '../../cluster/host-list.ts';
 import { hostOfAddress } from '../../cluster/member-names.ts';
 import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import type { OperatorState } from '../../operator/operator-state.ts';
-import { findJoinRefusal, MAX_WAITING_HOSTS } from './decide-join.ts';
+import { findJoinRefusal, MAX_UNAPPROVED_HOSTS } from './decide-join.ts';
 
 interface AdmitDeps {
   readonly self: Pick<KnownHost, 'peer'>;
@@ -18,7 +18,7 @@ interface AdmitDeps {
 }
 
 /** A host with a token could rename itself again and again, and so push all other entries out of the audit log. */
-const CHANGES = { burst: MAX_WAITING_HOSTS, tokensPerSecond: 0.1 };
+const CHANGES = { burst: MAX_UNAPPROVED_HOSTS, tokensPerSecond: 0.1 };
 
 /** `redeem` checks the token, and signs the certificate. */
 export function admitHosts(

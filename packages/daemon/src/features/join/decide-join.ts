@@ -5,7 +5,7 @@ import { isSameHostName } from '../../cluster/host-list.ts';
 import type { KnownHost } from '../../cluster/host-list.ts';
 import { withoutDomain } from '../../cluster/member-names.ts';
 
-export const MAX_WAITING_HOSTS = 2048;
+export const MAX_UNAPPROVED_HOSTS = 2048;
 
 export interface JoiningHost {
   readonly peer: string;
@@ -25,7 +25,7 @@ export function findJoinRefusal(
   // Nodes on the machine of a seeder have its name.
   if (rivals.length > 0 && !rivals.some((host) => host.role === 'seeder' && isBeside(host))) return 'name-taken';
   const waiting = hosts.filter(({ state }) => state === 'waiting').length;
-  return !own && (waiting >= MAX_WAITING_HOSTS || hosts.length >= MAX_CERTIFICATES) ? 'too-many' : undefined;
+  return !own && (waiting >= MAX_UNAPPROVED_HOSTS || hosts.length >= MAX_CERTIFICATES) ? 'too-many' : undefined;
 }
 
 /** Commands accept a name without its domain. */

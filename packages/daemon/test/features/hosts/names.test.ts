@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import type { KnownHost } from '../../../src/cluster/host-list.ts';
 import { findNewEntry } from '../../../src/features/hosts/note-contacts.ts';
 import { planApproval } from '../../../src/features/hosts/plan-approval.ts';
-import { findJoinRefusal, MAX_WAITING_HOSTS } from '../../../src/features/join/decide-join.ts';
+import { findJoinRefusal, MAX_UNAPPROVED_HOSTS } from '../../../src/features/join/decide-join.ts';
 
 function hostOf(peer: string, facts: Partial<KnownHost> = {}): KnownHost {
   const usual = { name: 'c1', zone: 'a', hasClusterKey: false, address: '', version: '1', isConnected: false };
@@ -32,7 +32,7 @@ test('only a node on the machine of a seeder gets the name of that seeder', () =
 });
 
 test('a token cannot fill the list', () => {
-  const hosts = Array.from({ length: MAX_WAITING_HOSTS }, (_, index) => hostOf(`p${index}`));
+  const hosts = Array.from({ length: MAX_UNAPPROVED_HOSTS }, (_, index) => hostOf(`p${index}`));
   expect([hosts, hosts.slice(1)].map((some) => findJoinRefusal(joining('c2'), some))).toEqual(['too-many', undefined]);
 });
 
