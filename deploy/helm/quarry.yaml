@@ -45,7 +45,7 @@ spec:
       containers:
         - name: node
           image: *image
-          args: [node, --standby, --unshelve-placer, /run/placer/placer.sock]
+          args: [node, --standby, --hide-disks, --unshelve-placer, /run/placer/placer.sock]
           startupProbe:
             { exec: &ask { command: [quarry, status, --metrics] }, timeoutSeconds: 20, failureThreshold: 60 }
           # A frozen node keeps the port from the standby, so it is killed without a wait for its transfers.
@@ -119,7 +119,7 @@ spec:
       containers:
         - name: standby
           image: *image
-          args: [standby]
+          args: [standby, --hide-disks]
           securityContext:
             runAsUser: 44747
             runAsGroup: 44747

@@ -55,10 +55,10 @@ const LANDLOCK_CREATE_RULESET = 444;
 const LANDLOCK_CREATE_RULESET_VERSION = 1;
 
 /** A seeder runs qemu-img only with Landlock. This asks the kernel, so that a broken sandbox skips no test. */
-export function hasLandlock(): boolean {
+export function hasLandlock(minVersion = 1): boolean {
   try {
-    callLibc('long syscall(long, long, long, long)', LANDLOCK_CREATE_RULESET, 0, 0, LANDLOCK_CREATE_RULESET_VERSION);
-    return true;
+    const prototype = 'long syscall(long, long, long, long)';
+    return callLibc(prototype, LANDLOCK_CREATE_RULESET, 0, 0, LANDLOCK_CREATE_RULESET_VERSION) >= minVersion;
   } catch {
     return false;
   }

@@ -1,9 +1,15 @@
 # Unshelves on a host that lacks the original image, on the same host again, and on the first host.
 scenario lifecycle
 lifecycle() {
-  local id host
+  local id host unit
   id=$(create "$(new_image)" c1)
   for host in c2 c2 c1; do move_prepared "$id" $host; done
+  for host in c1 c2; do
+    for unit in node standby; do
+      ! prints 'cannot hide the disks' $host journalctl -u quarry-$unit -o cat > /dev/null ||
+        fail "the $unit of $host can read the disks of instances"
+    done
+  done
 }
 
 has_no_base() { [ -z "$(on "$1" find $INSTANCES/_base -maxdepth 1 -name "$(cache_name "$2")")" ]; }

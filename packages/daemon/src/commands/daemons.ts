@@ -18,9 +18,11 @@ import { createServiceManager } from '../common/systemd.ts';
 import { createWarnings } from '../common/warnings.ts';
 import type { RunningDaemon } from '../compose.ts';
 import type { Config, ConfigKey } from '../config/config.ts';
+import { novaSectionOf } from '../config/nova-section.ts';
 import * as api from '../control/control-api.ts';
 import { joinAdvice, showJoinToken } from '../features/join/index.ts';
 import { addConfigFlags, configOf } from './flags.ts';
+import { HIDE_DISKS_HELP, hideDisks } from './hide-disks.ts';
 import { startWithGateway, type GatewayStartOptions } from './start-with-gateway.ts';
 import { leavingLine } from './status.ts';
 
@@ -32,6 +34,7 @@ export function addNode({ program }: Cli, context: CliContext): void {
     .command('node')
     .description('Run the daemon of a compute host')
     .option('--standby', 'Share the gateway with "quarry standby", as the service does')
+    .option('--hide-disks', HIDE_DISKS_HELP)
     .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
   const displayed: readonly ConfigKey[] = [
     ...daemonKeys,
@@ -40,9 +43,12 @@ export function addNode({ program }: Cli, context: CliContext): void {
     'gateway.glance',
     'store.maxBytes',
   ];
-  addConfigFlags(command, configKeys, displayed).action(({ standby }: { standby?: boolean }) =>
-    runNode(() => configOf(command), context, { hasStandby: standby }),
-  );
+  addConfigFlags(command, configKeys, displayed).action(async (flags: { standby?: true; hideDisks?: true }) => {
+    const config = configOf(command);
+    const paths = { instancesPath: novaSectionOf(config).instancesPath, dataDirectory: config.node.dataDirectory };
+    if (flags.hideDisks) await hideDisks(paths, createLog(config.log), context);
+    await runNode(() => configOf(command), context, { hasStandby: flags.standby });
+  });
 }
 
 /** Runs the daemon of a compute host until the signal aborts. */

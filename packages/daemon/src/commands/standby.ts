@@ -1,26 +1,46 @@
+import type { Logger } from '@quarry/runtime';
+import type { Command } from 'commander';
 import { examples } from '../cli/command-help.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import { createLog } from '../cli/log.ts';
 import { skipOutputCheck } from '../cli/standard-streams.ts';
 import { HEARTBEAT_MS } from '../common/standby-protocol.ts';
 import { createServiceManager } from '../common/systemd.ts';
+import { novaKeyOf, novaSectionOf } from '../config/nova-section.ts';
 import { coreSettings } from '../config/settings.ts';
 import { CRASH_WINDOW_MS } from '../gateway/decide-passing.ts';
+import { loadConfig } from '../load-config.ts';
+import { addConfigFlags, configOf } from './flags.ts';
+import { HIDE_DISKS_HELP, hideDisks, isBaseHidden } from './hide-disks.ts';
 
 export function addStandby({ program }: Cli, context: CliContext): void {
-  program
+  const command = program
     .command('standby')
     .description("Pass Nova's requests on to Glance while the node of this host is down")
-    .addHelpText('after', examples('systemctl enable --now quarry-standby', 'quarry standby'))
-    .action(() => runStandby(context));
+    .option('--hide-disks', HIDE_DISKS_HELP)
+    .addHelpText('after', examples('systemctl enable --now quarry-standby', 'quarry standby'));
+  addConfigFlags(command, [novaKeyOf('instancesPath')], []).action(async (flags: { hideDisks?: true }) => {
+    const logger = createLog({ level: 'info', format: 'auto' });
+    if (flags.hideDisks) await hideDisks({ instancesPath: findInstancesPath(command, logger) }, logger, context);
+    await runStandby(context, logger);
+  });
+}
+
+/** All other settings come from the node. This one must not, and the standby must also start with a wrong file. */
+function findInstancesPath(command: Command, logger: Logger): string {
+  try {
+    return novaSectionOf(configOf(command)).instancesPath;
+  } catch (error) {
+    logger.warn('the configuration is wrong, so the standby hides only the usual directory of instances', { error });
+    return novaSectionOf(loadConfig()).instancesPath;
+  }
 }
 
 /**
  * Runs until the signal aborts, or until an idle moment in which systemd should start a new process. After SIGHUP, that
  * one has the installed version. After an outage of the node, it is small again.
  */
-async function runStandby({ clock, signal, stopLater }: CliContext): Promise<void> {
-  const logger = createLog({ level: 'info', format: 'auto' });
+async function runStandby({ clock, signal, stopLater }: CliContext, logger: Logger): Promise<void> {
   skipOutputCheck();
   let isOutdated = false;
   process.on('SIGHUP', () => (isOutdated = true));
@@ -34,6 +54,8 @@ async function runStandby({ clock, signal, stopLater }: CliContext): Promise<voi
   stopLater(coreSettings['gateway.drainMs'].default);
   let busyAtMs = Infinity;
   while (!signal.aborted) {
+    // The guard reads the placer's marks in `_base`.
+    if (await isBaseHidden()) isOutdated = true;
     if (!standby.isIdle()) busyAtMs = clock.now();
     // A new process does not know the crashes of the node, so those must be too old to count.
     else if (isOutdated || clock.now() - busyAtMs > CRASH_WINDOW_MS) break;

@@ -3,6 +3,7 @@ export type { TypeObject } from 'koffi';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
+export { denyReading } from './sandbox/deny-reading.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
 export { setAcl } from './set-acl.ts';
 export { shareBlocks } from './share-blocks.ts';

@@ -5,6 +5,8 @@ export interface Mount {
   /** Differs between mount namespaces. */
   readonly id: string;
   readonly device: string;
+  /** The directory of the file system that appears at `path`. */
+  readonly root: string;
   readonly path: string;
   readonly type: string;
   readonly isReadOnly: boolean;
@@ -23,10 +25,13 @@ export async function readMounts(directory = '/proc/self'): Promise<readonly Mou
 
 function parseMount(line: string): Mount {
   const [ofMount = '', ofFileSystem = ''] = line.split(' - ');
-  const [id = '', , device = '', , escaped = '', options = '', ...tags] = ofMount.split(' ');
+  const [id = '', , device = '', root = '', path = '', options = '', ...tags] = ofMount.split(' ');
   const [type = '', , fileSystemOptions = ''] = ofFileSystem.split(' ');
-  const path = escaped.replaceAll(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(Number.parseInt(code, 8)));
   const isReadOnly = `${options},${fileSystemOptions}`.split(',').includes('ro');
   const isPropagated = tags.some((tag) => /^(shared|master):/.test(tag));
-  return { id, device, path, type, isReadOnly, isPropagated };
+  return { id, device, root: decodePath(root), path: decodePath(path), type, isReadOnly, isPropagated };
+}
+
+function decodePath(escaped: string): string {
+  return escaped.replaceAll(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(Number.parseInt(code, 8)));
 }

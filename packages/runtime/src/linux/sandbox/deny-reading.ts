@@ -1,0 +1,76 @@
+/** Landlock can only grant rights. So it protects one directory by granting all that lies beside the path to it. */
+import { readdir, realpath } from 'node:fs/promises';
+import { basename, dirname, join, relative } from 'node:path';
+import { errorCode } from '../../coded-error.ts';
+import { readMounts, type Mount } from '../read-mounts.ts';
+import { READ_FILE, REFER, restrictThread } from './landlock.ts';
+
+interface Rule {
+  readonly path: string;
+  readonly rights: bigint;
+}
+
+const DIRECTORY_RIGHTS = READ_FILE | REFER;
+
+/**
+ * Denies the content of all files below `directory` to this thread and to the programs that it runs, also of later
+ * files. Their names and times stay visible. The directories in `exceptions` stay readable, if they exist now. A name
+ * that appears later in a directory above `directory` is denied, too. All paths are absolute.
+ * @throws as `restrictThread`. Nothing is denied then.
+ */
+export async function denyReading(directory: string, exceptions: readonly string[]): Promise<void> {
+  const denied = aliasesOf(await resolveLinks(directory), await readMounts());
+  const beside = await Promise.all([...new Set(denied.flatMap(parentsOf))].map(listRules));
+  const excepted = (await Promise.all(exceptions.map(resolveLinks))).map((path) => ({
+    path,
+    rights: DIRECTORY_RIGHTS,
+  }));
+  const rules = [...beside.flat(), ...excepted].filter(({ path }) => !denied.some((each) => isWithin(each, path)));
+  restrictThread(DIRECTORY_RIGHTS, (grant) => {
+    for (const { path, rights } of rules)
+      try {
+        grant(path, rights);
+      } catch (error) {
+        ignoreUnreachable(error);
+      }
+  });
+}
+
+/** Bind mounts can show a directory at several paths. */
+function aliasesOf(path: string, mounts: readonly Mount[]): string[] {
+  const aliases = [path];
+  for (const above of mounts.filter((mount) => isWithin(path, mount.path))) {
+    const inFileSystem = join(above.root, relative(above.path, path));
+    const showing = mounts.filter(({ device, root }) => device === above.device && isWithin(inFileSystem, root));
+    aliases.push(...showing.map((mount) => join(mount.path, relative(mount.root, inFileSystem))));
+  }
+  return aliases;
+}
+
+/** A link needs no rule, because Landlock examines its target. */
+async function listRules(directory: string): Promise<Rule[]> {
+  const entries = (await readdir(directory, { withFileTypes: true }).catch(ignoreUnreachable)) ?? [];
+  return entries
+    .filter((entry) => !entry.isSymbolicLink())
+    .map((entry) => ({
+      path: join(directory, entry.name),
+      rights: entry.isDirectory() ? DIRECTORY_RIGHTS : READ_FILE,
+    }));
+}
+
+/** Like realpath(3), but the end of the path may be missing. */
+async function resolveLinks(path: string): Promise<string> {
+  return (await realpath(path).catch(ignoreUnreachable)) ?? join(await resolveLinks(dirname(path)), basename(path));
+}
+
+function parentsOf(path: string): string[] {
+  return path === '/' ? [] : [dirname(path), ...parentsOf(dirname(path))];
+}
+
+function isWithin(path: string, directory: string): boolean {
+  return join(path, '/').startsWith(join(directory, '/'));
+}
+
+function ignoreUnreachable(error: unknown): undefined {
+  if (errorCode(error) !== 'ENOENT' && errorCode(error) !== 'EACCES') throw error;
+}

@@ -1,0 +1,81 @@
+// Foreign code in the node or the standby cannot read the disk of an instance. The guard still sees that it exists.
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { createNovaHost, instance, original, type NovaHost } from '../../packages/nova/test/support/nova-host.ts';
+import { describeIf, hasLandlock } from '../setup/describe-with.ts';
+import { createCluster, daemonScript } from './support/cluster.ts';
+import { until } from './support/until.ts';
+
+const intruder = new URL('support/intruder.ts', import.meta.url).href;
+
+async function createSite() {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  return { cluster, host: await createNovaHost(cluster.root), other: await mkdtemp(join(cluster.root, 'other-')) };
+}
+
+async function start(host: NovaHost, words: readonly string[], variables: object, prefix: readonly string[] = []) {
+  const flags = ['--hide-disks', '--unshelve-instances', host.nova.instancesPath];
+  const [program = '', ...rest] = [...prefix, process.execPath, '--import', intruder, daemonScript, ...words, ...flags];
+  const child = spawn(program, rest, { env: { ...process.env, ...variables } });
+  const closed = once(child, 'close');
+  onTestFinished(async () => {
+    child.kill('SIGKILL');
+    await closed;
+  });
+  let output = '';
+  for (const stream of [child.stdout, child.stderr]) stream.on('data', (part) => (output += String(part)));
+  const waitFor = async (pattern: RegExp): Promise<string | undefined> => {
+    await until(() => pattern.test(output) || child.exitCode !== null);
+    expect(output).toMatch(pattern);
+    return pattern.exec(output)?.[1];
+  };
+  await waitFor(/this process cannot read the disks/);
+  return { child, closed, waitFor };
+}
+
+const missing = [...(hasLandlock(2) ? [] : ['Landlock']), ...(process.getuid?.() === 0 ? [] : ['root'])];
+
+describeIf(missing, 'with --hide-disks', () => {
+  test.for(['node', 'standby'])('the %s reads base files, but no disk by any path', async (command) => {
+    const { cluster, host, other } = await createSite();
+    const { instancesPath } = host.nova;
+    const alias = await mkdtemp(join(cluster.root, 'alias-'));
+    const prefix = ['unshare', '--mount', 'sh', '-c', `mount --bind ${instancesPath} ${alias} && exec "$@"`, 'sh'];
+    const paths = [
+      host.base(original),
+      host.disk,
+      join(alias, instance, 'disk'),
+      `/proc/${process.pid}/root${host.disk}`,
+    ];
+    const ofNode = ['--json', '--cluster-key-file', cluster.keyFile, '--listen', '/ip4/127.0.0.1/tcp/0'];
+    const words = command === 'node' ? [command, ...ofNode, '--data', join(instancesPath, 'cache')] : [command];
+    const variables = { QUARRY_STANDBY_DIRECTORY: other, QUARRY_TEST_PATHS: paths.join(':') };
+    const { child, waitFor } = await start(host, words, variables, prefix);
+    if (command === 'node') await waitFor(/"event":\s*"ready"/);
+    await host.spawn();
+    await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(original), 'public')]);
+    child.kill('SIGUSR2');
+    expect(await waitFor(/intruder: (.*)\n/)).toBe('reads sees sees nothing');
+  });
+
+  test('the standby makes way for a new one when _base appears, which it cannot read', async () => {
+    const { host, other } = await createSite();
+    await rm(host.nova.baseDirectory, { recursive: true });
+    const { closed } = await start(host, ['standby'], { QUARRY_STANDBY_DIRECTORY: other });
+    await mkdir(host.nova.baseDirectory);
+    expect(await closed).toEqual([0, null]);
+  });
+});
+
+test.for([
+  ['systemd/quarry-node.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
+  ['systemd/quarry-standby.service', /^ExecStart=.* --hide-disks.*^SystemCallFilter=.* landlock_restrict_self/ms],
+  ['container/host/quarry', /serve node .*--hide-disks.*serve standby --hide-disks/s],
+  ['helm/quarry.yaml', /\[node, .*--hide-disks.*\[standby, --hide-disks/s],
+] as const)('deploy/%s hides the disks', async ([name, pattern]) => {
+  expect(await readFile(new URL(`../../deploy/${name}`, import.meta.url), 'utf8')).toMatch(pattern);
+});
