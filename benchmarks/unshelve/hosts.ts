@@ -71,7 +71,7 @@ export async function startHosts(
     if (way === 'glance') return undefined;
     if (way === 'download') return { node: await startGatewayNode(cluster, way, glance.url, flags), pids: [] };
     const socket = join(root, 'placer.sock');
-    const words = ['--listen', socket, '--nova-set', `instances_path=${instances}`];
+    const words = ['--listen', socket, '--unshelve-nova', novaApi.url, '--nova-set', `instances_path=${instances}`];
     const placer = startProcess('the placer', [process.execPath, ...command, 'placer', ...words], { signal });
     lifecycle.onClose('the placer', () => placer.stop());
     const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket];

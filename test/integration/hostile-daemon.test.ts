@@ -73,6 +73,7 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly placer: 
     if (isStarted) await put(`${id}/console.log`, 'login:');
     if (state) save(id, state);
   }
+  for (const id of newInstances) save(id, { vmState: 'building', taskState: 'spawning', image: idOf(6) });
   save(staleInstance, { vmState: 'shelved_offloaded' });
   await put(`${staleInstance}/disk`, 'an old disk');
   const foreign = [`${staleInstance}/disk.quarry-stale`, `${idOf(11)}_resize/disk`, '_base/swap_64', 'compute_nodes'];
@@ -153,7 +154,8 @@ function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Pro
     const disk = { ...flatDiskOf(raw), instance: ids.instance, original: pick([undefined, cachedImage, image()]) };
     const file = { ...fileOf(taken), image: ids.image };
     const part = `${host.base(file.image)}.part`;
-    await placer.place({ ...file, request: 'req', disk }, { onBuilt: () => void fs.truncate(part) });
+    const tokens = { 'x-auth-token': fileCount % 2 === 0 ? user.token : 'wrong' };
+    await placer.place({ ...file, request: 'req', tokens, disk }, { onBuilt: () => void fs.truncate(part) });
     await fs.rename(part, host.base(file.image));
   };
   /** A file that the daemon keeps open gets the header of qcow2 after the placer has had time to take it. */
@@ -214,7 +216,8 @@ describeIf(missing, 'a compromised daemon', () => {
     expect(added.filter((name) => !allowed.test(name))).toEqual([]);
     const [bases, disks] = [pathsOf(/^_base/), pathsOf(/disk$/)];
     for (const base of bases) expect(findFormats(await fs.readFile(base))).toEqual([]);
-    for (const disk of disks) expect(['', host.base(cachedImage), ...bases]).toContain(await readBackingFile(disk));
+    // Nova unshelves none of these instances, so it would never correct a backing file.
+    for (const disk of disks) expect(await readBackingFile(disk)).toBe('');
     // The calls have reached the placer.
     expect([bases.length, disks.length]).not.toContain(0);
   });

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { requestOverHttp } from '@quarry/runtime';
+import { hostAuthoritiesWith, messageOf, requestOverHttp } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 
 /** What Nova reports about an instance. Users cannot write any of it. */
@@ -41,16 +41,23 @@ const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
 export type NovaApi = ReturnType<typeof createNovaApi>;
 
+interface Endpoint {
+  readonly url: string;
+  /** Certificate authorities that are trusted in addition to those of the host. Empty: none. */
+  readonly caFile?: string | undefined;
+}
+
 /** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
-export function createNovaApi({ url }: { readonly url: string }) {
+export function createNovaApi({ url, caFile }: Endpoint) {
   const base = url.replace(/\/+$/, '');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
     try {
-      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, signal });
+      const tls = caFile && base.startsWith('https:') ? { ca: hostAuthoritiesWith(caFile) } : undefined;
+      const { status, body } = await requestOverHttp(`${base}${path}`, { headers, tls, signal });
       return { status, body: await text(body) };
     } catch (cause) {
       signal?.throwIfAborted();
-      throw new Error(`Nova does not answer at ${base}`, { cause });
+      throw new Error(`Nova does not answer at ${base} (${messageOf(cause)})`, { cause });
     }
   };
   return {
@@ -91,10 +98,13 @@ const NOVA_PORT = '8774';
  * Looks for the Nova API on the host of Glance: at its usual port, and at the path that DevStack gives it. The daemon
  * sends tokens there, so no other host is tried. Undefined if neither answers as Nova within the signal's time.
  */
-export async function findNovaUrl(glanceUrl: string, options: AbortOptions): Promise<string | undefined> {
+export async function findNovaUrl(
+  { url: glanceUrl, caFile }: Endpoint,
+  options: AbortOptions,
+): Promise<string | undefined> {
   const atPort = Object.assign(new URL('/v2.1', glanceUrl), { port: NOVA_PORT });
   const finding = [atPort, new URL('/compute/v2.1', glanceUrl)].map(async ({ href: url }) => {
-    await createNovaApi({ url }).check(options);
+    await createNovaApi({ url, caFile }).check(options);
     return url;
   });
   return await Promise.any(finding).catch(() => undefined); // no guess was right

@@ -20,6 +20,7 @@ afterEach(() => host.remove());
 
 const statusOf = (changes: Partial<PlacerStatus> = {}) => ({
   status: async () => ({ ...host.nova, problems: [], lazyProblems: [], ...changes }),
+  checkApi: async () => {},
 });
 
 test('the doctor finds a host that can prepare disks', async () => {
@@ -31,7 +32,7 @@ test('the doctor warns if the placer has a problem or does not run, and says how
   for (const placer of [
     silent,
     statusOf({ problems: [{ message: 'images_type is rbd', advice: 'Use qcow2.' }] }),
-    statusOf({ apiObstacle: 'it has no nova.url' }),
+    { ...statusOf(), checkApi: () => Promise.reject(new Error('the placer has no nova.url')) },
   ])
     expect(await checkDisks({ placer, nova }, {})).toMatchObject([{ level: 'warning' }]);
   const [finding] = await checkBaseFiles(silent, { ...host.nova, preparesDisks: true, isLazy: false }, {});
@@ -46,9 +47,9 @@ test('the Nova API is found on the host of Glance only if it answers as Nova', a
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  expect(await findNovaUrl(`${origin}/image`, {})).toBe(`${origin}/compute/v2.1`);
+  expect(await findNovaUrl({ url: `${origin}/image` }, {})).toBe(`${origin}/compute/v2.1`);
   id = 'v3.14';
-  expect(await findNovaUrl(`${origin}/image`, {})).toBeUndefined();
+  expect(await findNovaUrl({ url: `${origin}/image` }, {})).toBeUndefined();
 });
 
 test.for([

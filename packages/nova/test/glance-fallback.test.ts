@@ -160,7 +160,7 @@ test('of two snapshots that name each other as their base image, one stops waiti
   const provide = (name: string, base: string) =>
     originals.provide(
       { ...wanted.image, ref: imageRef(base) },
-      { snapshot: imageRef(name), lazyObstacle: undefined, signal: leaving.signal },
+      { snapshot: imageRef(name), maxBytes: Infinity, lazyObstacle: undefined, signal: leaving.signal },
     );
   const first = provide('a', 'b');
   await expect(provide('b', 'a')).rejects.toThrow('being unshelved itself');

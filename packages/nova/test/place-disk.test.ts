@@ -1,6 +1,15 @@
 // Prepares the disks of random guests, and compares them with the disks that Nova alone makes with qemu-img.
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, renameSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { domain, guestViewRef, imageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
@@ -244,6 +253,29 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test('is not made on an image that is larger than the snapshot', async () => {
     writeFileSync(host.base(originalId), noise(2 * MIB, 13));
     await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its original');
+  });
+
+  test.for([false, true])('does not fetch an image that is larger than the snapshot (lazy: %s)', async (isLazy) => {
+    const preparing = prepare(noise(MIB, 15), { original: noise(2 * MIB, 16), isLazy });
+    await expect(preparing).rejects.toThrow('smaller than its original');
+    expect(readdirSync(host.nova.baseDirectory, { recursive: true })).toEqual(['quarry', 'quarry/lazy']);
+    expect([...store.packs.inventory()]).toEqual([]);
+  });
+
+  test.for([
+    [MIB, 2 * MIB],
+    [2 * MIB, MIB],
+  ])('has its own limit while another unshelve wants the same image: %i and %i bytes', async (limits) => {
+    writeFileSync(host.base(originalId), noise(2 * MIB, 17));
+    const settings = { instancesPath: host.nova.instancesPath, isLazy: false, readTimeoutMs: 1000 };
+    const lazyFiles = { open: () => Promise.reject(new Error('there is no FUSE')) };
+    const originals = createOriginals(
+      preparerDepsOf(connect(createTestNode(), [], []), { placer, lazyFiles, settings }),
+    );
+    const options = { snapshot: imageRef(snapshot), lazyObstacle: undefined, signal };
+    const providing = limits.map((maxBytes) => originals.provide(imageOf(originalId), { ...options, maxBytes }));
+    const results = await Promise.allSettled(providing);
+    expect(results.map(({ status }) => status === 'fulfilled')).toEqual(limits.map((bytes) => bytes === 2 * MIB));
   });
 });
 

@@ -27,6 +27,7 @@ import {
   qcow2Of,
   request,
   snapshot,
+  unshelving,
 } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
@@ -58,6 +59,7 @@ async function open(overrides: Partial<NovaHost['nova']> = {}, clock = systemClo
 beforeEach(async () => {
   host = await createNovaHost();
   part = `${host.base(snapshot)}.part`;
+  showInstance = async () => unshelving;
   await open();
 });
 afterEach(async () => {
@@ -356,8 +358,50 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   );
 });
 
+describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon names', () => {
+  beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(original), raw)]));
+  const expectRefusal = async (bytes = streamOf()): Promise<void> => {
+    await expect(placeWith({ original, dataCount: 0, bytes })).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(await host.files()).toEqual([`_base/${basename(host.base(original))}`, `${instance}/disk.info`, 'socket']);
+  };
+
+  test.for([
+    ['a new instance', { vmState: 'building' }],
+    ['a rebuild or an evacuation', { vmState: 'active', taskState: 'rebuild_spawning' }],
+    ['an unshelve that has failed', { taskState: undefined }],
+    ['an unshelve from another snapshot', { image: original }],
+    ['an unshelve on another host', { hostId: 'ab'.repeat(28) }],
+    ['an unshelve without a host', { hostId: '' }],
+    ['a smaller flavor', { flavorGiB: 1 / 1024 }],
+    ['no such instance', undefined],
+  ] as const)('is refused if Nova shows %s', async ([, changes]) => {
+    showInstance = async () => changes && { ...unshelving, ...changes };
+    await expectRefusal();
+  });
+
+  test('is refused if the daemon delays its request until the unshelve has ended', async () => {
+    async function* bytes(): AsyncGenerator<Uint8Array> {
+      yield new Uint8Array();
+      await expect.poll(() => existsSync(`${host.disk}.quarry`)).toBe(true);
+      showInstance = async () => ({ ...unshelving, vmState: 'active' });
+    }
+    await expectRefusal(bytes());
+  });
+
+  test('has the same content without a backing file if the placer cannot ask Nova', async () => {
+    showInstance = () => Promise.reject(new Error('HTTP 401'));
+    const changed = Buffer.from(raw)
+      .fill(7, 0, 65536)
+      .fill(0, 65536, 2 * 65536);
+    const bytes = streamOf(Uint32Array.of(0), Uint32Array.of(1), changed.subarray(0, 65536));
+    await placeWith({ original, dataCount: 1, zeroedCount: 1, bytes }, changed);
+    expect(qemuImg('info', host.disk)).not.toContain('backing file');
+    qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
+    expect(qemuImg('compare', host.disk, part)).toContain('identical');
+  });
+});
+
 describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
-  const unshelving = { vmState: 'shelved_offloaded', taskState: 'spawning', image: snapshot } as NovaInstance;
   const expectToStay = async (): Promise<void> => {
     await expect(placer.setAside(instance, {})).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
     expect(existsSync(host.disk)).toBe(true);
@@ -365,7 +409,6 @@ describeWith(['python3'], 'a disk that a failed unshelve may have left', () => {
   beforeEach(async () => {
     await host.spawn();
     await writeFile(host.disk, 'old');
-    showInstance = async () => unshelving;
   });
 
   test('is reported for other snapshots only if Nova has never started it', async () => {

@@ -16,6 +16,15 @@ export function trustHostAuthorities(): void {
   tls.setDefaultCACertificates([...new Set([...tls.getCACertificates('default'), ...tls.getCACertificates('system')])]);
 }
 
+/**
+ * Returns the authorities of the host and of Node.js, and those in a file or directory.
+ * @throws as `readAuthorities`
+ */
+export function hostAuthoritiesWith(path: string): string[] {
+  trustHostAuthorities();
+  return [...process.getBuiltinModule('node:tls').getCACertificates('default'), readAuthorities(path)];
+}
+
 /** In a directory, OpenSSL trusts only the names that `openssl rehash` makes. */
 const HASHED_NAME = /^[0-9a-f]{8}[.]\d+$/;
 

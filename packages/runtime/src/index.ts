@@ -21,7 +21,7 @@ export {
 } from './files.ts';
 export type { FileHole } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
-export { readAuthorities, trustHostAuthorities } from './host-authorities.ts';
+export { hostAuthoritiesWith, readAuthorities, trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';

@@ -168,6 +168,8 @@ was_prepared() { node_log "$2" "$3" | grep 'prepared the disk' | grep -q "$1"; }
 check_prepared() {
   within 20 was_prepared "$@" ||
     fail "Quarry did not prepare the disk of $1. $(node_log "$2" "$3" | grep 'Nova downloads the whole snapshot')"
+  ! prints "cannot ask the Nova API.*$1" "$2" journalctl -u quarry-placer -o cat --since "$3" ||
+    fail "the placer could not ask Nova about $1"
 }
 
 # unshelve_prepared SERVER HOST: unshelves and checks the guest. Fails unless Quarry has prepared the disk.

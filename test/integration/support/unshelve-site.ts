@@ -61,6 +61,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const socket = join(root, 'placer.sock');
   await mkdir(join(instances, '_base'), { recursive: true });
   const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+  words.push('--unshelve-nova', api.url);
   const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
   const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
   const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags, ...hostFlags]);

@@ -1,5 +1,4 @@
-import { constants } from 'node:fs';
-import { access, readdir } from 'node:fs/promises';
+import { open, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
@@ -9,7 +8,7 @@ import type { Finding } from './finding.ts';
 
 /** For `quarry doctor`: what the disks of unshelved instances need besides base files. */
 export async function checkDisks(
-  { placer, nova }: { readonly placer: Pick<Placer, 'status'>; readonly nova: Pick<NovaApi, 'check'> },
+  { placer, nova }: { readonly placer: Pick<Placer, 'status' | 'checkApi'>; readonly nova: Pick<NovaApi, 'check'> },
   options: AbortOptions,
 ): Promise<readonly Finding[]> {
   const findings: Finding[] = [];
@@ -30,16 +29,27 @@ export async function checkDisks(
   if (unreadable !== undefined)
     warn(
       `this daemon cannot read ${unreadable}`,
-      'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it.',
+      'Its user needs access to the original images of Nova. Check the mode of this file and of the directories above it. If _base is new, restart the daemon.',
     );
-  if (status?.apiObstacle !== undefined) {
-    const message = `an unshelve fails if an earlier one has left a disk here: ${status.apiObstacle}`;
-    const advice = 'Let the placer read the configuration of Quarry, or give it --unshelve-nova.';
-    findings.push({ check: 'unshelve', level: 'warning', message, advice });
-  }
   if (findings.length > 0) return findings;
+  try {
+    await placer.checkApi(options);
+  } catch (error) {
+    options.signal?.throwIfAborted();
+    return [placerApiFinding(error)];
+  }
   const message = 'disks of unshelved instances can be prepared on this host';
   return [{ check: 'unshelve', level: 'ok', message, advice: '' }];
+}
+
+function placerApiFinding(error: unknown): Finding {
+  return {
+    check: 'unshelve',
+    level: 'warning',
+    message: `the placer cannot ask the Nova API, so unshelves are slow, and fail if an earlier one has left a disk here: ${messageOf(error)}`,
+    advice:
+      'Set nova.url and origin.caFile in /etc/quarry, and let the placer read these files. It does not get the flags of the daemon.',
+  };
 }
 
 /** The directory or a file in it that this process may not read. Nova creates the directory with the first instance. */
@@ -50,7 +60,7 @@ async function findUnreadable(directory: string): Promise<string | undefined> {
     for (const entry of await readdir(directory, { withFileTypes: true })) {
       if (!entry.isFile()) continue;
       path = join(directory, entry.name);
-      await access(path, constants.R_OK);
+      await using _file = await open(path); // access(2) does not ask Landlock
     }
     return undefined;
   } catch (error) {

@@ -1,6 +1,6 @@
 import { lstat } from 'node:fs/promises';
 import { createBaseDirectory } from '@quarry/files/protocol';
-import { createKeyedSemaphore, createSemaphore } from '@quarry/runtime';
+import { createKeyedSemaphore, createSemaphore, messageOf } from '@quarry/runtime';
 import type { AbortOptions, Clock, Logger } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import { addBase, checkLink, replaceLink } from './change-bases.ts';
@@ -27,11 +27,8 @@ import { createUnusedDisks } from './unused-disks.ts';
 export interface PlacerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Nova's API. Its address must not come from the daemon. */
-  readonly api: Pick<NovaApi, 'show'> & {
-    /** Why it has no address, as a clause. */
-    findObstacle(): string | undefined;
-  };
+  /** Nova's API. Its address and its certificate authorities must not come from the daemon. */
+  readonly api: NovaApi;
 }
 
 export interface PlacerProcess extends Placer {
@@ -44,11 +41,11 @@ const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
 
 /** The placer for the paths in `nova`. The other settings apply until it has found the process of nova-compute. */
 export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): PlacerProcess {
-  const { clock } = base;
+  const { clock, logger } = base;
   const running = followNova(nova);
   const placed = createPlacedBases(nova, base);
   const unused = createUnusedDisks(nova, base);
-  const deps = { nova, running, clock, placed, unused };
+  const deps = { nova, running, api, clock, logger, placed, unused };
   /** Calls for one image share its unfinished name, and those for one instance the new name of its disk. */
   const lock = createKeyedSemaphore(1);
   /** A file gets the mode of a base file with its second name. `shareDirectory` must not come between the two. */
@@ -79,12 +76,17 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
     addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
     replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
     checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
-    abandonLink: (link, options) => lock(link.image, () => abandonLink(nova, base.logger, link), options),
-    removeDeadLinks: () => removeDeadLinks(nova, base.logger),
+    abandonLink: (link, options) => lock(link.image, () => abandonLink(nova, logger, link), options),
+    removeDeadLinks: () => removeDeadLinks(nova, logger),
     shareDirectory: (uid) => changingModes.run(() => createBaseDirectory(nova.baseDirectory, uid)),
     changeName: (change) =>
       change.action === 'link' ? changingModes.run(() => changeName(nova, change)) : changeName(nova, change),
     findInstances: (image) => findInstancesOn(nova, baseFilesOf(nova, image).base, { countsUnreadable: false }),
+
+    checkApi: (options = {}) =>
+      api.check(options).catch((error: unknown) => {
+        throw refused(messageOf(error));
+      }),
 
     async status() {
       const { instancesPath, baseDirectory } = nova;
@@ -93,7 +95,7 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
       const ofReaders = mount ? await findReaderProblems(running, mount) : [];
       const lazyProblems = [...(await findLazyProblems(config)), ...ofReaders];
       const problems = await findProblems(config);
-      return { instancesPath, baseDirectory, problems, lazyProblems, apiObstacle: api.findObstacle() };
+      return { instancesPath, baseDirectory, problems, lazyProblems };
     },
 
     async recover() {

@@ -1,6 +1,6 @@
 import { link, rename, rm } from 'node:fs/promises';
-import { join, relative } from 'node:path';
-import { syncDirectory, type Clock } from '@quarry/runtime';
+import { syncDirectory } from '@quarry/runtime';
+import { buildDisk, type DiskDeps } from './build-disk.ts';
 import { lockDownload, OTHER_DOWNLOAD } from './download-lock.ts';
 import { baseFilesOf, exists, instanceFilesOf, readDiskInfo } from './instance-files.ts';
 import type { BaseFiles, NovaPaths } from './instance-files.ts';
@@ -8,18 +8,13 @@ import { refuseKernel } from './kernels.ts';
 import { findProblems, isInside } from './nova-config.ts';
 import { findLockHolder } from './nova-locks.ts';
 import type { PlacedBases } from './placed-bases.ts';
-import { refused, type NewDisk, type Placement, type PlaceOptions } from './placer.ts';
+import { refused, type Placement, type PlaceOptions } from './placer.ts';
 import type { RunningNova } from './running-nova.ts';
 import { takeFile } from './take-file.ts';
-import type { UnusedDisks } from './unused-disks.ts';
-import { writeDisk } from './write-disk.ts';
 
-export interface PlaceDeps {
-  readonly nova: NovaPaths;
+export interface PlaceDeps extends DiskDeps {
   readonly running: RunningNova;
-  readonly clock: Clock;
   readonly placed: PlacedBases;
-  readonly unused: UnusedDisks;
 }
 
 /** See `Placer.place`. The caller runs one call for an image or an instance at a time. */
@@ -31,12 +26,12 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   const ofInstance = disk && instanceFilesOf(nova, disk.instance);
   const holder = await findLockHolder(nova, files.base);
   if (holder === undefined) throw refused('Nova does not wait for it any more');
-  await deps.running.learnFrom(holder);
+  const { host } = await deps.running.learnFrom(holder);
   const obstacle = (await findDownloadObstacle(deps, files)) ?? (disk && (await findDiskObstacle(nova, disk.instance)));
   if (obstacle !== undefined) throw refused(obstacle);
   try {
     await takeFile(nova, clock, placement, { signal });
-    if (disk) await buildDisk(deps, placement, disk, options);
+    if (disk) await buildDisk(deps, { ...placement, disk, host }, { signal });
     signal?.throwIfAborted();
     await using partLock = await lockDownload(files.part, clock);
     await partLock.makeWriteOnly();
@@ -53,18 +48,6 @@ export async function placeDownload(deps: PlaceDeps, placement: Placement, optio
   }
   const directories = ofInstance ? [ofInstance.directory, nova.instancesPath] : [];
   await Promise.all([nova.baseDirectory, ...directories].map(syncDirectory));
-}
-
-/** Writes the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's path. */
-async function buildDisk({ nova, unused }: PlaceDeps, placement: Placement, disk: NewDisk, options: PlaceOptions) {
-  const files = instanceFilesOf(nova, disk.instance);
-  const info = await readDiskInfo(files);
-  if (!info) throw refused('Nova is not creating a disk for this instance');
-  const original = disk.original === undefined ? undefined : baseFilesOf(nova, disk.original).base;
-  const backingFile = original && join(info.instancesPath, relative(nova.instancesPath, original));
-  await writeDisk({ path: files.unfinished, virtualBytes: placement.rawBytes, backingFile }, disk, options);
-  if (original !== undefined && !(await exists(original))) throw refused('Nova has deleted its original image');
-  await unused.mark(disk.instance, { snapshot: placement.image, original: disk.original });
 }
 
 /** Why no base file may be added for this image, as a clause. Undefined: it may. */

@@ -64,10 +64,10 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
     lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
     setAside: (instance, tokens, abortOptions) => call('/set-aside', { ...tokens, instance }, abortOptions),
     lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
-    place({ disk, ...placement }, options) {
+    place({ disk, tokens, ...placement }, options) {
       if (!disk) return call('/place', placement, options);
       const { bytes, ...fields } = disk;
-      return call('/place', { ...placement, ...fields }, options, bytes);
+      return call('/place', { ...tokens, ...placement, ...fields }, options, bytes);
     },
     lookAtOriginal: (original, abortOptions) => call('/look-at-original', original, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
@@ -78,6 +78,7 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
     shareDirectory: (uid, abortOptions) => call('/share-directory', { uid }, abortOptions),
     changeName: ({ content, ...change }, abortOptions) => call('/change-name', change, abortOptions, content),
     findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
+    checkApi: (abortOptions) => call('/check-api', {}, abortOptions),
     status: (abortOptions) => call('/status', {}, abortOptions),
   };
 }

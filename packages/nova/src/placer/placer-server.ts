@@ -1,6 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import process from 'node:process';
 import { messageOf, type Logger } from '@quarry/runtime';
+import { tokensIn } from '../nova-api.ts';
 import { badRequest, BUILT, PlacerError, SILENCE_MS } from './placer.ts';
 import type { BaseFile, NewDisk, PlaceOptions, Placer } from './placer.ts';
 
@@ -17,8 +18,10 @@ const calls: Readonly<Record<string, Call>> = {
   '/set-aside': (placer, { instance = '', ...tokens }, _, options) => placer.setAside(instance, tokens, options),
   '/look-at-base': (placer, { image = '', request = '', instance, diskFormat }) =>
     placer.lookAtBase({ image, request, instance, diskFormat }),
-  '/place': (placer, fields, body, options) =>
-    placer.place({ ...baseFileOf(fields), request: fields.request ?? '', disk: diskOf(fields, body) }, options),
+  '/place': (placer, fields, body, options) => {
+    const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
+    return placer.place({ ...baseFileOf(fields), ...download, disk: diskOf(fields, body) }, options);
+  },
   '/look-at-original': (placer, { image = '', diskFormat }, _, options) =>
     placer.lookAtOriginal({ image, diskFormat }, options),
   '/add-base': (placer, fields, _, options) => placer.addBase(baseFileOf(fields), options),
@@ -32,6 +35,7 @@ const calls: Readonly<Record<string, Call>> = {
   '/change-name': (placer, { action = '', name = '', newName }, content) =>
     placer.changeName({ action, name, newName, content }),
   '/find-instances': (placer, { image = '' }) => placer.findInstances(image),
+  '/check-api': (placer, _fields, _body, options) => placer.checkApi(options),
   '/status': (placer) => placer.status(),
 };
 

@@ -22,7 +22,8 @@ export interface Placer {
   lookAtBase(download: BaseDownload, abortOptions?: AbortOptions): Promise<BaseOutlook>;
   /**
    * Puts a base file in place of Nova's download. For an unshelve it also puts the disk into the instance's directory.
-   * Both are synced when this resolves.
+   * Both are synced when this resolves. A disk with a backing file is refused unless the Nova API shows that unshelve.
+   * If the placer cannot ask, the disk gets all its data and no backing file.
    */
   place(placement: Placement, options?: PlaceOptions): Promise<void>;
   /** Reports whether a disk can have the base file of an image as its backing file. Refuses if it never can. */
@@ -46,6 +47,8 @@ export interface Placer {
   changeName(change: NameChange, abortOptions?: AbortOptions): Promise<void>;
   /** The instances whose disks are on the base file of an image. */
   findInstances(image: string, abortOptions?: AbortOptions): Promise<readonly string[]>;
+  /** Rejects with the reason unless the placer reaches the Nova API with its own settings. */
+  checkApi(abortOptions?: AbortOptions): Promise<void>;
   status(abortOptions?: AbortOptions): Promise<PlacerStatus>;
 }
 
@@ -98,6 +101,8 @@ export interface BaseFile {
 
 export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
   readonly disk?: NewDisk | undefined;
+  /** The tokens of Nova's download, with which the placer asks the Nova API about the instance of the disk. */
+  readonly tokens?: Tokens | undefined;
 }
 
 /** A qcow2 disk with the size and the content of the base file. */
@@ -162,8 +167,6 @@ export interface PlacerStatus {
   readonly problems: readonly HostProblem[];
   /** Further reasons why base files cannot be lazy. */
   readonly lazyProblems: readonly HostProblem[];
-  /** Why the placer cannot ask the Nova API, as a clause. It then refuses `setAside`. */
-  readonly apiObstacle?: string | undefined;
 }
 
 export interface HostProblem {

@@ -8,16 +8,15 @@
  * 3. The user chooses the original image that a snapshot names, and only Nova's rebase corrects that choice. A migration
  *    would fill that base file with another image. So a disk that Nova does not rebase loses its backing file.
  */
-import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { open, readFile, rename, rm, writeFile } from 'node:fs/promises';
-import { promisify } from 'node:util';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { baseFilesOf, exists, ignoreMissing, instanceFilesOf, stateOf } from './instance-files.ts';
 import type { NovaPaths } from './instance-files.ts';
 import { waitWhile } from './wait-while.ts';
+import { flatten } from './write-disk.ts';
 
 const markSchema = v.object({
   snapshot: v.string(),
@@ -107,13 +106,6 @@ async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance
   }
   // The mark of a later disk has its own watcher.
   if ((await readMark(placedMark))?.header === header) await rm(placedMark, { force: true });
-}
-
-/** The header has Nova's path of the backing file, which may lead nowhere in this process. */
-async function flatten(disk: string, backingFile: string, { signal }: Abortable): Promise<void> {
-  const fileOf = (filename: string): object => ({ driver: 'file', filename });
-  const chain = { driver: 'qcow2', file: fileOf(disk), backing: { driver: 'raw', file: fileOf(backingFile) } };
-  await promisify(execFile)('qemu-img', ['rebase', '-b', '', `json:${JSON.stringify(chain)}`], { signal });
 }
 
 async function stageOf(nova: NovaPaths, snapshot: string): Promise<'downloading' | 'accepted' | 'failed'> {

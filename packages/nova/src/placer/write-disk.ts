@@ -1,4 +1,6 @@
-import { open } from 'node:fs/promises';
+import { execFile } from 'node:child_process';
+import { open, type FileHandle } from 'node:fs/promises';
+import { promisify } from 'node:util';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
 import { createWriteBehind, type AbortOptions } from '@quarry/runtime';
 import { FILE_MODE } from './instance-files.ts';
@@ -50,9 +52,31 @@ export async function writeDisk(
   }
   if (await body.hasMore()) throw badRequest('the request has more data than the disk');
   await file.truncate(fileBytes);
+  await behind.settle();
+  await backdateAndSync(file);
+}
+
+/** Like `flatten`, for a file of `writeDisk` that Nova does not know yet. Syncs it again. */
+export async function flattenNewDisk(path: string, backingFile: string, options: AbortOptions): Promise<void> {
+  // Only a descriptor that is open during a failed write is sure to report it.
+  await using file = await open(path, 'r+');
+  await flatten(path, backingFile, options);
+  await backdateAndSync(file);
+}
+
+/**
+ * Copies the data of the backing file into a disk, which then has none. The header has Nova's path of the backing file,
+ * which may lead nowhere in this process. Rejects with the error of qemu-img.
+ */
+export async function flatten(disk: string, backingFile: string, { signal }: AbortOptions): Promise<void> {
+  const fileOf = (filename: string): object => ({ driver: 'file', filename });
+  const chain = { driver: 'qcow2', file: fileOf(disk), backing: { driver: 'raw', file: fileOf(backingFile) } };
+  await promisify(execFile)('qemu-img', ['rebase', '-b', '', `json:${JSON.stringify(chain)}`], { signal });
+}
+
+async function backdateAndSync(file: FileHandle): Promise<void> {
   const { atime, mtimeMs } = await file.stat();
   await file.utimes(atime, new Date(mtimeMs - BACKDATED_MS));
-  await behind.settle();
   await file.sync();
 }
 

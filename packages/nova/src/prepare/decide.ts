@@ -1,7 +1,7 @@
-import { createHash } from 'node:crypto';
 import type { GlanceImage } from '@quarry/gateway';
 import type { NovaInstance } from '../nova-api.ts';
 import type { Download } from '../placer/placer.ts';
+import { findUnshelveObstacle } from '../unshelve-obstacle.ts';
 
 const UUID = /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
 
@@ -22,17 +22,7 @@ export function downloadOf({
 
 /** Why this host can prepare no disk from this image for this instance, as a clause. Undefined: it can. */
 export function findObstacle(image: GlanceImage, instance: NovaInstance | undefined, host: string): string | undefined {
-  // A rebuild, an evacuation and a new instance send the same requests to Glance.
-  if (instance?.vmState !== 'shelved_offloaded' || instance.taskState !== 'spawning')
-    return 'Nova is not unshelving the instance that it names';
-  if (instance.image !== image.ref) return 'Nova starts the instance that it names from another image';
-  if (isElsewhere(instance, host)) return `Nova unshelves the instance that it names on another host than "${host}"`;
-  return findFormatObstacle(image);
-}
-
-/** Source: `generate_hostid` in nova/utils.py. */
-function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
-  return hostId !== undefined && hostId !== createHash('sha224').update(`${project}${host}`).digest('hex');
+  return findUnshelveObstacle(image.ref, instance, host) ?? findFormatObstacle(image);
 }
 
 /** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. It refuses a VHD. */
@@ -61,11 +51,4 @@ export function isStale(id: string, instance: NovaInstance | undefined, download
   if (!instance || instance.vmState === 'shelved') return undefined;
   if (instance.vmState !== 'shelved_offloaded') return false;
   return instance.taskState === 'spawning' ? instance.image === download.snapshot : id === download.instance;
-}
-
-const GIB = 2 ** 30;
-
-/** The largest snapshot that Nova accepts for the instance. If Nova shows no flavor, the smallest one is assumed. */
-export function maxDiskBytesOf({ flavorGiB = 1 }: Pick<NovaInstance, 'flavorGiB'>): number {
-  return flavorGiB === 0 ? Number.MAX_SAFE_INTEGER : Math.floor(flavorGiB * GIB);
 }

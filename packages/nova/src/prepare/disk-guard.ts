@@ -10,15 +10,18 @@ import { refuseStaleDisk } from './refuse-stale-disk.ts';
 /** Timeout for the answers of the Nova API. Without them, the name of the image decides. */
 const NOVA_ANSWER_MS = 10_000;
 
+interface GuardSettings {
+  readonly instancesPath: string;
+  readonly novaUrl: string;
+  readonly caFile?: string;
+}
+
 /**
  * Prepares nothing, and needs neither the node nor the placer. It refuses a snapshot if Nova would start a stale disk
  * instead, and it completes a download that an earlier process has replaced with a base file. `novaUrl` may be empty.
  */
-export function createDiskGuard(
-  clock: Clock,
-  { instancesPath, novaUrl }: { readonly instancesPath: string; readonly novaUrl: string },
-): PreparedDisks {
-  const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl });
+export function createDiskGuard(clock: Clock, { instancesPath, novaUrl, caFile }: GuardSettings): PreparedDisks {
+  const nova = novaUrl === '' ? undefined : createNovaApi({ url: novaUrl, caFile });
   const baseDirectory = join(instancesPath, '_base');
   return {
     async plan(image, { caller, signal }) {

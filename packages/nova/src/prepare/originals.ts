@@ -30,10 +30,28 @@ export interface Originals {
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
 }
 
-interface ProvideOptions extends Abortable {
+interface FileOptions extends Abortable {
+  /** Size of the disk, which the flavor can hold. A user can name any image, so a larger one is not fetched or read. */
+  readonly maxBytes: number;
+  readonly lazyObstacle: string | undefined;
+}
+
+interface ProvideOptions extends FileOptions {
   /** The image whose disk will lie on the file. Nova holds its lock meanwhile. */
   readonly snapshot: ImageRef;
-  readonly lazyObstacle: string | undefined;
+}
+
+class TooLargeError extends Error {
+  readonly rawBytes: number;
+
+  constructor(rawBytes: number) {
+    super('it is smaller than its original image');
+    this.rawBytes = rawBytes;
+  }
+}
+
+function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
+  if (rawBytes > maxBytes) throw new TooLargeError(rawBytes);
 }
 
 /** Pause between two looks while Nova has the lock of the image. */
@@ -42,23 +60,28 @@ const LOCKED_PAUSE_MS = 200;
 export function createOriginals(deps: PreparerDeps): Originals {
   const flights = createSingleFlight<BackingFile>();
   const waiting = new Set<ImageRef>();
+  const share = async (image: GlanceImage, options: FileOptions): Promise<BackingFile> => {
+    try {
+      const file = await flights.run(image.ref, (signal) => provide(deps, image, { ...options, signal }), options);
+      checkSize(file.rawBytes, options);
+      return file;
+    } catch (error) {
+      // The shared work may have had the limit of a smaller disk.
+      if (error instanceof TooLargeError && error.rawBytes <= options.maxBytes) return await share(image, options);
+      throw error;
+    }
+  };
   return {
-    async provide(image, { snapshot, lazyObstacle, signal }) {
+    async provide(image, { snapshot, ...options }) {
       // A user can make snapshots name each other. Each would then wait for Nova's lock of the next.
       if (waiting.has(image.ref)) throw new Error('its base image is being unshelved itself');
       waiting.add(snapshot);
-      const work = (shared: AbortSignal) => provide(deps, image, lazyObstacle, { signal: shared });
-      return await flights.run(image.ref, work, { signal }).finally(() => waiting.delete(snapshot));
+      return await share(image, options).finally(() => waiting.delete(snapshot));
     },
   };
 }
 
-async function provide(
-  deps: PreparerDeps,
-  image: GlanceImage,
-  lazyObstacle: string | undefined,
-  options: Abortable,
-): Promise<BackingFile> {
+async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
   const { placer, clock } = deps;
   for (let hasAdded = false; ; ) {
     const state = await placer.lookAtOriginal({ image: image.ref, diskFormat: image.diskFormat }, options);
@@ -67,18 +90,18 @@ async function provide(
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
     else if (hasAdded) throw new Error('its original image does not stay in _base');
     else {
-      await add(deps, image, lazyObstacle, options);
+      await add(deps, image, options);
       hasAdded = true;
     }
   }
 }
 
-async function add(deps: PreparerDeps, image: GlanceImage, lazyObstacle: string | undefined, options: Abortable) {
+async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions) {
   const { placer, clock, observer } = deps;
   const startedAtMs = clock.now();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download its original image, because ${obstacle}`);
-  const wanted = { image, view: await viewOf(deps, image, options), lazyObstacle };
+  const wanted = { image, view: await viewOf(deps, image, options), lazyObstacle: options.lazyObstacle };
   let isAdded = false;
   const provided = await provideBaseFile(
     deps,
@@ -89,16 +112,18 @@ async function add(deps: PreparerDeps, image: GlanceImage, lazyObstacle: string 
   if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
 }
 
-async function describeFile({ compute }: PreparerDeps, path: string, options: Abortable): Promise<BackingFile> {
+async function describeFile({ compute }: PreparerDeps, path: string, options: FileOptions): Promise<BackingFile> {
   await using file = await open(path, constants.O_NOFOLLOW);
-  return { path, rawBytes: (await file.stat()).size, digests: await digestFile(compute, file, options) };
+  const { size: rawBytes } = await file.stat();
+  checkSize(rawBytes, options);
+  return { path, rawBytes, digests: await digestFile(compute, file, options) };
 }
 
 async function describeLazyFile(
   deps: PreparerDeps,
   image: GlanceImage,
   name: string,
-  options: Abortable,
+  options: FileOptions,
 ): Promise<BackingFile> {
   // The link leads to this file as soon as it exists.
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
@@ -111,8 +136,11 @@ async function describeLazyFile(
   return { path: undefined, rawBytes: manifest.imageBytes, digests };
 }
 
-async function viewOf(deps: PreparerDeps, image: GlanceImage, options: Abortable): Promise<FoundManifest> {
+async function viewOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {
+  // A seeder would read the image from the store to make its view.
+  if (image.diskFormat === 'raw') checkSize(image.imageBytes, options);
   const view = await awaitView(deps, image, options);
-  if (view) return view;
-  throw new Error('no seeder has made the guest view of its original image');
+  if (!view) throw new Error('no seeder has made the guest view of its original image');
+  checkSize(view.manifest.imageBytes, options);
+  return view;
 }

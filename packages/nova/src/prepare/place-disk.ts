@@ -34,8 +34,8 @@ export async function placeDisk(
   const { image, view, original, origin, lazyObstacle } = unshelve;
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
-  const backing = original && (await deps.originals.provide(original, { snapshot: image.ref, lazyObstacle, signal }));
-  if (backing && backing.rawBytes > view.manifest.imageBytes) throw new Error('it is smaller than its original image');
+  const below = { snapshot: image.ref, maxBytes: view.manifest.imageBytes, lazyObstacle, signal };
+  const backing = original && (await deps.originals.provide(original, below));
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
     const changes = await findChanges(deps, snapshot, original, backing, { signal });

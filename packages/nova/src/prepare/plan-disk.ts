@@ -4,7 +4,8 @@ import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import type { BaseOutlook, DiskOutlook } from '../placer/placer.ts';
-import { downloadOf, findObstacle, isStale, maxDiskBytesOf } from './decide.ts';
+import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
+import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime, STEPS_PER_STALL, type TimedStep } from './run-preparation.ts';
 

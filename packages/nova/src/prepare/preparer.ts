@@ -3,6 +3,7 @@ import type { ImageRef } from '@quarry/content';
 import { findGuestView, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, within, type Abortable } from '@quarry/runtime';
+import { tokensIn, type Tokens } from '../nova-api.ts';
 import type { BaseFile, BaseOutlook, DiskOutlook, NewDisk } from '../placer/placer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
@@ -23,6 +24,7 @@ interface Plan {
   readonly lazyObstacle: string | undefined;
   /** Undefined: Nova gets only the base file. */
   readonly disk?: DiskPlan;
+  readonly tokens?: Tokens;
 }
 
 interface Client {
@@ -52,7 +54,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
   const clients = new Map<ImageRef, Client>();
 
   async function run(plan: Plan, options: RunOptions): Promise<boolean> {
-    const { image, request, view, lazyObstacle, disk } = plan;
+    const { image, request, view, lazyObstacle, disk, tokens } = plan;
     const client = clients.get(image.ref);
     if (client?.request !== request || client.isRunning) return false;
     clients.set(image.ref, { ...client, isRunning: true });
@@ -62,7 +64,7 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       async place(placing) {
         const place = async (file: BaseFile, newDisk?: NewDisk): Promise<void> => {
           using _alone = options.excludeOthers();
-          await placer.place({ ...file, request, disk: newDisk }, placing);
+          await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
         };
         const { origin } = options;
         const timed = { ...deps, originals, planMs: counted.timeoutMs() };
@@ -114,7 +116,8 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       if (disks?.isSpawning && !declines.hasDisk(ref)) {
         refuse(obstacle ?? disks.obstacle);
         const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: outlook.host }, { step, signal });
-        return asPreparation({ disk, view: disk.view, lazyObstacle: outlook.lazyObstacle });
+        const tokens = tokensIn(requester.caller.headers);
+        return asPreparation({ disk, tokens, view: disk.view, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
       declines.disk(image, error);

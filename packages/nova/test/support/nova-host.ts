@@ -2,10 +2,11 @@ import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { chmod, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
 import { silentLogger, systemClock } from '@quarry/runtime';
+import type { NovaInstance } from '../../src/nova-api.ts';
 import type { PlacerDeps } from '../../src/placer/open-placer.ts';
 import type { NewDisk, Placement } from '../../src/placer/placer.ts';
 import { parseNovaConfig } from '../../src/placer/nova-config.ts';
@@ -16,11 +17,20 @@ export const original = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
 
-/** Its Nova API knows no instance. */
+export const unshelving: NovaInstance = {
+  vmState: 'shelved_offloaded',
+  taskState: 'spawning',
+  image: snapshot,
+  flavorGiB: 1,
+  project: 'alpha',
+  hostId: createHash('sha224').update(`alpha${hostname()}`).digest('hex'),
+};
+
+/** Its Nova API is unshelving each instance from `snapshot` on this host. */
 export const placerDeps: PlacerDeps = {
   clock: systemClock,
   logger: silentLogger,
-  api: { show: async () => undefined, findObstacle: () => undefined },
+  api: { show: async () => unshelving, check: async () => {} },
 };
 
 /** Takes a lock as oslo.concurrency does, and holds it until its input ends. */

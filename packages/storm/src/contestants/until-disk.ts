@@ -140,8 +140,9 @@ function createPlacers(stage: Stage): {
     nodeFlags(host, script) {
       const socket = join(directory, `p${host}`);
       const instances = instancesPath(stage, host);
+      const api = ['--unshelve-nova', `${glance.url}/v2.1`];
       if (!processes.some((placer) => placer.host === host)) {
-        const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+        const words = ['placer', '--listen', socket, ...api, '--nova-set', `instances_path=${instances}`];
         const placer = startProcess(
           `the placer of host ${host}`,
           [process.execPath, ...daemonFlags, script, ...words],
@@ -155,8 +156,7 @@ function createPlacers(stage: Stage): {
         processes.push({ pid: placer.pid, host });
         lifecycle.onClose('a placer', () => placer.kill());
       }
-      const nova = ['--unshelve-nova', `${glance.url}/v2.1`, '--unshelve-instances', instances];
-      return [...nova, '--unshelve-placer', socket];
+      return [...api, '--unshelve-instances', instances, '--unshelve-placer', socket];
     },
   };
 }

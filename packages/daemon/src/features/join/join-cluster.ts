@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
 import { findNovaUrl } from '@quarry/nova/host';
-import { codesOf, errorCode, makeDirectory, replaceFile, trustHostAuthorities, within } from '@quarry/runtime';
+import { codesOf, errorCode, makeDirectory, replaceFile, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
@@ -102,9 +102,9 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
   if (glance === '')
     throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve needs the address of Glance: add --glance URL');
   if (novaSectionOf(config).url !== '') return {};
-  if (glance.startsWith('https:')) trustHostAuthorities();
+  const endpoint = { url: glance, caFile: config.origin.caFile };
   // Each failure has the same remedy, which the error below names.
-  const url = await within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(glance, options)).catch(
+  const url = await within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(endpoint, options)).catch(
     () => undefined,
   );
   signal.throwIfAborted();

@@ -8,7 +8,6 @@ import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
-import { trustHostAuthorities } from '@quarry/runtime';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
@@ -50,8 +49,7 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
   const isLazy = baseFiles === 'lazy';
   const host = { isLazy, preparesDisks: url !== '', baseDirectory };
   node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
-  if (url.startsWith('https:')) trustHostAuthorities();
-  const nova = url === '' ? undefined : createNovaApi({ url });
+  const nova = url === '' ? undefined : createNovaApi({ url, caFile: node.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
   return createPreparer({
     ...node,

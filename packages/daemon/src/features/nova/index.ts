@@ -59,5 +59,5 @@ function addPlacerCommand(cli: Cli): void {
     const { runPlacer } = await import('./run-placer.ts');
     await runPlacer(options, session);
   };
-  cli.run(command, serve, { settings: [novaKeyOf('url')] });
+  cli.run(command, serve, { settings: [novaKeyOf('url'), 'origin.caFile'] });
 }

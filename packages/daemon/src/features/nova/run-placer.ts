@@ -1,7 +1,7 @@
 import process from 'node:process';
-import { createPlacerServer, openPlacer, readNovaConfig, refused } from '@quarry/nova/placer';
+import { createNovaApi, createPlacerServer, openPlacer, readNovaConfig, refused } from '@quarry/nova/placer';
 import type { PlacerDeps } from '@quarry/nova/placer';
-import { findInheritedSocket, messageOf, parseListenFds, trustHostAuthorities, untilAborted } from '@quarry/runtime';
+import { findInheritedSocket, parseListenFds, untilAborted } from '@quarry/runtime';
 import type { Session } from '../../cli/feature-cli.ts';
 import { createLog } from '../../cli/log.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
@@ -18,28 +18,17 @@ export interface PlacerOptions {
   readonly novaSet?: readonly string[];
 }
 
-/** The placer rarely asks Nova. So each call reads the settings, which `quarry join` may have changed. */
-function novaApiOf(config: Session['config']): PlacerDeps['api'] {
-  const readUrl = (): string => {
-    const { url } = novaSectionOf(config());
-    if (url === '') throw refused('the placer has no nova.url, so it cannot ask Nova');
-    return url;
+/** Each call reads the placer's own settings, which `quarry join` may have changed. The daemon cannot write them. */
+function novaApiOf(readConfig: Session['config']): PlacerDeps['api'] {
+  const connect = (): PlacerDeps['api'] => {
+    const config = readConfig();
+    const { url } = novaSectionOf(config);
+    if (url === '') throw refused('the placer has no nova.url');
+    return createNovaApi({ url, caFile: config.origin.caFile });
   };
   return {
-    findObstacle() {
-      try {
-        readUrl();
-        return undefined;
-      } catch (error) {
-        return messageOf(error);
-      }
-    },
-    async show(instance, caller, options) {
-      const url = readUrl();
-      if (url.startsWith('https:')) trustHostAuthorities();
-      const { createNovaApi } = await import('@quarry/nova/host');
-      return await createNovaApi({ url }).show(instance, caller, options);
-    },
+    check: async (options) => await connect().check(options),
+    show: async (instance, caller, options) => await connect().show(instance, caller, options),
   };
 }
 

@@ -1,0 +1,73 @@
+/**
+ * A disk must not keep a backing file that the daemon has chosen. After a live migration, Nova would fill that base
+ * file on the other host with the image of the instance, and other projects would boot from it.
+ *
+ * Nova's API does not show the base image of an instance during its unshelve. But in an unshelve, Nova rebases the disk
+ * onto the base image from its own database before the guest starts. So the placer asks whether this is one.
+ */
+import { join, relative } from 'node:path';
+import { within, type AbortOptions, type Clock, type Logger } from '@quarry/runtime';
+import type { NovaApi, NovaInstance } from '../nova-api.ts';
+import { findUnshelveObstacle, maxDiskBytesOf } from '../unshelve-obstacle.ts';
+import { baseFilesOf, exists, instanceFilesOf, readDiskInfo, type NovaPaths } from './instance-files.ts';
+import { refused, type NewDisk, type Placement } from './placer.ts';
+import type { UnusedDisks } from './unused-disks.ts';
+import { flattenNewDisk, writeDisk } from './write-disk.ts';
+
+export interface DiskDeps {
+  readonly nova: NovaPaths;
+  readonly api: Pick<NovaApi, 'show'>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly unused: UnusedDisks;
+}
+
+interface DiskPlacement extends Placement {
+  readonly disk: NewDisk;
+  /** The name of this host in Nova's own settings. */
+  readonly host: string;
+}
+
+/** Timeout for the answer of the Nova API, which is slow during a mass unshelve. */
+const NOVA_ANSWER_MS = 30_000;
+
+/**
+ * Writes and marks the disk with its unfinished name. Its backing file can only be a raw file in `_base`, under Nova's
+ * path. If it rejects, the caller must delete the file.
+ * @throws as `writeDisk`; the error of qemu-img
+ */
+export async function buildDisk(deps: DiskDeps, placement: DiskPlacement, options: AbortOptions): Promise<void> {
+  const { nova, unused } = deps;
+  const { image: snapshot, rawBytes, disk } = placement;
+  const files = instanceFilesOf(nova, disk.instance);
+  const info = await readDiskInfo(files);
+  if (!info) throw refused('Nova is not creating a disk for this instance');
+  const base = disk.original === undefined ? undefined : baseFilesOf(nova, disk.original).base;
+  const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
+  await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options);
+  // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
+  const isOverlay = base !== undefined && (await confirmUnshelve(deps, placement, options));
+  if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its original image');
+  if (base !== undefined && !isOverlay) await flattenNewDisk(files.unfinished, base, options);
+  await unused.mark(disk.instance, { snapshot, original: isOverlay ? disk.original : undefined });
+}
+
+/** Resolves to false, and logs why, if the placer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */
+async function confirmUnshelve(
+  { api, clock, logger }: DiskDeps,
+  { image, rawBytes, host, tokens = {}, disk: { instance } }: DiskPlacement,
+  { signal }: AbortOptions,
+): Promise<boolean> {
+  let details: NovaInstance | undefined;
+  try {
+    details = await within(clock, NOVA_ANSWER_MS, signal, (timed) => api.show(instance, { headers: tokens }, timed));
+  } catch (error) {
+    signal?.throwIfAborted();
+    logger.warn('cannot ask the Nova API, so the disk gets a copy of its base image', { instance, image, error });
+    return false;
+  }
+  const obstacle = findUnshelveObstacle(image, details, host);
+  if (obstacle !== undefined) throw refused(obstacle);
+  if (details && rawBytes > maxDiskBytesOf(details)) throw refused('its disk is larger than that of the flavor');
+  return true;
+}

@@ -1,0 +1,56 @@
+// The placer reaches the Nova API with its own settings, which an operator may change while it runs.
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { readFile, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { runToEnd, startProcess } from '@quarry/storm';
+import { expect, onTestFinished, test } from 'vitest';
+import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { createNovaHost, flatDiskOf, original, placementOf } from '../../packages/nova/test/support/nova-host.ts';
+import { snapshot } from '../../packages/nova/test/support/nova-host.ts';
+import { readBackingFile } from '../oracle/disk-files.ts';
+import { describeWith } from '../setup/describe-with.ts';
+import { daemonScript } from './support/cluster.ts';
+import { until } from './support/until.ts';
+
+const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
+const answer = JSON.stringify({ version: { id: 'v2.1' }, server: { ...states, image: { id: snapshot } } });
+
+describeWith(['openssl', 'qemu-utils', 'python3'], 'the placer', () => {
+  test('asks a Nova API with a private certificate authority only if its configuration names both', async () => {
+    const host = await createNovaHost();
+    onTestFinished(() => host.remove());
+    const at = (name: string): string => join(host.nova.instancesPath, name);
+    const request = 'req -x509 -newkey ed25519 -nodes -subj /CN=nova -addext subjectAltName=IP:127.0.0.1';
+    await runToEnd(['openssl', ...request.split(' '), '-keyout', at('key'), '-out', at('cert')]);
+    const seenTokens: unknown[] = [];
+    const tls = { key: await readFile(at('key')), cert: await readFile(at('cert')) };
+    await using api = createServer(tls, ({ headers }, response) => {
+      seenTokens.push(headers['x-auth-token']);
+      response.end(answer);
+    });
+    await once(api.listen(0, '127.0.0.1'), 'listening');
+
+    await writeFile(at('quarry.toml'), '');
+    const words = ['--listen', at('socket'), '--config', at('quarry.toml'), '--nova-set', `instances_path=${at('')}`];
+    const running = startProcess('placer', [process.execPath, daemonScript, 'placer', ...words]);
+    onTestFinished(() => running.kill());
+    await Promise.race([until(() => existsSync(at('socket'))), running.fails]);
+    const placer = createPlacerClient({ socketPath: at('socket') });
+    await expect(placer.checkApi()).rejects.toThrow('no nova.url');
+    const url = `nova.url = "https://127.0.0.1:${(api.address() as AddressInfo).port}/v2.1"`;
+    await writeFile(at('quarry.toml'), url);
+    await expect(placer.checkApi()).rejects.toThrow('self-signed certificate');
+    await writeFile(at('quarry.toml'), `${url}\norigin.caFile = "${at('cert')}"`);
+    await placer.checkApi();
+
+    const raw = Buffer.alloc(2 ** 16, 'the disk');
+    await Promise.all([host.spawn(), host.lock(snapshot), writeFile(host.base(original), raw)]);
+    const placement = { ...(await placementOf(host.nova, raw)), disk: { ...flatDiskOf(raw), original } };
+    await placer.place({ ...placement, tokens: { 'x-auth-token': 'hers' } }, { onBuilt: () => void host.download() });
+    expect(await readBackingFile(host.disk)).toBe(host.base(original));
+    expect(seenTokens).toEqual([undefined, 'hers']);
+  });
+});
