@@ -35,6 +35,12 @@ export function findHome(holders: readonly Holder[], hosts: Pick<HostGroups, 'la
   return home?.group && homes.every(({ group }) => group === home.group) ? home : undefined;
 }
 
+/** The first group other than the default one stays in a pin, whatever becomes of the host that has shelved. */
+export function renewedHome(saved: ShelvedOn | undefined, wanted: ShelvedOn | undefined): ShelvedOn | undefined {
+  const isFinal = (home: ShelvedOn | undefined): boolean => !!home?.group && home.group !== DEFAULT_GROUP;
+  return !isFinal(saved) && isFinal(wanted) ? wanted : saved;
+}
+
 /** A host for a prefetch or a rehearsal. `isNamed`: the operator has named it, and not only its zone or a number. */
 export interface ChosenHost {
   readonly host: string;

@@ -54,7 +54,7 @@ export interface WantedPin {
   readonly record: ImageRecord;
   /** Time from now until the end of the pin. Infinity: it ends only with the image, or on request. */
   readonly lifeMs: number;
-  /** Only for the owner `shelve`. A renewal does not change it. */
+  /** Only for the owner `shelve`. For a renewal, see `renewedHome`. */
   readonly shelvedOn?: ShelvedOn | undefined;
 }
 

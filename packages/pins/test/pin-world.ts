@@ -187,6 +187,7 @@ export function createWorld() {
       trustsPeer: (other) => other === peer || other.startsWith('seeder'),
       hostList,
       isExpelled,
+      deleteCopy: async (image) => void (await removeImage({ store, catalog }, image)),
       recordKey: async () => {},
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),

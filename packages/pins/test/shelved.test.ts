@@ -163,10 +163,21 @@ describe('the seeder', () => {
     groups.set('n1', 'bank').set('n3', 'bank');
     await clock.advance(20_000);
     expect(hostsOf(web)).toEqual(['n1', 'n3']);
+    expect(nodes[1].content()).toEqual({});
     groups.set('n1', 'default');
     await clock.advance(15 * MINUTE_MS);
-    expect(hostsOf(web)).not.toContain('n2');
-    expect(hostsOf(web)).not.toContain('n4');
+    expect(hostsOf(web)).toEqual(['n3']);
+  });
+
+  test('leaves a snapshot that is older than the groups in the first group of its host', async () => {
+    const { nodes, shelve, hostsOf, clock, groups } = await start(['a', 'b', 'a']);
+    await shelve(nodes[0], web);
+    groups.set('n1', 'bank').set('n2', 'bank');
+    await clock.advance(10_000);
+    for (const node of nodes) await node.stop().then(() => node.start());
+    groups.set('n1', 'default');
+    await clock.advance(15 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n2']);
   });
 
   test('replaces the copy of a removed host within seconds, in the same group, also after its own restart', async () => {

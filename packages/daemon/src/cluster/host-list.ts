@@ -10,7 +10,10 @@ import type { HostGroups } from '@quarry/pins';
 import type { HostEntry, Member } from '@quarry/tracker';
 import type { HostTable } from './host-table.ts';
 
-export type KnownHost = HostEntry & Pick<ListedHost, 'state' | 'group' | 'isConnected'>;
+export interface KnownHost extends HostEntry, Pick<ListedHost, 'state' | 'group' | 'isConnected'> {
+  /** Unix time of its last approval by an operator. */
+  readonly approvedAtMs?: number | undefined;
+}
 
 export interface HostList extends HostGroups {
   /** All certificates, also those that have ended. */
@@ -53,9 +56,9 @@ export function createHostList({ table, self, members, roster, certificateOf, is
     // A renamed host can still show its earlier certificate.
     const { host: name, zone, version } = member ?? { ...entry, host: entry.name };
     const state = stateOf(entry, name);
-    const group = table.approvals.get(peer)?.group ?? (hasClusterKey ? DEFAULT_GROUP : null);
+    const { group = hasClusterKey ? DEFAULT_GROUP : null, issuedAtMs: approvedAtMs } = table.approvals.get(peer) ?? {};
     const isConnected = member !== undefined && (state === 'approved' || state === 'waiting');
-    return { peer, name, role, zone, state, group, hasClusterKey, address, version, isConnected };
+    return { peer, name, role, zone, state, group, approvedAtMs, hasClusterKey, address, version, isConnected };
   };
   const all = (): KnownHost[] => {
     const peers = new Set([self.peer, ...table.entries.keys(), ...members().keys(), ...roster().keys()]);
@@ -71,9 +74,4 @@ export function createHostList({ table, self, members, roster, certificateOf, is
     lastGroupOf: (peer) => find(peer)?.group ?? undefined,
     allGroups: () => new Set(all().flatMap(({ role, group }) => (role === 'node' && group) || [])),
   };
-}
-
-/** Host names ignore case, as in DNS. */
-export function isSameHostName(one: string, other: string): boolean {
-  return one.toLowerCase() === other.toLowerCase();
 }

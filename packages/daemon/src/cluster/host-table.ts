@@ -1,10 +1,15 @@
 import { subjectOf } from '@quarry/tracker';
 import type { ClusterSetting, HostEntry } from '@quarry/tracker';
 
-/** What seeders have signed about hosts, by peer id. */
+interface Approved extends Pick<ClusterSetting, 'issuedAtMs'> {
+  readonly name: string;
+  readonly group: string;
+}
+
+/** The signed statements of seeders about hosts, by peer id. */
 export interface HostTable {
   readonly entries: ReadonlyMap<string, HostEntry & Pick<ClusterSetting, 'issuedAtMs'>>;
-  readonly approvals: ReadonlyMap<string, { readonly name: string; readonly group: string }>;
+  readonly approvals: ReadonlyMap<string, Approved>;
   readonly removed: ReadonlySet<string>;
   readonly settings: () => readonly ClusterSetting[];
   /** Takes a verified setting that is later than the known one on its subject. */
@@ -14,7 +19,7 @@ export interface HostTable {
 export function createHostTable(): HostTable {
   const settings = new Map<string, ClusterSetting>();
   const entries = new Map<string, HostEntry & Pick<ClusterSetting, 'issuedAtMs'>>();
-  const approvals = new Map<string, { readonly name: string; readonly group: string }>();
+  const approvals = new Map<string, Approved>();
   const removed = new Set<string>();
   return {
     entries,
@@ -25,7 +30,7 @@ export function createHostTable(): HostTable {
       const { change, issuedAtMs } = setting;
       settings.set(subjectOf(setting), setting);
       if (change.kind === 'host') entries.set(change.peer, { ...change, issuedAtMs });
-      if (change.kind === 'approval') approvals.set(change.peer, change);
+      if (change.kind === 'approval') approvals.set(change.peer, { ...change, issuedAtMs });
       if (change.kind === 'removal') removed.add(change.peer);
     },
   };

@@ -11,8 +11,10 @@ interface NamedMember {
 
 interface KnownMember extends NamedMember {
   readonly zone?: string;
-  /** Of several certificates with one name, the name means the one with the lowest rank. Default: 0. */
+  /** A name with several certificates means the one with the lowest rank. Default: 0. */
   readonly rank?: number | undefined;
+  /** Helps an operator to choose among hosts with the same name. */
+  readonly description?: string;
 }
 
 /** Minimum length of a shortened peer id. All peer ids begin alike. */
@@ -23,22 +25,32 @@ const LEAST_LETTERS = 6;
  * names of `hostNames` fit, also if `members` are only some of the hosts.
  */
 function matchMembers<Member extends KnownMember>(text: string, members: readonly Member[]): readonly Member[] {
+  const exact = members.filter(({ peer }) => peer === text);
+  if (exact.length > 0) return exact;
   const ways = [
-    members.filter(({ peer }) => peer === text),
     bestOfEachName(
       members.filter(({ host = '' }) => [host, withoutDomain(host)].some((name) => isSameName(name, text))),
     ),
     members.filter(({ host, addresses }) => addresses.some((address) => `${host}:${portOf(address)}` === text)),
     members.filter(({ addresses }) => addresses.some((address) => hostOfAddress(address) === text)),
     members.filter(({ zone }) => zone !== undefined && isSameName(zone, text)),
-    text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text)),
   ];
-  return ways.find((way) => way.length > 0) ?? [];
+  const byId =
+    text.length < LEAST_LETTERS ? [] : members.filter(({ peer }) => peer.endsWith(text) || peer.startsWith(text));
+  // A host chooses its name and its zone, so neither may hide the id of another host.
+  return [...new Set([...(ways.find((way) => way.length > 0) ?? []), ...byId])];
+}
+
+/** Host names ignore case, as in DNS. A name without a domain equals that name with any domain. */
+export function isSameHostName(one: string, other: string): boolean {
+  const first = one.toLowerCase();
+  const second = other.toLowerCase();
+  return first === second || withoutDomain(first) === second || first === withoutDomain(second);
 }
 
 function bestOfEachName<Member extends KnownMember>(members: readonly Member[]): readonly Member[] {
   const isBefore = (one: Member, other: Member): boolean =>
-    one.host === other.host && (one.rank ?? 0) < (other.rank ?? 0);
+    isSameHostName(one.host ?? '', other.host ?? '') && (one.rank ?? 0) < (other.rank ?? 0);
   return members.filter((member) => !members.some((other) => isBefore(other, member)));
 }
 
@@ -63,7 +75,7 @@ export function findMember<Member extends KnownMember>(text: string, members: re
   const [only] = found;
   if (only && found.length === 1) return only.peer;
   const names = hostNames(members);
-  const lines = found.map(({ peer }) => `${peer}  ${names.get(peer)}`);
+  const lines = found.map(({ peer, description = '' }) => `${peer}  ${names.get(peer)}  ${description}`.trimEnd());
   throw new DaemonError(
     'DAEMON_BAD_REQUEST',
     only
@@ -103,7 +115,7 @@ export function hostOfAddress(multiaddr: string): string {
 }
 
 /** An IP address, and a name with a port, stay as they are. */
-export function withoutDomain(name: string): string {
+function withoutDomain(name: string): string {
   return /^[\d.]+$|:/.test(name) ? name : name.replace(/[.].*/, '');
 }
 

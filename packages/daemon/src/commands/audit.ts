@@ -39,13 +39,20 @@ export function addAudit(cli: Cli): void {
     const limit = countOption('--limit', flags.limit, MAX_AUDIT_ENTRIES);
     const isHistory = image !== undefined || host !== undefined;
     const sinceMs = isHistory && since === undefined ? 0 : timeOf(since ?? '24h', clock.wallMs());
-    const { entries, missingSeeders, isTruncated } = await send(searchAudit, { sinceMs, limit, image, host });
+    const { entries, missingSeeders, removedSeeders, isTruncated } = await send(searchAudit, {
+      sinceMs,
+      limit,
+      image,
+      host,
+    });
     const gap = `the keys that these seeders gave out are missing, because they did not answer: ${missingSeeders.join(', ')}`;
     await print(entries, (shown, names) => {
       const lines = shown.map((entry) => eventLine(entry) ?? line(entry, names));
       if (lines.length === 0) lines.push(isHistory ? 'The log has no such entry.' : 'No changes.');
       if (isTruncated) lines.unshift('Older entries may be left out. Use --limit, --image or --host to see them.');
       if (missingSeeders.length > 0 && !isHistory) lines.push(`Note: ${printable(gap)}`);
+      if (removedSeeders.length > 0 && isHistory)
+        lines.push(`Note: earlier keys may be in the logs of removed seeders: ${printable(removedSeeders.join(', '))}`);
       return lines.join('\n');
     });
     if (missingSeeders.length > 0 && isHistory) throw new CliError('CLI_INCOMPLETE', gap);

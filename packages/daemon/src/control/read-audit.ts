@@ -85,5 +85,8 @@ function fits(entry: AuditEntry, { keys, image, host }: AuditQuery): boolean {
     (image.length >= MIN_ID_LETTERS && event.image.startsWith(image)) ||
     isSameName(event.imageName, image);
   if (!isImage || host === undefined) return isImage;
-  return (host.length >= MIN_ID_LETTERS && event.peer.endsWith(host)) || `${event.host}.`.startsWith(`${host}.`);
+  return (
+    (host.length >= MIN_ID_LETTERS && event.peer.endsWith(host)) ||
+    `${event.host.toLowerCase()}.`.startsWith(`${host.toLowerCase()}.`)
+  );
 }

@@ -14,6 +14,8 @@ import type { Disk } from './open-disk.ts';
 
 interface PinParts extends Base, Disk, Cluster {
   readonly operator: OperatorState;
+  /** Deletes an image on this host. */
+  readonly forget: (image: ImageRef) => Promise<unknown>;
   readonly recordKey: RecordKey;
   readonly freeBytes: () => Promise<number>;
   readonly restored: () => readonly FoundManifest[];
@@ -48,6 +50,9 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       },
       runningImages: () =>
         parts.downloads.running().flatMap(({ via, image }) => (via === 'rehearsal' ? [] : (image as ImageRef))),
+      async deleteCopy(image) {
+        if (!parts.downloads.running().some((download) => download.image === image)) await parts.forget(image);
+      },
       onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, parts.hostNames())),
     },
     lifecycle,

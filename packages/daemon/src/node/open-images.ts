@@ -62,7 +62,8 @@ export async function openImages(
   const labels = await openImageLabels(deps, lifecycle);
   const nameOf = (image: ImageRef): string => labels.of(image).name;
   const recordKey = createKeyRecorder({ ...deps, self: self.peer, audit: deps.operator.audit, nameOf });
-  const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey }, lifecycle);
+  const forget = (image: ImageRef): Promise<unknown> => images.forget(image, 'purged');
+  const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey, forget }, lifecycle);
   const { pins } = pinning;
   const seededImages: SeededImages = new Set();
   const listSeeded = (): Iterable<ImageRef> => seededImages.values().map(({ ref }) => ref);

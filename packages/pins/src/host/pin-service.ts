@@ -27,6 +27,8 @@ export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' 
   /** Whether the whole cluster has banned or removed the peer. */
   readonly isExpelled: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
+  /** Deletes a snapshot whose pin a seeder has ended, unless a download uses it. */
+  readonly deleteCopy: (image: ImageRef) => Promise<void>;
   /** Called every hour with the pins whose image is deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
   readonly received: () => Omit<PinAnswer, 'pins'>;
@@ -168,7 +170,7 @@ export class PinService {
     const known = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (known && !known.hasEnded) {
       if (known.state === 'failed' && known.isReported) known.start();
-      await known.renew(pin.untilMs);
+      await known.renew(pin);
       return known;
     }
     // The requester learns once why its pin has ended. A pin of an earlier run may be that of another cluster.
@@ -189,9 +191,17 @@ export class PinService {
     const pin = ownedBy(name, from);
     const running = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (!running) return undefined;
-    void this.#end(running, 'its owner has ended it');
+    const ending = this.#end(running, 'its owner has ended it');
     running.isReported = true;
+    if (pin.owner === 'shelve') void ending.then(() => this.#deleteCopy(pin.image));
     return running;
+  }
+
+  /** A host that should not keep a tenant's disk must not have it in its cache either. Never rejects. */
+  async #deleteCopy(image: ImageRef): Promise<void> {
+    const { deleteCopy, logger } = this.#deps;
+    if (this.#live().some(({ pin }) => pin.image === image)) return;
+    await deleteCopy(image).catch((error: unknown) => logger.error('could not delete an image', { image, error }));
   }
 
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {

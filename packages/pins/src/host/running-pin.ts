@@ -2,6 +2,7 @@
 import type { ImageRecord, PackId } from '@quarry/content';
 import { codesOf, errorCode, messageOf } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
+import { renewedHome } from '../groups.ts';
 import type { PinProgress, PinState, PinStatus } from '../pin.ts';
 import type { PinNeeds, Reservation } from './decide-space.ts';
 import { keyOfPin } from './pin-table.ts';
@@ -94,12 +95,14 @@ export class RunningPin {
     this.settled = Promise.all([this.settled, after]).then(() => this.#attempt(signal));
   }
 
-  async renew(untilMs: number): Promise<void> {
+  async renew({ untilMs, shelvedOn }: Pin): Promise<void> {
     const { table, clock } = this.#deps;
-    this.pin = { ...this.pin, untilMs };
+    this.pin = { ...this.pin, untilMs, shelvedOn: renewedHome(this.pin.shelvedOn, shelvedOn) };
     const saved = table.find(this.key);
     // A rehearsal does not survive a restart of the daemon, so its new end is not saved.
-    if (!saved || saved.pin.untilMs === untilMs || this.#hasEnded || this.pin.owner === 'rehearsal') return;
+    if (!saved || this.#hasEnded || this.pin.owner === 'rehearsal') return;
+    if (saved.pin.shelvedOn?.group !== this.pin.shelvedOn?.group) return await table.save(this.pin, saved.packs);
+    if (saved.pin.untilMs === untilMs) return;
     const leftMs = Math.min(saved.pin.untilMs, untilMs) - clock.wallMs();
     if (Math.abs(saved.pin.untilMs - untilMs) > MIN_SAVED_CHANGE * leftMs) await table.save(this.pin, saved.packs);
   }

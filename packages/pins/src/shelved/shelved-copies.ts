@@ -7,7 +7,7 @@ import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, PeerId } from '@qua
 import type { Trust } from '@quarry/download';
 import { createExpiringMap, errorCode, within } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { findHome } from '../groups.ts';
+import { findHome, renewedHome } from '../groups.ts';
 import type { Holder, HostGroups } from '../groups.ts';
 import { nameOfPin } from '../pin.ts';
 import type { PinName, ShelvedOn, WantedPin } from '../pin.ts';
@@ -141,7 +141,9 @@ export class ShelvedCopies {
       if (!isPinned(record) && this.#offers.get(image)) this.#pending.add(image);
       const home = findHome(this.holdersOf(record), this.#deps.hostList);
       const { add, remove } = this.#decide(record, home?.group, listings);
-      if (add) changes.get(add)?.add.push(wantedPinOf(record, home));
+      const renewed = listings.flatMap((listing) => (hasOldHome(listing, record, home) ? listing.host.peer : []));
+      for (const host of add ? [add, ...renewed] : renewed)
+        if (!remove.includes(host)) changes.get(host)?.add.push(wantedPinOf(record, home));
       for (const host of remove) changes.get(host)?.remove.push(nameOfPin({ owner: 'shelve', record }));
       if (remove.length > 0) this.#pending.add(image); // a copy in another group needs a successor
     }
@@ -233,6 +235,12 @@ export class ShelvedCopies {
     this.#undeleted.set(image, true);
     return false;
   }
+}
+
+/** Whether a host in the snapshot's group has a pin from the time before that group. */
+function hasOldHome({ host, pins }: Listing, { ref, manifest }: ImageRecord, home: ShelvedOn | undefined): boolean {
+  const pin = pins.get(ref);
+  return pin?.manifest === manifest && host.group === home?.group && renewedHome(pin.shelvedOn, home) !== pin.shelvedOn;
 }
 
 function wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {

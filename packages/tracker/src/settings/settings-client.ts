@@ -51,7 +51,7 @@ export function createSettingsClient(client: TrackerClient, deps: SettingsClient
   for (const setting of deps.saved) if (isNewIn(followed, setting)) followed.set(subjectOf(setting), setting);
   /** The settings of the current tracker. Undefined after it has sent a forged one: it cannot cause more work. */
   let received: Map<string, ClusterSetting> | undefined;
-  /** What a new tracker has on the subjects that this host knows. Undefined after the end of its table. */
+  /** The settings of a new tracker on the subjects that this host knows. Undefined after the end of its table. */
   let firstTable: Map<string, ClusterSetting> | undefined;
   const confirmListeners = new Set<ConfirmListener>();
   const lock = createSemaphore(1);

@@ -66,13 +66,16 @@ export interface Removal {
   readonly deleted: Extract<LeaveProgress, { state: 'deleted' }> | null;
   /** The private images whose keys the host got, the latest first. Empty if it has deleted all. */
   readonly mayRemain: readonly { readonly image: string; readonly name: string }[];
+  /** Whether that list may lack images: the host is a seeder, or a part of the audit log is missing. */
+  readonly mayHaveMore: boolean;
 }
 
 export interface AuditReport {
   /** The oldest first. */
   readonly entries: readonly AuditEntry[];
-  /** The names of the seeders whose keys are missing, because they are gone or did not answer. */
+  /** The seeders whose keys are missing, because they did not answer, or were removed. Each has its name and peer id. */
   readonly missingSeeders: readonly string[];
+  readonly removedSeeders: readonly string[];
   /** Whether older entries may fit, too. */
   readonly isTruncated: boolean;
 }

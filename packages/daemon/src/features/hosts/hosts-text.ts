@@ -25,7 +25,9 @@ export function hostsText(hosts: readonly ListedHost[]): string {
     rows,
   );
   const isAnyWaiting = hosts.some(({ state }) => state === 'waiting');
-  return isAnyWaiting ? `${table}\n\nIf the waiting hosts are yours, run "quarry hosts approve --all".` : table;
+  return isAnyWaiting
+    ? `${table}\n\nRun "quarry hosts approve --all" to see the addresses of the waiting hosts, and to approve them.`
+    : table;
 }
 
 function contactText({ isConnected, lastContactMs, version }: ListedHost): string {
@@ -40,7 +42,7 @@ export function approvalText({ approvals, skipped }: ApprovalPlan, { isDone }: {
   const rows = approvals.map(({ host, group }) => [
     host.name,
     host.zone,
-    group,
+    host.group === null || host.group === group ? group : `${group} (was ${host.group})`,
     host.address || '-',
     host.isConnected ? 'yes' : 'no',
     shortId(host),
@@ -50,7 +52,10 @@ export function approvalText({ approvals, skipped }: ApprovalPlan, { isDone }: {
     `${isDone ? 'Approved' : 'This approves'} ${counted(approvals.length, 'host')}. An approved host can read the shelved disks of its group.`,
     textTable(['host', 'zone', 'group', 'joined from', 'connected', 'peer id'], rows),
     ...approvals.flatMap(({ replaces }) =>
-      replaces.map((old) => `The other certificate of ${hostText(old)} ${ending}. It was ${old.state}.`),
+      replaces.map(
+        (old) =>
+          `The other certificate of ${hostText(old)} ${ending}. It was ${old.state}, and had joined from ${old.address || '?'}.`,
+      ),
     ),
     ...notes,
   ].join('\n');
@@ -67,26 +72,34 @@ export function plannedRemovalText({ host, lazyFiles }: PlannedRemoval): string 
   return lines.join('\n');
 }
 
-export function removalText({ host, deleted, mayRemain }: Removal): string {
+export function removalText({ host, deleted, mayRemain, mayHaveMore }: Removal): string {
   const lines = [`Removed ${hostText(host)}.`];
   if (deleted)
     lines.push(
-      `It has deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)}) from its cache. Nova's own files stay.`,
+      `It has deleted ${counted(deleted.images, 'private image')} (${formatBytes(deleted.bytes)}) from its cache. Nova's own files stay. Stop its daemon now, or it caches new snapshots.`,
     );
   if (deleted?.leftBytes !== 0) {
     const absence = host.isConnected ? 'did not confirm the deletion' : 'was not connected';
     const why = deleted ? `still uses about ${formatBytes(deleted.leftBytes)} of them` : absence;
     lines.push(
-      `It ${why}, so private images may remain in its cache. Run "quarry purge all" there, or erase its disk.`,
+      `It ${why}, so private images may remain in its cache. Start its daemon and run "quarry purge all" there, or erase its disk.`,
     );
     lines.push(
       `The audit log names ${counted(mayRemain.length, 'private image')} for this host${mayRemain.length > 0 ? ':' : '.'}`,
     );
     lines.push(...mayRemain.slice(0, MAX_IMAGES).map(({ image, name }) => `  ${image}  ${name === image ? '' : name}`));
     if (mayRemain.length > MAX_IMAGES) lines.push(`"quarry audit --host ${host.peer}" lists the others.`);
+    if (mayHaveMore)
+      lines.push(
+        host.role === 'seeder'
+          ? 'But a seeder may have any image.'
+          : 'It may have others: a part of the log is missing.',
+      );
   }
   if (host.hasClusterKey)
-    lines.push('It has the cluster key, with which it can come back. Stop its daemon, and delete cluster.key there.');
+    lines.push(
+      'It had the cluster key, with which it could come back. Unless that machine is a seeder again, delete cluster.key there.',
+    );
   return lines.join('\n');
 }
 

@@ -1,8 +1,7 @@
 /** Decides what `quarry hosts approve` does. Afterwards each approved name has one certificate. Pure. */
 import { DEFAULT_GROUP } from '@quarry/pins';
-import { isSameHostName } from '../../cluster/host-list.ts';
 import type { KnownHost } from '../../cluster/host-list.ts';
-import { findMember, rankOfHost } from '../../cluster/member-names.ts';
+import { findMember, isSameHostName } from '../../cluster/member-names.ts';
 import { DaemonError } from '../../common/daemon-error.ts';
 import type { Approval, ApprovalPlan, ApprovalRequest } from './api.ts';
 
@@ -23,13 +22,12 @@ export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, al
   const skipped: ApprovalPlan['skipped'][number][] = [];
   for (const host of chosen) {
     const namesakes = namesakesOf(host, hosts);
-    const reason = findObstacle(host, namesakes, chosen);
+    const predecessor = findPredecessor(host, all);
+    const reason = findObstacle(host, namesakes, chosen) ?? (isAll ? findDoubt(host, predecessor) : undefined);
     if (reason === undefined) {
       const replaces = namesakes.filter((other) => !isInService(other));
-      const inherited = replaces.toSorted((a, b) => rankOfHost(a) - rankOfHost(b)).find((other) => other.group)?.group;
-      // A host with the cluster key is in the default group without the choice of an operator.
-      const own = host.hasClusterKey && host.group === DEFAULT_GROUP ? null : host.group;
-      approvals.push({ host, group: group ?? own ?? inherited ?? DEFAULT_GROUP, replaces });
+      const own = host.approvedAtMs === undefined ? null : host.group;
+      approvals.push({ host, group: group ?? own ?? predecessor?.group ?? DEFAULT_GROUP, replaces });
     } else if (isAll) skipped.push({ host, reason });
     else throw new DaemonError('DAEMON_BAD_REQUEST', `cannot approve ${host.name} (${host.peer}): ${reason}`);
   }
@@ -42,7 +40,13 @@ export function planApproval({ hosts: names, isAll, group }: ApprovalRequest, al
  * @throws DaemonError DAEMON_BAD_REQUEST unless exactly one host with the lowest rank fits
  */
 export function findHost(text: string, hosts: readonly KnownHost[], rankOf: (host: KnownHost) => number): KnownHost {
-  const members = hosts.map((host) => ({ peer: host.peer, host: host.name, addresses: [], rank: rankOf(host) }));
+  const members = hosts.map((host) => ({
+    peer: host.peer,
+    host: host.name,
+    addresses: [],
+    rank: rankOf(host),
+    description: `${host.state}, ${host.isConnected ? 'connected' : 'absent'}, joined from ${host.address || '?'}`,
+  }));
   const peer = findMember(text, members);
   return hosts.find((host) => host.peer === peer) as KnownHost;
 }
@@ -65,6 +69,19 @@ function namesakesOf(host: KnownHost, hosts: readonly KnownHost[]): readonly Kno
   const others = hosts.filter((other) => other !== host && isSameHostName(other.name, host.name));
   if (host.role === 'node' && others.some(({ role, isConnected }) => role === 'seeder' && isConnected)) return [];
   return others.filter(({ role }) => role === host.role);
+}
+
+/** The certificate that was approved last under this name, also a removed one. A dedicated host must stay dedicated. */
+function findPredecessor(host: KnownHost, all: readonly KnownHost[]): KnownHost | undefined {
+  const earlier = namesakesOf(host, all).filter((other) => other.group !== null && !isInService(other));
+  return earlier.toSorted((a, b) => (b.approvedAtMs ?? 0) - (a.approvedAtMs ?? 0))[0];
+}
+
+/** A reinstalled host usually keeps its address. Another machine may have taken the name during a reboot. */
+function findDoubt(host: KnownHost, predecessor: KnownHost | undefined): string | undefined {
+  if (!predecessor || predecessor.address === host.address) return undefined;
+  const addresses = `it has joined from ${host.address}, and the earlier host with this name from ${predecessor.address}`;
+  return `${addresses}. If it is that host's successor, approve it by its name`;
 }
 
 function findObstacle(

@@ -63,15 +63,16 @@ export async function removeHost(
   const reason = isClean ? 'it has deleted its private images' : 'private images may remain on it';
   if (host.state !== 'removed') await deps.swarm.publishSetting({ kind: 'removal', peer, name, reason });
   await deps.operator.hosts.save();
-  if (isClean) return { host, deleted, mayRemain: [] };
-  const { entries } = await searchSeeders(
+  if (isClean) return { host, deleted, mayRemain: [], mayHaveMore: false };
+  const { entries, missingSeeders, removedSeeders, isTruncated } = await searchSeeders(
     deps,
     { sinceMs: 0, limit: MAX_AUDIT_ENTRIES, keys: 'only', host: peer },
     options,
   );
   const events = entries.toReversed().flatMap((entry) => eventOf(entry) ?? []);
   const images = new Map(events.map(({ image, imageName }) => [image, { image, name: imageName }]));
-  return { host, deleted, mayRemain: [...images.values()] };
+  const mayHaveMore = host.role === 'seeder' || isTruncated || missingSeeders.length + removedSeeders.length > 0;
+  return { host, deleted, mayRemain: [...images.values()], mayHaveMore };
 }
 
 /** Undefined if the host fails or does not answer. */

@@ -41,17 +41,17 @@ export async function searchSeeders(
     } catch (error) {
       signal.throwIfAborted();
       logger.debug('a seeder did not send its audit log', { peer, error });
-      missingSeeders.push(name);
+      missingSeeders.push(`${name} (${peer})`);
     }
   };
-  // A removed seeder leaves no lasting warning. But the history of one image or host may be in its log.
-  const isAsked = ({ role, peer, state }: KnownHost): boolean =>
-    role === 'seeder' && peer !== self.peer && (isHistory || state !== 'removed');
-  if (self.role === 'seeder') await Promise.all(hostList.all().filter(isAsked).map(search));
+  const hosts = self.role === 'seeder' ? hostList.all() : [];
+  const seeders = hosts.filter(({ role, peer }) => role === 'seeder' && peer !== self.peer);
+  await Promise.all(seeders.filter(({ state }) => state !== 'removed').map(search));
   entries.sort((a, b) => Date.parse(a.at) - Date.parse(b.at));
   return {
     entries: entries.slice(-query.limit),
     missingSeeders,
+    removedSeeders: seeders.flatMap(({ state, name, peer }) => (state === 'removed' ? `${name} (${peer})` : [])),
     isTruncated: isTruncated || entries.length >= query.limit,
   };
 }

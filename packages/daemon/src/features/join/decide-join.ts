@@ -1,9 +1,8 @@
 /** Decides whether a node with a valid token gets a certificate. A token never ends another certificate. Pure. */
 import type { JoinRefusal } from '@quarry/network';
 import { MAX_CERTIFICATES } from '@quarry/tracker';
-import { isSameHostName } from '../../cluster/host-list.ts';
 import type { KnownHost } from '../../cluster/host-list.ts';
-import { withoutDomain } from '../../cluster/member-names.ts';
+import { isSameHostName } from '../../cluster/member-names.ts';
 
 export const MAX_UNAPPROVED_HOSTS = 2048;
 
@@ -21,16 +20,9 @@ export function findJoinRefusal(
 ): JoinRefusal | undefined {
   const own = hosts.find((host) => host.peer === peer);
   if (own?.name === name) return undefined;
-  const rivals = hosts.filter((host) => host.isConnected && host !== own && mayBeConfused(host.name, name));
+  const rivals = hosts.filter((host) => host.isConnected && host !== own && isSameHostName(host.name, name));
   // Nodes on the machine of a seeder have its name.
   if (rivals.length > 0 && !rivals.some((host) => host.role === 'seeder' && isBeside(host))) return 'name-taken';
   const waiting = hosts.filter(({ state }) => state === 'waiting').length;
   return !own && (waiting >= MAX_UNAPPROVED_HOSTS || hosts.length >= MAX_CERTIFICATES) ? 'too-many' : undefined;
-}
-
-/** Commands accept a name without its domain. */
-function mayBeConfused(one: string, other: string): boolean {
-  return (
-    isSameHostName(one, other) || isSameHostName(withoutDomain(one), other) || isSameHostName(one, withoutDomain(other))
-  );
 }

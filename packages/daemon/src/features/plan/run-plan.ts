@@ -41,7 +41,10 @@ export async function rehearse(session: Session, options: PlanFlags, args: reado
   const deadlineMs = durationOption('--deadline', options.deadline ?? '');
   const plan = await forecast(session, options, args);
   terminal.note(`Forecast: ${expectedWords(plan)}. The hosts download now; Ctrl-C stops them.`);
-  const hasZones = options.allZones === true || options.zone !== undefined;
+  const hasZones =
+    options.allZones === true ||
+    options.zone !== undefined ||
+    plan.hosts.some(({ zone }) => options.hosts?.includes(zone));
   const isNamed = options.file !== undefined || (namedHosts(options).length > 0 && !hasZones);
   const unshelves = plan.unshelves.map(({ image, peer, atSeconds }) => ({
     image,

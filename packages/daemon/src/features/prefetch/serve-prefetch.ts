@@ -116,7 +116,10 @@ async function findTasks(
     rank: Number(hostList.groupOf(one.peer) === undefined),
   }));
   const targets = { ...request, nodes: request.nodes.map((host) => findMember(host, certified)) };
-  const named = new Set(targets.nodes.filter((_, index) => !unnamed.includes(request.nodes[index] ?? '')));
+  // The name of a zone also finds its only host.
+  const isName = (text: string): boolean =>
+    !unnamed.includes(text) && !members.some(({ zone, host }) => zone === text && host !== text);
+  const named = new Set(request.nodes.filter(isName).map((host) => findMember(host, certified)));
   const nodes = members.filter(({ role }) => role === 'node');
   if (nodes.length === 0)
     throw new DaemonError('DAEMON_NO_NODES', 'no other compute host is connected', { canRetry: true });

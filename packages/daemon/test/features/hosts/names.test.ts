@@ -12,7 +12,7 @@ function hostOf(peer: string, facts: Partial<KnownHost> = {}): KnownHost {
   return { peer: peer as PeerId, role: 'node', state: 'waiting', group: null, ...usual, ...facts };
 }
 
-const old = hostOf('old', { state: 'approved', group: 'bank' });
+const old = hostOf('old', { state: 'approved', group: 'bank', approvedAtMs: 2 });
 const connected = (host: KnownHost): KnownHost => ({ ...host, isConnected: true });
 const joining = (name: string, isBeside = false) => ({ peer: 'new', name, isBeside: () => isBeside });
 
@@ -52,6 +52,23 @@ test('a machine that took a name during a reboot gets no approval while the host
   expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toEqual([
     { host: hosts[0], group: 'bank', replaces: [hosts[1]] },
   ]);
+});
+
+test('a name keeps its last group over a removal, also without its domain', () => {
+  const removed: KnownHost = { ...old, name: 'c1.example.org', state: 'removed' };
+  const hosts = [hostOf('older', { state: 'removed', group: 'default', approvedAtMs: 1 }), removed, hostOf('new')];
+  expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toMatchObject([{ group: 'bank', replaces: [] }]);
+});
+
+test('--all gives the place of an absent host to no machine with another address', () => {
+  const hosts = [old, connected(hostOf('other', { address: '10.0.0.99' }))];
+  expect(planApproval({ hosts: [], isAll: true }, hosts).approvals).toEqual([]);
+  expect(planApproval({ hosts: ['c1'] }, hosts).approvals).toMatchObject([{ replaces: [old] }]);
+});
+
+test('a host that calls itself like the id of another one does not get its approval', () => {
+  const hosts = [hostOf('12D3abcdefgh'), connected(hostOf('other', { name: 'abcdefgh' }))];
+  expect(() => planApproval({ hosts: ['abcdefgh'] }, hosts)).toThrow('2 hosts fit');
 });
 
 test('a zone is no name of a host', () => {
