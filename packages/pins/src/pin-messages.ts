@@ -56,4 +56,5 @@ export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', 
   pins: [1, pb.repeated(pinStatus, MAX_LISTED_PINS)],
   peerBytes: [2, pb.uint()],
   seederBytes: [3, pb.uint()],
+  roomBytes: [4, pb.optional(pb.uint())],
 });

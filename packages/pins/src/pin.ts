@@ -103,6 +103,8 @@ export interface PinAnswer {
   /** Uncompressed bytes that the host had received before this request: from nodes, and from seeders. */
   readonly peerBytes: number;
   readonly seederBytes: number;
+  /** In a listing for a seeder: the size that all copies of shelved snapshots may have. 0 while the host drains. */
+  readonly roomBytes?: number | undefined;
 }
 
 export function nameOfPin({ owner, record }: Pick<WantedPin, 'owner' | 'record'>): PinName {

@@ -83,17 +83,13 @@ test('a key reaches only approved hosts in the group of the host that has shelve
     }
     const startCopies = () => {
       const lifecycle = createLifecycle();
-      const glance = {
-        nameOf: (image: string) => `${image}-shelved`,
-        isWatching: true,
-        checkDeleted: async () => false,
-      };
       const copies = new ShelvedCopies({
         ...seeder,
-        ...glance,
+        describe: (image) => ({ name: `${image}-shelved` }),
+        reportOffer() {},
         trust,
         hosts: world.copyHosts,
-        isResponsible: () => true,
+        isDeciding: () => true,
         wantedCopies: () => 2,
       });
       void copies.run(lifecycle);

@@ -1,40 +1,36 @@
 // A shelved snapshot is on two hosts, and the seeder knows which snapshots need the store.
-import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRef } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { sliceRanges } from '../src/host/fill-work.ts';
 import { pinAnswer } from '../src/pin-messages.ts';
-import { decideCopies } from '../src/shelved/decide-copies.ts';
-import type { CopyHost } from '../src/shelved/decide-copies.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
-import { ShelvedCopies, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
-import { createWorld, hang, imageOf, PACK_BYTES, trust } from './pin-world.ts';
+import { ShelvedCopies, type Offer, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
+import { createWorld, imageOf, PACK_BYTES, trust, wanted } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
 const web = await imageOf('web', [0, 4]);
 const snapshots = [web, await imageOf('mail', [0, 5, 6]), await imageOf('shop', [1, 7])];
 
-async function start(zones: readonly string[], { isWatching = true } = {}) {
+async function start(zones: readonly string[]) {
   const world = createWorld();
   const seeder = await world.add('seeder');
   const nodes: Host[] = [];
   for (const [index, zone] of zones.entries()) nodes.push(await world.add(`n${index + 1}`, { zone }));
-  const deleted = new Set<ImageRef>();
-  const forgotten = new Set<ImageRef>();
-  const glance = { answer: async (image: ImageRef, _signal: AbortSignal) => deleted.has(image) };
-  const settings = { copies: 2, isResponsible: true };
+  const createdAtMs = new Map<ImageRef, number>();
+  const reported: Offer[] = [];
+  const settings = { copies: 2, isDeciding: true };
   const deps: ShelvedCopiesDeps = {
     ...seeder,
     trust,
     hosts: world.copyHosts,
-    nameOf: (image) => (forgotten.has(image) ? undefined : `${image}-shelved`),
-    isResponsible: () => settings.isResponsible,
-    isWatching,
-    checkDeleted: (image, { signal }) => glance.answer(image, signal),
+    describe: (image) => ({ name: `${image}-shelved`, createdAtMs: createdAtMs.get(image) }),
+    isDeciding: () => settings.isDeciding,
+    reportOffer: (offer) => void reported.push(offer),
     wantedCopies: () => settings.copies,
   };
   let running = createLifecycle();
@@ -48,6 +44,7 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
     void copies.run(running);
   };
   const shelve = async (host: Host, image: FoundManifest): Promise<void> => {
+    createdAtMs.set(image.record.ref, world.clock.wallMs());
     await Promise.all([host.download(image), seeder.download(image)]);
     await world.run(copies.pinOffered(host.peer, image.record as ImageKey, running));
     await world.clock.advance(10_000);
@@ -60,9 +57,8 @@ async function start(zones: readonly string[], { isWatching = true } = {}) {
     ...world,
     seeder,
     nodes: nodes as [Host, Host, Host, Host],
-    deleted,
-    forgotten,
-    glance,
+    deps,
+    reported,
     copies,
     settings,
     shelve,
@@ -114,10 +110,18 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(expected);
   });
 
-  test('has a snapshot copied that it has signed in place of the responsible seeder', async () => {
-    const { nodes, shelve, hostsOf, settings } = await start(['a', 'b']);
-    settings.isResponsible = false;
+  test('leaves the second copy to the seeder that decides, which makes it within seconds', async () => {
+    const { nodes, shelve, hostsOf, settings, deps, reported, clock } = await start(['a', 'b']);
+    settings.isDeciding = false;
+    const lifecycle = createLifecycle();
+    onTestFinished(() => lifecycle.close());
+    const deciding = new ShelvedCopies({ ...deps, isDeciding: () => true });
+    void deciding.run(lifecycle);
+    await clock.advance(5000);
     await shelve(nodes[0], web);
+    expect(hostsOf(web)).toEqual(['n1']);
+    for (const offer of reported) deciding.noteOffer(offer);
+    await clock.advance(5000);
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
   });
 
@@ -232,35 +236,33 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual([]);
   });
 
-  test('ends the pins of a host that has missed the deletion, but only if Glance confirms it', async () => {
-    const { seeder, nodes, shelve, hostsOf, clock, deleted, forgotten } = await start(['a', 'b']);
-    await shelve(nodes[0], web);
-    await seeder.delete(web);
-    forgotten.add(web.record.ref);
-    await clock.advance(15 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual(['n1', 'n2']);
-    deleted.add(web.record.ref);
-    await clock.advance(15 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual([]);
-  });
-
-  test('without lists of Glance, ends the pin of each snapshot that was deleted without a gateway', async () => {
-    const { nodes, shelve, hostsOf, clock, deleted } = await start(['a', 'b'], { isWatching: false });
-    const many = await Promise.all(Array.from({ length: 60 }, (_, n) => imageOf(`vm${n}`, [4])));
+  test('gives the room of full hosts to the newest snapshots, and the others leave their caches', async () => {
+    const { nodes, shelve, hostsOf } = await start(['a', 'b']);
+    for (const node of nodes) node.state.maxPinnedBytes = 2 * PACK_BYTES;
+    const many = await Promise.all([4, 5, 6, 7, 8].map((pack) => imageOf(`vm${pack}`, [pack])));
     for (const image of many) await shelve(nodes[0], image);
-    for (const { record } of many.slice(30)) deleted.add(record.ref);
-    await clock.advance(12 * MINUTE_MS);
-    expect(many.map((image) => hostsOf(image).length)).toEqual(many.map((_, n) => (n < 30 ? 2 : 0)));
+    expect(many.map((image) => hostsOf(image).length)).toEqual([0, 0, 0, 2, 2]);
+    for (const node of nodes) expect(Object.keys(node.content())).toEqual(['7', '8']);
   });
 
-  test('replaces the copy of a dead host while Glance hangs', async () => {
-    const { nodes, shelve, hostsOf, clock, glance } = await start(['a', 'b', 'a'], { isWatching: false });
-    glance.answer = (_, signal) => hang(signal).then(() => false);
+  test('moves the copies off a host that is drained, or whose room a prefetch has taken', async () => {
+    const { seeder, nodes, shelve, hostsOf, clock } = await start(['a', 'b', 'a', 'a']);
+    nodes[1].state.maxPinnedBytes = 1.5 * PACK_BYTES;
     await shelve(nodes[0], web);
-    await clock.advance(12 * MINUTE_MS);
-    await nodes[0].stop();
-    await clock.advance(12 * MINUTE_MS);
-    expect(hostsOf(web)).toEqual(['n2', 'n3']);
+    nodes[0].state.isDraining = true;
+    const add = [wanted('prefetch', await imageOf('debian', [1]))];
+    expect(await seeder.request(nodes[1], { add })).toMatchObject([{ state: 'complete' }]);
+    await clock.advance(2 * MINUTE_MS);
+    expect(hostsOf(web)).toEqual(['n3', 'n4']);
+    expect([nodes[0].content()[4], nodes[1].content()[4]]).toEqual([undefined, undefined]);
+  });
+
+  test('leaves only the copy of the first host if the operator lowers the number to one', async () => {
+    const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
+    await shelve(nodes[1], web);
+    settings.copies = 1;
+    await clock.advance(10_000);
+    expect([hostsOf(web), nodes[0].content()]).toEqual([['n2'], {}]);
   });
 
   test('sends no record to a host because it claims a pin, and such a claim replaces no copy', async () => {
@@ -290,24 +292,6 @@ describe('the seeder', () => {
     expect(hostsOf(web)).toEqual(['n1', 'n2']);
     expect(Math.max(...received.map(({ length }) => length))).toBeLessThan(16);
   });
-});
-
-test('a host that is alone in its zone gets copies of few snapshots', () => {
-  const honest = Array.from({ length: 200 }, (_, n): CopyHost => ({ peer: `h${n}` as PeerId, zone: 'a', group: 'g' }));
-  const alone: CopyHost = { peer: 'alone' as PeerId, zone: 'b', group: 'g' };
-  const copies = honest.slice(0, 1).map((host) => ({ ...host, isComplete: true, isConnected: true }));
-  const facts = {
-    copies,
-    group: 'g',
-    hosts: [...honest, alone],
-    hasUnpinnedSource: false,
-    mayMissCopies: false,
-    isUnable: () => false,
-    wantedCopies: 2,
-  };
-  const chosen = Array.from({ length: 300 }, (_, n) => decideCopies({ ...facts, secret: `${n}` }).add);
-  expect(chosen.filter((peer) => peer === alone.peer).length).toBeLessThan(0.08 * 300);
-  expect(new Set(chosen).size).toBeGreaterThan(120);
 });
 
 test('the slices of a slow copy cover each byte once, and none is too large', () => {

@@ -83,6 +83,7 @@ export function evaluated(
   const base: WatchedImage = {
     ...facts,
     baseImage: listed.baseImage,
+    createdAtMs: listed.createdAtMs,
     minRoomBytes: isSame ? known.minRoomBytes : undefined,
     stage: 'skipped',
     reason,

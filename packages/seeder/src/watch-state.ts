@@ -68,6 +68,7 @@ export interface WatchedImage {
   readonly visibility: string | undefined;
   readonly owner?: string | undefined;
   readonly baseImage?: ImageRef | undefined;
+  readonly createdAtMs?: number | undefined;
   readonly updatedAtMs: number | undefined;
   /** The version that this host has, which may be older than that of the store. */
   readonly seeded: SeededContent | undefined;
@@ -141,6 +142,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   domain: orNone(textAs<Domain>()),
   visibility: orNone(v.string()),
   owner: v.optional(v.string()),
+  createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), domain: orNone(textAs<Domain>()), atMs: finite })),

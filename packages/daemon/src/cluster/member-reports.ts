@@ -17,6 +17,7 @@ type MemberReportName =
   | 'demand'
   | 'link'
   | 'names'
+  | 'offer'
   | 'public'
   | 'prepares-disks'
   | 'view';

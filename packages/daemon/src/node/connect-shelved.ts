@@ -1,13 +1,14 @@
 /** Connects what a seeder does for shelved snapshots: their pins on compute hosts, and the count of the ready ones. */
-import { imageKeyOf, publicDomain } from '@quarry/content';
+import { publicDomain } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedCopies } from '@quarry/pins';
 import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { textAs } from '@quarry/runtime/schema';
 import type { ViewMaker } from '@quarry/seeder/views';
 import type { Watcher } from '@quarry/seeder/watch';
-import { reportDeleted } from '../cluster/report-deleted.ts';
+import * as v from 'valibot';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { PinLimits } from '../config/pins-section.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -35,6 +36,13 @@ export interface Shelved {
   /** Undefined on a node, and while the first count runs. Never rejects. */
   readiness(): Promise<Readiness | undefined>;
 }
+
+const offerSchema = v.object({
+  image: textAs<ImageRef>(),
+  host: textAs<PeerId>(),
+  shelvedOn: v.object({ host: v.string(), group: v.string() }),
+  isPinned: v.boolean(),
+});
 
 export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
   const { self, swarm, glance, hostList, metrics } = parts;
@@ -75,17 +83,19 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         ...parts,
         hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
         isExpelled: parts.operator.isExpelled,
-        nameOf: (image) => watched.find(image)?.name,
-        isResponsible: (image) => swarm.seedersFor(image)[0] === self.peer,
-        isWatching: parts.config.watch.everyMs > 0,
-        async checkDeleted(image, options) {
-          if ((await glance.presenceOf(image, options)).kind !== 'deleted') return false;
-          const known = watched.find(image);
-          const key = known && imageKeyOf({ ...known, hash: known.hash });
-          if (key) reportDeleted(parts, key);
-          return true;
+        describe: (image) => watched.find(image),
+        isDeciding: () => swarm.tracker()?.peer === self.peer,
+        reportOffer(offer) {
+          const tracker = swarm.tracker();
+          // Otherwise the seeder that decides finds the pin in its next list of that host.
+          const logFailure = (error: unknown): void => parts.logger.debug('a seeder did not take a report', { error });
+          if (tracker?.isTrusted) swarm.requestReport(tracker.peer, 'offer', offer, lifecycle).catch(logFailure);
         },
         wantedCopies: () => parts.pinLimits.shelvedCopies,
+      });
+      parts.memberReports.provide('offer', (offer) => {
+        copies?.noteOffer(v.parse(offerSchema, offer));
+        return true;
       });
       const running = copies.run(lifecycle);
       lifecycle.onClose('the copies of shelved snapshots', () => running);

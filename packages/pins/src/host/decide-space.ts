@@ -12,6 +12,8 @@ export interface Reservation {
   readonly needs: PinNeeds;
   /** Whether the pin counts for `Space.maxPinnedBytes`. A rehearsal does not, because it takes only free space. */
   readonly isLasting: boolean;
+  /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
+  readonly isCopy: boolean;
   /** The peer that has requested the pin, if this host does not trust it. */
   readonly stranger: string | undefined;
 }
@@ -39,7 +41,7 @@ export function findLackOfSpace(
     const bytes = bytesOf(unionOf([added, ...counted]));
     return bytes > limitBytes && bytes > bytesOf(unionOf(counted));
   };
-  const lasting = others.filter(({ isLasting }) => isLasting);
+  const lasting = others.filter(({ isLasting, isCopy }) => isLasting && !isCopy);
   if (added.isLasting && exceeds(maxPinnedBytes, lasting, totalBytesOf))
     return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and store.maxBytes, or free disk space`;
   const own = lasting.filter(({ stranger }) => stranger === added.stranger);
@@ -49,6 +51,13 @@ export function findLackOfSpace(
   if (!mayEvict && exceeds(freeBytes, others, (needs) => arrivingBytesOf(needs, present)))
     return `its store has only ${formatBytes(Math.max(0, freeBytes))} of free space, and this pin evicts nothing. Run "quarry gc --max SIZE" there, or raise store.maxBytes`;
   return undefined;
+}
+
+/** See `PinAnswer.roomBytes`. `localBytes`: the size of the pins of the operator and of rules, which reserve nothing. */
+export function roomForCopies(all: readonly Reservation[], localBytes: number, { maxPinnedBytes }: Space): number {
+  const lasting = all.filter(({ isLasting }) => isLasting);
+  const otherBytes = totalBytesOf(unionOf(lasting)) - totalBytesOf(unionOf(lasting.filter(({ isCopy }) => isCopy)));
+  return Math.floor(Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, maxPinnedBytes - otherBytes - localBytes)));
 }
 
 export function progressOf(needs: PinNeeds, present: PresentChunks): PinProgress {

@@ -9,7 +9,7 @@ import type { Requester } from '../pin-calls.ts';
 import { refusal } from '../pin-error.ts';
 import { findObstacle } from './decide-request.ts';
 import type { HostFacts } from './decide-request.ts';
-import { findLackOfSpace, totalBytesOf, unionOf } from './decide-space.ts';
+import { findLackOfSpace, roomForCopies, totalBytesOf, unionOf } from './decide-space.ts';
 import type { PinNeeds, Reservation, Space } from './decide-space.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
@@ -104,13 +104,14 @@ export class PinService {
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
     await this.#awaitSettled([...added, ...removed], request.waitMs, { signal });
+    const roomBytes = request.isListing && from.isTrusted ? await this.#readRoom() : undefined;
 
     const isVisible = ({ pin }: RunningPin): boolean => from.isTrusted || pin.requester === from.peer;
     const listed = request.isListing ? this.#live().filter(isVisible) : [];
     const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
     const statuses = Array.from(reported, (running) => running.status());
     for (const running of added) running.isReported = true;
-    return { ...received, pins: [...refused, ...statuses] };
+    return { ...received, roomBytes, pins: [...refused, ...statuses] };
   }
 
   /** Pins what this host has of an image, for an operator or a rule. @throws PinError PIN_REFUSED */
@@ -218,10 +219,20 @@ export class PinService {
     const space = await readSpace();
     // No await from here on: concurrent pins must not count the same free space.
     const stranger = requester === '' || trustsPeer(requester) ? undefined : requester;
-    const added = { needs, isLasting: owner !== 'rehearsal', stranger };
+    const added = { needs, isLasting: owner !== 'rehearsal', isCopy: owner === 'shelve', stranger };
     const reason = findLackOfSpace(added, this.#reservations(), space, (pack) => store.present(pack));
     if (reason !== undefined) throw refusal(reason);
     running.reservation = added;
+  }
+
+  async #readRoom(): Promise<number> {
+    const { isDraining, readSpace } = this.#deps;
+    // A host whose cache disk fails has no room, and its status reports the fault.
+    const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
+    const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
+    const byImage = new Map(local.map(({ image, presentBytes }) => [image, presentBytes]));
+    const localBytes = byImage.values().reduce((sum, bytes) => sum + bytes, 0);
+    return space ? roomForCopies(this.#reservations(), localBytes, space) : 0;
   }
 
   async #awaitSettled(pins: readonly RunningPin[], waitMs: number, { signal }: Abortable): Promise<void> {

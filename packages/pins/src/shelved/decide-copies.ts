@@ -1,80 +1,146 @@
-/** Decides on which hosts a shelved snapshot is pinned. Pure. */
-import type { PeerId } from '@quarry/content';
-import { rankFor } from '../cluster/decide-hosts.ts';
-
-export interface CopyHost {
-  readonly peer: PeerId;
-  readonly zone: string;
-  /** Undefined: the host waits for approval. */
-  readonly group: string | undefined;
-}
-
-export interface Copy extends CopyHost {
-  readonly isComplete: boolean;
-  /** False for a host that has left a short time ago, and may come back. */
-  readonly isConnected: boolean;
-}
-
-export interface CopyFacts {
-  /** Only the readers of the snapshot know it, so no other host can predict the choice. */
-  readonly secret: string;
-  /** The group in which the copies belong. Undefined: unknown, so no host gets a new copy. */
-  readonly group: string | undefined;
-  /** The hosts that have the pin. */
-  readonly copies: readonly Copy[];
-  /** Whether the host that has shelved the snapshot has it without a pin. */
-  readonly hasUnpinnedSource: boolean;
-  /** Whether hosts with a copy may exist that the seeder has not seen yet. */
-  readonly mayMissCopies: boolean;
-  /** The connected compute hosts. */
-  readonly hosts: readonly CopyHost[];
-  /** Whether the host has refused the pin, or does not answer. */
-  readonly isUnable: (host: PeerId) => boolean;
-  readonly wantedCopies: number;
-}
-
-/** A host with a copy can read the snapshot. So only this many are candidates, and a small zone does not get all. */
-const MAX_CANDIDATES = 8;
-
 /**
- * Adds at most one copy at a time, and only if a compute host can send it: no copy begins at the store. A copy in another
- * group does not count, and ends when the right group has one.
+ * Decides which host keeps which shelved snapshot. Pure. It goes through all wanted copies, the most valuable first. Each
+ * stays where it is if it still fits there, and else looks for another host. Laws:
+ * - The copies that stay or arrive fit into the room of their host.
+ * - A copy begins only if a compute host can send it, and only in the snapshot's group.
+ * - The last source of a snapshot that moves stays until the new copy is complete.
  */
-export function decideCopies(facts: CopyFacts): { readonly add?: PeerId; readonly remove: readonly PeerId[] } {
-  const { secret, group, wantedCopies } = facts;
-  const isStray = (copy: Copy): boolean => group !== undefined && copy.group !== undefined && copy.group !== group;
-  const isSource = ({ isComplete, isConnected }: Copy): boolean => isComplete && isConnected;
-  const copies = facts.copies.filter((copy) => !isStray(copy));
-  const sources = copies.filter(isSource);
-  const strays = facts.copies.filter((copy) => copy.isConnected && isStray(copy));
-  if (strays.length > 0 && (sources.length > 0 || wantedCopies === 0))
-    return { remove: strays.map(({ peer }) => peer) };
-  if (copies.length < wantedCopies) {
-    // An operator who wants one copy wants no other host to read the snapshot.
-    const hasSource = wantedCopies > 1 && (facts.copies.some(isSource) || facts.hasUnpinnedSource);
-    const chosen = hasSource && !facts.mayMissCopies ? chooseHost({ ...facts, copies }) : undefined;
-    return { ...(chosen && { add: chosen.peer }), remove: [] };
+import type { PeerId } from '@quarry/content';
+import { chooseHost, hasRoom, seedOf } from './choose-host.ts';
+import type { Bin, Resident } from './choose-host.ts';
+import type { Copy, HostRoom, Snapshot } from './copy-facts.ts';
+import { isOld, rankCopies } from './rank-copies.ts';
+
+export interface CopyChange<T extends Snapshot> {
+  readonly snapshot: T;
+  readonly add: readonly PeerId[];
+  readonly remove: readonly PeerId[];
+}
+
+interface Placed extends Copy {
+  readonly bin: Bin;
+  resident?: Resident;
+}
+
+/** One snapshot during the decision. */
+interface Plan<T extends Snapshot = Snapshot> {
+  readonly snapshot: T;
+  readonly count: number;
+  readonly canCopy: boolean;
+  readonly copies: readonly Placed[];
+  /** The copies that may stay, in the order of preference. */
+  readonly candidates: readonly Placed[];
+  readonly kept: Placed[];
+  readonly added: Bin[];
+}
+
+/** Returns only the snapshots that change. `hosts` must have the host of each copy. */
+export function decideCopies<T extends Snapshot>(
+  snapshots: readonly T[],
+  hosts: readonly HostRoom[],
+  wantedCopies: number,
+): CopyChange<T>[] {
+  const bins = new Map(
+    hosts.map((host): [PeerId, Bin] => [
+      host.peer,
+      { host, seed: seedOf(host.peer), usedBytes: 0, residents: [], undecidedBytes: 0 },
+    ]),
+  );
+  const groups = Map.groupBy(
+    bins.values().filter(({ host }) => host.isAvailable),
+    ({ host }) => host.group,
+  );
+  const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedCopies));
+  const ranked = rankCopies(plans);
+  for (const [rank, { wish: plan, index, tier }] of ranked.entries())
+    for (const copy of copiesAtRank(plan, index)) {
+      copy.resident = { rank, tier, bytes: plan.snapshot.bytes };
+      copy.bin.residents.push(copy.resident);
+      copy.bin.undecidedBytes += copy.resident.bytes;
+    }
+
+  for (const { wish: plan, index, tier } of ranked) {
+    const { snapshot, candidates, kept, added } = plan;
+    copiesAtRank(plan, index).forEach(markDecided);
+    const staying = candidates.find((copy) => !kept.includes(copy) && hasRoom(copy.bin, snapshot.bytes));
+    if (staying) {
+      markDecided(staying);
+      staying.bin.usedBytes += snapshot.bytes;
+      kept.push(staying);
+    } else if (plan.canCopy) {
+      const taken = [...kept.map(({ bin }) => bin), ...added];
+      const chosen = chooseHost({ snapshot, tier, taken }, groups.get(snapshot.group) ?? []);
+      if (!chosen) continue;
+      chosen.usedBytes += snapshot.bytes;
+      added.push(chosen);
+    }
   }
-  if (copies.length <= wantedCopies) return { remove: [] };
-  const kept: Copy[] = [];
-  for (let left = rankFor(secret, sources, ({ peer }) => peer); kept.length < wantedCopies; ) {
-    const next = findInOtherZone(left, kept) ?? left[0];
-    if (!next) return { remove: [] };
-    kept.push(next);
+
+  return plans.flatMap((plan) => {
+    const add = plan.added.map(({ host }) => host.peer);
+    const remove = findSurplus(plan, wantedCopies).map(({ host }) => host);
+    return add.length + remove.length > 0 ? { snapshot: plan.snapshot, add, remove } : [];
+  });
+}
+
+function beginPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bin>, wantedCopies: number): Plan<T> {
+  const { group, offer, mayAdd } = snapshot;
+  const copies = snapshot.copies.map((copy): Placed => ({ ...copy, bin: bins.get(copy.host) as Bin }));
+  // An operator who wants one copy wants no other host to read the snapshot.
+  const canCopy = mayAdd && group !== undefined && wantedCopies > 1 && (copies.some(isSource) || offer === 'unpinned');
+  const isReplaced = (copy: Placed): boolean => mustLeave(copy, snapshot) || (copy.state === 'failed' && canCopy);
+  const candidates = inOrderOfPreference(
+    copies.filter((copy) => !isReplaced(copy)),
+    snapshot,
+  );
+  // An old snapshot may move, but it does not take back the room that each morning frees.
+  const mayGrow = canCopy && (!isOld(snapshot) || offer !== 'none');
+  const count = Math.min(wantedCopies, mayGrow ? bins.size : copies.length);
+  return { snapshot, count, canCopy, copies, candidates, kept: [], added: [] };
+}
+
+function inOrderOfPreference(copies: readonly Placed[], { firstHost }: Snapshot): Placed[] {
+  const ordered: Placed[] = [];
+  let left = copies.toSorted((a, b) => (a.host < b.host ? -1 : 1));
+  const preferences = [
+    (copy: Placed) => isSource(copy) && copy.host === firstHost,
+    (copy: Placed) => isSource(copy) && !ordered.some(({ bin }) => bin.host.zone === copy.bin.host.zone),
+    isSource,
+    (copy: Placed) => copy.state === 'complete',
+    () => true,
+  ];
+  while (left.length > 0) {
+    const [next] = preferences.flatMap((isPreferred) => left.find(isPreferred) ?? []);
+    ordered.push(next as Placed);
     left = left.filter((copy) => copy !== next);
   }
-  const surplus = copies.filter((copy) => copy.isConnected && !kept.includes(copy));
-  return { remove: surplus.map(({ peer }) => peer) };
+  return ordered;
 }
 
-function chooseHost({ secret, group, copies, hosts, isUnable }: CopyFacts): CopyHost | undefined {
-  if (group === undefined) return undefined;
-  const others = hosts.filter((host) => host.group === group && !copies.some(({ peer }) => peer === host.peer));
-  const candidates = rankFor(secret, others, ({ peer }) => peer).slice(0, MAX_CANDIDATES);
-  const willing = candidates.filter(({ peer }) => !isUnable(peer));
-  return findInOtherZone(willing, copies) ?? willing[0];
+/** The existing copies that have the rank of the wanted copy with this index. The last one also has those that are too many. */
+function copiesAtRank({ candidates, count }: Plan, index: number): readonly Placed[] {
+  return candidates.slice(index, index === count - 1 ? undefined : index + 1);
 }
 
-function findInOtherZone<Host extends CopyHost>(hosts: readonly Host[], taken: readonly CopyHost[]): Host | undefined {
-  return hosts.find((host) => !taken.some(({ zone }) => zone === host.zone));
+function markDecided({ bin, resident }: Placed): void {
+  if (!resident) return;
+  bin.undecidedBytes -= resident.bytes;
+  resident.bytes = 0;
+}
+
+function findSurplus({ snapshot, copies, kept, added }: Plan, wantedCopies: number): readonly Placed[] {
+  const others = copies.filter((copy) => copy.bin.host.isAvailable && !kept.includes(copy));
+  if (wantedCopies === 0 || kept.some(isSource)) return others;
+  if (kept.length + added.length > 0) return others.filter((copy) => copy.state === 'failed');
+  // The snapshot has no place. A drained host keeps it, because a seeder may still be copying it from there.
+  return others.filter((copy) => !mustLeave(copy, snapshot));
+}
+
+function isSource({ state, bin }: Placed): boolean {
+  return state === 'complete' && bin.host.isAvailable;
+}
+
+/** Whether the host is being drained, or is in another group. */
+function mustLeave({ bin: { host } }: Placed, { group }: Snapshot): boolean {
+  return host.roomBytes === 0 || (group !== undefined && host.group !== undefined && host.group !== group);
 }

@@ -3,13 +3,15 @@ import type { ImageRef, PeerId } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { FollowDeps } from '../cluster/follow-pins.ts';
-import type { PinRequest, PinStatus } from '../pin.ts';
-import type { CopyHost } from './decide-copies.ts';
+import type { PinAnswer, PinRequest, PinStatus } from '../pin.ts';
+import type { CopyHost } from './copy-facts.ts';
 
 export interface Listing {
   host: CopyHost;
   isConnected: boolean;
   pins: ReadonlyMap<ImageRef, PinStatus>;
+  /** See `PinAnswer.roomBytes`. Pins of images that the seeder does not know are subtracted. */
+  roomBytes: number;
   /** Whether the host has answered the last request. */
   isAnswering: boolean;
   /** Times of `Clock.now`. */
@@ -29,8 +31,8 @@ export interface Listings {
 }
 
 export interface ListingsDeps extends FollowDeps {
-  /** `unknown`: the seeder must ask Glance about it. `ignored`: it has asked a short time ago. */
-  readonly classify: (image: ImageRef) => 'known' | 'unknown' | 'ignored';
+  /** Whether Glance has shown the image to this seeder. A host can invent pins. */
+  readonly isKnown: (image: ImageRef) => boolean;
   /** A banned or removed host does not come back, so its copies stop counting at once. */
   readonly isExpelled: (peer: PeerId) => boolean;
 }
@@ -39,17 +41,19 @@ const LIST_EVERY_MS = 60_000;
 /** The copies of a host count for this time after its last answer, so that a reboot moves no data. */
 export const ABSENCE_MS = 600_000;
 const MAX_HOSTS_AT_ONCE = 16;
-/** Maximum number of unknown images in the list of a host. A host can invent pins. */
-const MAX_UNKNOWN = 16;
 
-export function createListings({ requestPins, classify, isExpelled, clock, logger }: ListingsDeps): Listings {
+export function createListings({ requestPins, isKnown, isExpelled, clock, logger }: ListingsDeps): Listings {
   const listings = new Map<PeerId, Listing>();
   const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
 
-  const take = (listing: Listing, all: readonly PinStatus[]): void => {
+  const take = (listing: Listing, { pins: all, roomBytes = Infinity }: PinAnswer): void => {
     const pins = all.filter(({ owner, state }) => owner === 'shelve' && state !== 'refused' && state !== 'ending');
-    const { known = [], unknown = [] } = Object.groupBy(pins, ({ image }) => classify(image));
-    listing.pins = new Map([...known, ...unknown.slice(0, MAX_UNKNOWN)].map((status) => [status.image, status]));
+    const { known = [], unknown = [] } = Object.groupBy(pins, ({ image }) => (isKnown(image) ? 'known' : 'unknown'));
+    listing.pins = new Map(known.map((status) => [status.image, status]));
+    listing.roomBytes = Math.max(
+      0,
+      unknown.reduce((left, { wantedBytes }) => left - wantedBytes, roomBytes),
+    );
     listing.answeredAtMs = clock.now();
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
@@ -60,16 +64,11 @@ export function createListings({ requestPins, classify, isExpelled, clock, logge
   };
   return {
     update(hosts) {
-      const expelled = [...listings.keys()].filter(isExpelled);
-      for (const peer of expelled) listings.delete(peer);
-      const hasNewGroup = ({ peer, group }: CopyHost): boolean =>
-        listings.has(peer) && listings.get(peer)?.host.group !== group;
-      // The seeder decides about the snapshots of the hosts that are due, and such a change may concern any snapshot.
-      const areAllDue = expelled.length > 0 || hosts.some(hasNewGroup);
+      for (const peer of listings.keys()) if (isExpelled(peer)) listings.delete(peer);
       for (const listing of listings.values()) listing.isConnected = false;
       for (const host of hosts) Object.assign(findOrAdd(host.peer), { host, isConnected: true });
       for (const [peer, listing] of listings) {
-        if (areAllDue || !listing.isConnected) listing.dueAtMs = -Infinity; // an absent host is asked as soon as it is back
+        if (!listing.isConnected) listing.dueAtMs = -Infinity; // an absent host is asked as soon as it is back
         if (clock.now() - listing.answeredAtMs <= ABSENCE_MS) continue;
         if (listing.isConnected) listing.pins = new Map();
         else listings.delete(peer);
@@ -83,8 +82,8 @@ export function createListings({ requestPins, classify, isExpelled, clock, logge
       const { peer } = listing.host;
       listing.dueAtMs = clock.now() + LIST_EVERY_MS;
       try {
-        const { pins } = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));
-        take(listing, pins);
+        const answer = await slots.run(() => requestPins(peer, { ...changes, isListing: true }, { signal }));
+        take(listing, answer);
         listing.isAnswering = true;
       } catch (error) {
         signal.throwIfAborted();
@@ -100,6 +99,7 @@ function newListing(peer: PeerId): Listing {
     host: { peer, zone: '', group: undefined },
     isConnected: false,
     pins: new Map(),
+    roomBytes: 0,
     isAnswering: true,
     answeredAtMs: -Infinity,
     dueAtMs: -Infinity,

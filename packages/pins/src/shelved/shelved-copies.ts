@@ -1,110 +1,113 @@
 /**
- * A seeder pins each shelved snapshot on the host that has offered it, and has further hosts of its group copy it. It
- * ends the pins that are too many, or whose snapshot is deleted. It saves nothing, because the hosts have the pins.
+ * The loop that moves the hosts towards `decideCopies`. Each seeder pins a shelved snapshot on the host that has offered
+ * it, and one seeder decides all else. It saves nothing, because the hosts have the pins.
  */
 import { isOfImage } from '@quarry/content';
-import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
-import type { Trust } from '@quarry/download';
-import { createExpiringMap, errorCode, within } from '@quarry/runtime';
+import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
+import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { findHome, renewedHome } from '../groups.ts';
+import { findHome } from '../groups.ts';
 import type { Holder, HostGroups } from '../groups.ts';
-import { nameOfPin } from '../pin.ts';
-import type { PinName, ShelvedOn, WantedPin } from '../pin.ts';
+import type { PinName, PinRequest, ShelvedOn, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+import type { CopyHost } from './copy-facts.ts';
 import { decideCopies } from './decide-copies.ts';
-import type { Copy, CopyHost } from './decide-copies.ts';
+import { unprovenSnapshotOf, copyOf, hasOldHome, holdersIn, roomOf } from './listed-pins.ts';
+import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
 import { ABSENCE_MS, createListings } from './listings.ts';
 import type { Listing, Listings, ListingsDeps } from './listings.ts';
+import { createSnapshotTable, type SizedRecord, type SnapshotTable, type SnapshotTableDeps } from './snapshot-table.ts';
 import { findSigned, isShelvedName } from './snapshots.ts';
 
-export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'classify'> {
+/** An image as Glance describes it. Its user cannot change the time. */
+interface GlanceFacts {
+  readonly name: string;
+  readonly createdAtMs?: number | undefined;
+}
+
+export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'isKnown'>, SnapshotTableDeps {
   readonly hostList: Pick<HostGroups, 'lastGroupOf'>;
-  readonly catalog: Pick<ImageCatalog, 'findRecords'>;
-  readonly trust: Trust;
   /** The connected compute hosts. */
   readonly hosts: () => readonly CopyHost[];
-  /** The name of an image in Glance. Undefined: this seeder does not know the image. */
-  readonly nameOf: (image: ImageRef) => string | undefined;
-  /** Whether this seeder keeps the number of copies right. Of several seeders, one does. */
-  readonly isResponsible: (image: ImageRef) => boolean;
-  /** Whether this seeder finds deleted images in regular lists of Glance. If not, it asks about each pinned snapshot. */
-  readonly isWatching: boolean;
-  /** Asks Glance about an image. If it is deleted, the seeders forget it. */
-  readonly checkDeleted: (image: ImageRef, options: Abortable) => Promise<boolean>;
+  /** Undefined: this seeder does not know the image. */
+  readonly describe: (image: ImageRef) => GlanceFacts | undefined;
+  /** Whether this seeder decides. Two at once would evict different copies. */
+  readonly isDeciding: () => boolean;
+  /** Has the seeder that decides call `noteOffer`. */
+  readonly reportOffer: (offer: Offer) => void;
   readonly wantedCopies: () => number;
 }
 
-interface Offer extends Holder {
+export interface Offer {
+  readonly image: ImageRef;
+  readonly host: PeerId;
+  readonly shelvedOn: ShelvedOn;
   /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
   readonly isPinned: boolean;
 }
 
-interface Changes {
-  readonly add: WantedPin[];
-  readonly remove: PinName[];
-}
-
 const ROUND_MS = 2000;
+/** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
+const REST = { factor: 100, maxMs: 10_000 };
 /** Maximum age of the lists on which a change is based. A round can wait five seconds for a silent host. */
 const FRESH_MS = 10_000;
-/** How long the seeder remembers an offer, a request to a host, and an answer of Glance. */
+/** How long the seeder remembers an offer, and its requests for a snapshot. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
-const MAX_GLANCE_REQUESTS_PER_ROUND = 4;
-/** A Glance that hangs must not stop the copies. */
-const GLANCE_TIMEOUT_MS = 5000;
 /** Maximum time for which the answer to an offer waits until the host has saved its pin. */
 const SAVE_MS = 1000;
 
 export class ShelvedCopies {
   readonly #deps: ShelvedCopiesDeps;
   readonly #listings: Listings;
-  /** Pairs of host and image. A host that was asked for a pin, and has none now, lacks the space. */
+  readonly #table: SnapshotTable;
+  /** By image. A host that was asked for a pin, and has none now, is not asked again at once. */
   readonly #requested;
-  /** The recent offers to this seeder. It decides about their first copies, also if another one is responsible. */
   readonly #offers;
   readonly #startedAtMs: number;
-  /** Images about which Glance was asked, and whose deletion it has not confirmed. */
-  readonly #undeleted;
-  /** Pinned images about which Glance will be asked, in this order. */
-  readonly #unchecked = new Set<ImageRef>();
-  /** Images about which the next round decides, even if none of their hosts is due. */
-  #pending = new Set<ImageRef>();
+  #restUntilMs = -Infinity;
 
   constructor(deps: ShelvedCopiesDeps) {
     this.#deps = deps;
-    this.#requested = createExpiringMap<string, true>(deps.clock, MEMORY);
+    this.#requested = createExpiringMap<ImageRef, ReadonlySet<string>>(deps.clock, MEMORY);
     this.#offers = createExpiringMap<ImageRef, Offer>(deps.clock, MEMORY);
     this.#startedAtMs = deps.clock.now();
-    this.#undeleted = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
-    this.#listings = createListings({ ...deps, classify: (image) => this.#classify(image) });
+    this.#table = createSnapshotTable(deps);
+    const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
+    this.#listings = createListings({ ...deps, isKnown });
   }
 
   /**
    * Call it before a host learns that its offer is signed: the host then repeats its offer if this seeder dies. The
-   * caller has checked that the host may have the record.
+   * caller has checked that the host may have the record. A full host takes the pin too, and the next round makes room.
    */
   async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
-    const { nameOf, wantedCopies, hosts } = this.#deps;
-    if (!isShelvedName(nameOf(key.ref) ?? '') || wantedCopies() === 0) return;
-    const record = (await findSigned(this.#deps, key.ref)).find(isOfImage(key));
-    if (!record || this.#requested.get(`${host} ${key.ref}`)) return;
+    const { describe, wantedCopies, hosts, hostList, isDeciding, reportOffer } = this.#deps;
+    const image = key.ref;
+    if (!isShelvedName(describe(image)?.name ?? '') || wantedCopies() === 0) return;
+    const record = (await findSigned(this.#deps, image)).find(isOfImage(key));
+    if (!record || this.#requested.get(image)?.has(host)) return;
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
-    if (!this.#deps.isWatching) this.#undeleted.set(key.ref, true); // the seeder has just asked Glance about the offer
-    const shelvedOn = { host, group: this.#deps.hostList.lastGroupOf(host) ?? '' };
-    await this.#send(listing, { add: [wantedPinOf(record, shelvedOn)], remove: [] }, { waitMs: SAVE_MS, ...options });
-    this.#offers.set(key.ref, { host, shelvedOn, isPinned: listing.pins.has(key.ref) });
+    const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
+    await this.#send(listing, { add: [wantedPinOf(record, shelvedOn)], waitMs: SAVE_MS }, options);
+    const offer = { image, host, shelvedOn, isPinned: listing.pins.has(image) };
+    this.#offers.set(image, offer);
+    if (!isDeciding()) reportOffer(offer);
+  }
+
+  /** Takes an offer that another seeder has signed. */
+  noteOffer(offer: Offer): void {
+    this.#offers.set(offer.image, offer);
+    this.#listings.findOrAdd(offer.host).dueAtMs = -Infinity;
   }
 
   /** The hosts that have pinned the snapshot. Without any, the host that has offered it a short time ago. */
   holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
-    const holders = this.#listings.all().flatMap(({ host, pins }) => {
-      const pin = pins.get(ref);
-      return pin?.manifest === manifest ? { host: host.peer, shelvedOn: pin.shelvedOn } : [];
+    const pins = this.#listings.all().flatMap((listing) => {
+      const pin = listing.pins.get(ref);
+      return pin?.manifest === manifest ? { listing, pin } : [];
     });
-    const offer = this.#offers.get(ref);
-    return holders.length === 0 && offer ? [offer] : holders;
+    return holdersIn(pins, this.#offers.get(ref));
   }
 
   /** Resolves when the signal aborts. */
@@ -114,133 +117,106 @@ export class ShelvedCopies {
       await this.#round({ signal }).catch((error: unknown) => {
         if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
       });
-    for (const memory of [this.#requested, this.#offers, this.#undeleted]) memory.clear();
+    for (const memory of [this.#requested, this.#offers]) memory.clear();
   }
 
   async #round(options: Abortable): Promise<void> {
-    const { clock, hosts, isResponsible } = this.#deps;
+    const { clock, hosts, isDeciding, wantedCopies } = this.#deps;
     const listings = this.#listings.update(hosts());
     const due = listings.filter(({ isConnected, dueAtMs }) => isConnected && dueAtMs <= clock.now());
-    const images = this.#pending;
-    this.#pending = new Set();
-    const notePins = (): void => due.forEach(({ pins }) => pins.keys().forEach((image) => images.add(image)));
-    notePins(); // a host that has lost a pin no longer lists it
     await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
-    notePins();
+    if (!isDeciding() || clock.now() < this.#restUntilMs) return;
 
-    const changes = new Map(listings.map((listing): [PeerId, Changes] => [listing.host.peer, { add: [], remove: [] }]));
-    const own = images.values().filter((image) => isResponsible(image) || this.#offers.get(image));
-    const { known = [], unknown = [] } = Object.groupBy(own, (image) => this.#classify(image));
-    for (const image of known) {
-      const records = await findSigned(this.#deps, image);
-      const isPinned = ({ manifest }: ImageRecord): boolean =>
-        listings.some(({ pins }) => pins.get(image)?.manifest === manifest);
-      const record = records.find(isPinned) ?? records[0];
-      if (!record) continue;
-      // No list names a snapshot without a pin, so no later round would find it.
-      if (!isPinned(record) && this.#offers.get(image)) this.#pending.add(image);
-      const home = findHome(this.holdersOf(record), this.#deps.hostList);
-      const { add, remove } = this.#decide(record, home?.group, listings);
-      const renewed = listings.flatMap((listing) => (hasOldHome(listing, record, home) ? listing.host.peer : []));
-      for (const host of add ? [add, ...renewed] : renewed)
-        if (!remove.includes(host)) changes.get(host)?.add.push(wantedPinOf(record, home));
-      for (const host of remove) changes.get(host)?.remove.push(nameOfPin({ owner: 'shelve', record }));
-      if (remove.length > 0) this.#pending.add(image); // a copy in another group needs a successor
+    const rooms = listings.map(roomOf);
+    const stale = new Set(
+      listings.filter((listing) => roomOf(listing).isAvailable && clock.now() - listing.answeredAtMs > FRESH_MS),
+    );
+    const snapshots = await this.#findSnapshots(listings);
+    const requests = new Map(
+      listings.map(({ host }) => [host.peer, { add: [] as WantedPin[], remove: [] as PinName[] }]),
+    );
+    const beganAtMs = clock.now();
+    const changes = new Map(decideCopies(snapshots, rooms, wantedCopies()).map((change) => [change.snapshot, change]));
+    if (changes.size === 0)
+      this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
+    for (const snapshot of snapshots) {
+      const { pins, wanted } = snapshot;
+      const { add = [], remove = [] } = changes.get(snapshot) ?? {};
+      if (changes.has(snapshot) && pins.some(({ listing }) => stale.has(listing))) {
+        // An old list may name a copy that is gone. So the seeder first asks these hosts again.
+        for (const { listing } of pins) if (listing.isAnswering) listing.dueAtMs = -Infinity;
+        continue;
+      }
+      for (const listed of pins) {
+        const { peer } = listed.listing.host;
+        if (remove.includes(peer)) requests.get(peer)?.remove.push(listed.pin);
+        else if (wanted && hasOldHome(listed, wanted.shelvedOn)) requests.get(peer)?.add.push(wanted);
+      }
+      if (wanted) for (const host of add) requests.get(host)?.add.push(wanted);
     }
-    for (const image of this.#deps.isWatching ? unknown : [...unknown, ...known])
-      if (!this.#undeleted.get(image)) this.#unchecked.add(image);
-    for (const image of await this.#findDeleted(listings, options))
-      for (const { host, pins } of listings) changes.get(host.peer)?.remove.push(...[pins.get(image) ?? []].flat());
     const sending = listings.map(async (listing) => {
-      const { add = [], remove = [] } = changes.get(listing.host.peer) ?? {};
-      if (listing.isConnected && add.length + remove.length > 0) await this.#send(listing, { add, remove }, options);
+      const { add = [], remove = [] } = requests.get(listing.host.peer) ?? {};
+      if (roomOf(listing).isAvailable && add.length + remove.length > 0)
+        await this.#send(listing, { add, remove }, options);
     });
     await Promise.all(sending);
   }
 
-  #decide(
-    { ref, manifest }: ImageRecord,
-    group: string | undefined,
-    listings: readonly Listing[],
-  ): ReturnType<typeof decideCopies> {
-    const { clock, wantedCopies } = this.#deps;
-    // A host that names the manifest has read the snapshot. Any other claim counts for nothing.
-    const pinning = listings.filter(
-      ({ pins }) => pins.get(ref)?.manifest === manifest && pins.get(ref)?.state !== 'failed',
-    );
-    const copies = pinning.map(
-      ({ host, isConnected, pins }): Copy => ({
-        ...host,
-        isConnected,
-        isComplete: pins.get(ref)?.state === 'complete',
-      }),
-    );
-    const connected = listings.filter(({ isConnected }) => isConnected);
-    const offer = this.#offers.get(ref);
-    const decision = decideCopies({
-      secret: manifest,
-      group,
-      copies,
-      hasUnpinnedSource: offer?.isPinned === false && connected.some(({ host }) => host.peer === offer.host),
+  async #findSnapshots(listings: readonly Listing[]): Promise<KnownSnapshot[]> {
+    const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
+    const byImage = Map.groupBy(all, ({ pin }) => pin.image);
+    for (const { image, isPinned } of this.#offers.values())
+      if (!isPinned && !byImage.has(image)) byImage.set(image, []);
+    this.#table.retain(byImage);
+    const wallMs = this.#deps.clock.wallMs();
+    const snapshots: KnownSnapshot[] = [];
+    for (const [image, pins] of byImage) {
+      const facts = this.#deps.describe(image);
+      if (!facts) continue;
+      const ageMs = wallMs - (facts.createdAtMs ?? wallMs);
+      const found = await this.#table.find(
+        image,
+        pins.map(({ pin }) => pin),
+      );
+      // A host that names the manifest has read the snapshot. Any other claim only takes room on that host.
+      const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
+        pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
+      );
+      if (found) snapshots.push(this.#snapshotOf(found, ageMs, proven));
+      snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, ageMs)));
+    }
+    return snapshots;
+  }
+
+  #snapshotOf({ record, bytes }: SizedRecord, ageMs: number, pins: readonly ListedPin[]): KnownSnapshot {
+    const { clock, hostList } = this.#deps;
+    const offer = this.#offers.get(record.ref);
+    const home = findHome(holdersIn(pins, offer), hostList);
+    const canSend = offer?.isPinned === false && this.#listings.find(offer.host)?.isConnected === true;
+    const offerState = canSend ? 'unpinned' : 'pinned';
+    return {
+      secret: record.manifest,
+      project: record.domain,
+      bytes,
+      ageMs,
+      group: home?.group,
+      firstHost: home?.host,
+      copies: pins.map(copyOf),
+      offer: offer ? offerState : 'none',
       // After a power failure, the hosts come back over minutes.
-      mayMissCopies: !offer && clock.now() - this.#startedAtMs < ABSENCE_MS,
-      hosts: connected.map(({ host }) => host),
-      isUnable: (host) => !this.#listings.find(host)?.isAnswering || this.#requested.get(`${host} ${ref}`) === true,
-      wantedCopies: wantedCopies(),
-    });
-    const isChange = decision.add !== undefined || decision.remove.length > 0;
-    const stale = pinning.filter(
-      ({ isConnected, answeredAtMs }) => isConnected && clock.now() - answeredAtMs > FRESH_MS,
-    );
-    if (!isChange || stale.length === 0) return decision;
-    // An old list may name a copy that is gone. So the seeder first asks these hosts again.
-    for (const listing of pinning) if (listing.isAnswering) listing.dueAtMs = -Infinity;
-    return { remove: [] };
+      mayAdd: offer !== undefined || clock.now() - this.#startedAtMs >= ABSENCE_MS,
+      unable: this.#requested.get(record.ref) ?? new Set(),
+      pins,
+      wanted: wantedPinOf(record, home),
+    };
   }
 
-  async #send(
-    listing: Listing,
-    changes: Changes,
-    { waitMs = 0, ...options }: Abortable & { readonly waitMs?: number },
-  ) {
-    await this.#listings.exchange(listing, { ...changes, waitMs }, options);
-    for (const { record } of changes.add) {
-      if (listing.isAnswering) this.#requested.set(`${listing.host.peer} ${record.ref}`, true);
-      this.#pending.add(record.ref);
-    }
+  async #send(listing: Listing, request: Partial<PinRequest>, options: Abortable): Promise<void> {
+    await this.#listings.exchange(listing, request, options);
+    if (!listing.isAnswering) return;
+    for (const { record } of request.add ?? [])
+      this.#requested.set(record.ref, new Set(this.#requested.get(record.ref)).add(listing.host.peer));
   }
-
-  #classify(image: ImageRef): 'known' | 'unknown' | 'ignored' {
-    if (this.#deps.nameOf(image) !== undefined) return 'known';
-    return this.#undeleted.get(image) ? 'ignored' : 'unknown';
-  }
-
-  /** Asks Glance about the next few images, and resolves to those that it has deleted. */
-  async #findDeleted(listings: readonly Listing[], options: Abortable): Promise<readonly ImageRef[]> {
-    const pinned = new Set(this.#unchecked.size > 0 ? listings.flatMap(({ pins }) => [...pins.keys()]) : []);
-    for (const image of this.#unchecked.difference(pinned)) this.#unchecked.delete(image);
-    const images = this.#unchecked.values().take(MAX_GLANCE_REQUESTS_PER_ROUND).toArray();
-    for (const image of images) this.#unchecked.delete(image);
-    const verdicts = await Promise.all(images.map((image) => this.#isDeleted(image, options)));
-    return images.filter((_, index) => verdicts[index]);
-  }
-
-  async #isDeleted(image: ImageRef, { signal }: Abortable): Promise<boolean> {
-    const { clock, checkDeleted } = this.#deps;
-    try {
-      if (await within(clock, GLANCE_TIMEOUT_MS, signal, (options) => checkDeleted(image, options))) return true;
-    } catch (error) {
-      this.#deps.logger.debug('cannot ask Glance about a pinned snapshot', { image, code: errorCode(error) });
-    }
-    this.#undeleted.set(image, true);
-    return false;
-  }
-}
-
-/** Whether a host in the snapshot's group has a pin from the time before that group. */
-function hasOldHome({ host, pins }: Listing, { ref, manifest }: ImageRecord, home: ShelvedOn | undefined): boolean {
-  const pin = pins.get(ref);
-  return pin?.manifest === manifest && host.group === home?.group && renewedHome(pin.shelvedOn, home) !== pin.shelvedOn;
 }
 
 function wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {
