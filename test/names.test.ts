@@ -13,7 +13,7 @@ const terms: Readonly<Record<string, string>> = {
   'available, interested peer or zone peer': 'shown shower wanter mate',
   'local or remote': 'near far',
   'origin or fallback': 'resort rescue',
-  'reference, quota, reservation or lock': 'lease leases leased claim claims',
+  'reference, quota, reservation or lock': 'claim claims',
   'pin, protect, reserve or buffer': 'hold held steer',
   'file handle or pin': 'lend lent loan loans borrow borrowed',
   'finish or encrypt': 'seal sealed',
@@ -44,7 +44,7 @@ function exportedNames(source: string): string[] {
 test.for([
   ['export async function askGlance() {}', 1],
   ['export const MAX_HOLD_BYTES = 1;', 1],
-  ['export interface LeaseBook {}', 2],
+  ['export interface ClaimBook {}', 2],
   ['export function createSingleFlight() {}', 0],
   ['export type ReleaseTask = string;', 0],
 ] as const)('the check of %s finds %i', ([source, count]) => {

@@ -105,7 +105,6 @@ export function createTestSeeder(settings: Settings = {}) {
     compute: createCompute({ maxThreads: 0 }),
     hasPeers: async () => hosts.length > 0,
     originReads: new Set<never>(),
-    seededImages: new Set<never>(),
     metrics: { count() {}, set() {}, onScrape() {} },
   };
   const manifestOf = async (ref: ImageRef) => {

@@ -40,11 +40,12 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
       return [id, { bytes, record, reads: 0 }];
     }),
   );
+  const deleted = new Set<string>();
   const sendJson = (response: ServerResponse, body: unknown): void =>
     void response.setHeader('content-type', 'application/json').end(JSON.stringify(body));
   const list = (query: URLSearchParams, response: ServerResponse): void => {
     const marker = query.get('marker');
-    if (marker !== null && !entries.has(marker)) return void response.writeHead(400).end();
+    if (marker !== null && !entries.has(marker) && !deleted.has(marker)) return void response.writeHead(400).end();
     const records = marker === null ? Array.from(entries.values(), ({ record }) => record) : [];
     const wanted = query.get('visibility') ?? 'all';
     sendJson(response, { images: records.filter(({ visibility }) => [visibility, 'all'].includes(wanted)) });
@@ -85,7 +86,10 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     },
     deactivate: ({ id }: GlanceImage): void =>
       void Object.assign(entries.get(id)?.record ?? {}, { status: 'deactivated' }),
-    delete: ({ id }: GlanceImage): void => void entries.delete(id),
+    delete({ id }: GlanceImage): void {
+      entries.delete(id);
+      deleted.add(id);
+    },
     stop: (): void => server.close().closeAllConnections(),
   };
 }

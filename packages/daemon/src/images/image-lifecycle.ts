@@ -1,14 +1,15 @@
 /** Finds images, and deletes them. */
-import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleViewRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { PinService } from '@quarry/pins';
-import { createSemaphore, setRecent } from '@quarry/runtime';
+import { createSemaphore } from '@quarry/runtime';
 import type { Abortable, Clock, Logger, AbortOptions } from '@quarry/runtime';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import type { Metrics } from '../metrics/metrics.ts';
+import { LEASE_MS } from './decide-leases.ts';
 
 interface ImageLifecycleDeps {
   readonly store: PackStore;
@@ -17,11 +18,9 @@ interface ImageLifecycleDeps {
   readonly hasLostRecords: () => boolean;
   readonly swarm: Pick<QuarrySwarm, 'findRecords' | 'findManifest' | 'publishTombstone'>;
   readonly trust: Trust;
-  readonly pins: Pick<PinService, 'endWith' | 'imagesOf'>;
+  readonly pins: Pick<PinService, 'endWith'>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
-  /** The images that this seeder serves now. They stay, also without requests. */
-  readonly listSeeded: () => Iterable<ImageRef>;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -48,25 +47,14 @@ export interface ImageLifecycle {
     image: string,
     abortOptions: AbortOptions,
   ): Promise<{ readonly record: ImageRecord; readonly manifest: Manifest }>;
-  noteRequested(ref: ImageRef): void;
-  /** Starts to delete private images that are not requested, and chunks that belong to no image. */
+  /** Starts to delete chunks that belong to no image. */
   start(): void;
   close(): Promise<void>;
 }
 
 const SWEEP_EVERY_MS = 600_000;
-const MAX_REQUESTED = 65_536;
-const PRIVATE_TTL_MS = 14 * 24 * 3_600_000;
 
-interface ImageLifecycleOptions {
-  /** A private image is deleted here after this time without a request. */
-  readonly privateTtlMs: number;
-}
-
-export function createImageLifecycle(
-  deps: ImageLifecycleDeps,
-  options: ImageLifecycleOptions = { privateTtlMs: PRIVATE_TTL_MS },
-): ImageLifecycle {
+export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
   const { store, catalog, swarm, pins, logger, metrics } = deps;
   const closing = new AbortController();
 
@@ -81,7 +69,6 @@ export function createImageLifecycle(
     const deleted = records.filter(goes);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
     const isWholeImage = deleted.length === records.length;
-    if (isWholeImage) sweeps.forget(image);
     await pins.endWith(deleted, { isWholeImage });
     let packs = 0;
     let bytes = 0;
@@ -98,7 +85,7 @@ export function createImageLifecycle(
     const key = imageKeyOf(asImage(image));
     if (key) await swarm.publishTombstone(key);
   };
-  const sweeps = createSweeps(deps, { ...options, forget, signal: closing.signal });
+  const sweeps = createSweeps(deps, closing);
 
   return {
     forget,
@@ -125,7 +112,6 @@ export function createImageLifecycle(
         { details: { image } },
       );
     },
-    noteRequested: (ref) => sweeps.noteRequested(ref),
     start: () => sweeps.start(),
     async close() {
       closing.abort(new Error('the daemon stops'));
@@ -134,39 +120,22 @@ export function createImageLifecycle(
   };
 }
 
-/** Regularly deletes private images without requests, and chunks that belong to no image. */
-function createSweeps(
-  deps: ImageLifecycleDeps,
-  {
-    forget,
-    signal,
-    privateTtlMs,
-  }: Pick<ImageLifecycle, 'forget'> & Pick<ImageLifecycleOptions, 'privateTtlMs'> & Abortable,
-) {
-  const { catalog, pins, clock, logger } = deps;
-  const requestedAtMs = new Map<ImageRef, number>();
-  const startedWallMs = clock.wallMs();
+/** Regularly deletes chunks that belong to no image. */
+function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
+  const { clock, logger } = deps;
   let cancel = (): void => {};
   let running: Promise<void> = Promise.resolve();
+  let lostAtMs: number | undefined;
 
-  const hasExpired = (record: ImageRecord): boolean => {
-    const { ref, domain, publishedAtMs } = record;
-    const unusedMs = clock.wallMs() - Math.max(publishedAtMs, requestedAtMs.get(ref) ?? startedWallMs);
-    return domain !== publicDomain && unusedMs > privateTtlMs;
+  /** No seeder can renew the chunks of a lost record, so they stay for the time of one lease. */
+  const awaitsLostRecords = (): boolean => {
+    if (!deps.hasLostRecords()) return false;
+    lostAtMs ??= clock.wallMs();
+    return clock.wallMs() - lostAtMs < LEASE_MS;
   };
-  const findKept = (): ReadonlySet<ImageRef> =>
-    new Set([...deps.listSeeded(), ...pins.imagesOf('operator', 'prefetch', 'shelve', 'drain')]);
   const sweep = async (): Promise<void> => {
     try {
-      const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);
-      let kept = findKept();
-      for (const record of records) {
-        signal.throwIfAborted();
-        if (!hasExpired(record) || kept.has(record.ref)) continue;
-        await forget(record.ref, 'expired');
-        kept = findKept();
-      }
-      if (deps.hasLostRecords()) return;
+      if (awaitsLostRecords()) return;
       const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });
       if (packs > 0) logger.info('deleted chunks that belong to no image', { packs, bytes });
     } catch (error) {
@@ -184,12 +153,6 @@ function createSweeps(
 
   return {
     start: sweepLater,
-    noteRequested(ref: ImageRef): void {
-      setRecent(requestedAtMs, ref, clock.wallMs(), MAX_REQUESTED);
-    },
-    forget(ref: ImageRef): void {
-      requestedAtMs.delete(ref);
-    },
     async close(): Promise<void> {
       cancel();
       await running;

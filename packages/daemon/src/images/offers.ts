@@ -10,9 +10,11 @@ import type { DownloadDeps, SeederCalls, SignAnswer, SignRequest } from '@quarry
 import { isAllPresent, rangeOf, removeImage } from '@quarry/image';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
+import type { Leases } from './leases.ts';
 
 export interface OffersDeps extends DownloadDeps {
   readonly signer: Signer;
+  readonly leases: Pick<Leases, 'noteAccepted'>;
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
 }
 
@@ -98,7 +100,8 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     try {
       const outcome = await inTurn(round);
       if (outcome === 'signed' || outcome === 'gone') return;
-      if (outcome !== 'working') reference.release();
+      if (outcome === 'working') deps.leases.noteAccepted(key);
+      else reference.release();
       await clock.sleep(pauseMs, { signal });
       pauseMs = Math.min(MAX_PAUSE_MS[outcome], 2 * pauseMs);
     } finally {

@@ -185,7 +185,7 @@ export const coreMetrics = {
   quarry_gateway_uploaded_bytes_total: counter('Bytes of these uploads.'),
   quarry_trace_spans_lost_total: counter('Trace spans that the collector (tracing.endpoint) did not accept.'),
   quarry_images_forgotten_total: counter(
-    'Images that were deleted here, by reason: deleted (in the cluster), purged, expired, swept (no longer in Glance).',
+    'Images that were deleted here, by reason: deleted (in the cluster), purged, expired (no seeder has renewed the lease), swept (no longer in Glance).',
     'why',
   ),
 };

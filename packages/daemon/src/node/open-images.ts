@@ -3,6 +3,7 @@
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
  *   fetch-routes      the daemon's side of `quarry fetch`
  *   image-lifecycle   finds and deletes images
+ *   leases            deletes the private images that no seeder renews
  *   offers            offers the images that this node has cut to the seeders
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
@@ -13,7 +14,7 @@ import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
 import { shareBlocks } from '@quarry/runtime/linux';
-import type { RunningOriginReads, SeededImages } from '@quarry/seeder/signing';
+import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createTokenCheck } from '../images/check-tokens.ts';
 import { openImageDemand } from '../images/image-demand.ts';
@@ -30,6 +31,7 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 import { createPeerCheck, openSeeder } from './open-seeder.ts';
+import { connectLeases } from './connect-leases.ts';
 import { connectPins } from './connect-pins.ts';
 import { connectShelved } from './connect-shelved.ts';
 
@@ -65,15 +67,14 @@ export async function openImages(
   const forget = (image: ImageRef): Promise<unknown> => images.forget(image, 'purged');
   const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey, forget }, lifecycle);
   const { pins } = pinning;
-  const seededImages: SeededImages = new Set();
-  const listSeeded = (): Iterable<ImageRef> => seededImages.values().map(({ ref }) => ref);
   const isSeeder = self.role === 'seeder';
-  const images = createImageLifecycle({ ...deps, pins, listSeeded, glance: isSeeder ? glance : undefined });
+  const images = createImageLifecycle({ ...deps, pins, glance: isSeeder ? glance : undefined });
   lifecycle.onClose('the regular check of images', () => images.close());
+  const leases = await connectLeases({ ...deps, images }, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
   const reading = { isInPlace: config.origin.inPlace, hasPeers };
-  const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads, seededImages };
+  const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
 
@@ -98,7 +99,6 @@ export async function openImages(
     shelved: connectShelved({ ...deps, ...pinning, glance, viewMaker: seeder?.viewMaker }, lifecycle),
     origin,
     originReads,
-    seededImages,
     glance,
     skipped,
     ...reading,
@@ -106,6 +106,7 @@ export async function openImages(
     stayWithinBudget,
     shareBlocks,
     images,
+    leases,
     labels,
     // The parts of a seeder are undefined on a node.
     signing: seeder?.signing,
@@ -115,7 +116,6 @@ export async function openImages(
     names: createImageNames({ ...deps, labels }),
     /** Called when an image is requested on this host. */
     noteRequested: (ref: ImageRef): void => {
-      images.noteRequested(ref);
       demand.note(ref);
       pins.noteRequested(ref);
     },

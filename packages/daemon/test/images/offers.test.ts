@@ -40,7 +40,7 @@ async function start() {
     run: async () => {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());
-      await startOffers({ ...host, swarm, trust: seeder.trust }, lifecycle);
+      await startOffers({ ...host, swarm, trust: seeder.trust, leases: { noteAccepted() {} } }, lifecycle);
       return lifecycle;
     },
     untilEnded: async (): Promise<void> => {

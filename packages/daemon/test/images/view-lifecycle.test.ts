@@ -16,7 +16,6 @@ import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
 import { publish, sourceKey, VIEW_CHUNKS } from '../support/view-host.ts';
 
-const HOUR_MS = 3_600_000;
 const key = sourceKey(1);
 const { ref } = key;
 
@@ -34,17 +33,13 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
     labels: createImageLabels(),
     demand: { perDay: () => 0, refresh: async () => {} },
   };
-  const images = createImageLifecycle(
-    {
-      ...host,
-      glance: undefined,
-      listSeeded: () => [],
-      hasLostRecords: () => false,
-      trust: { keys: [] },
-      swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
-    },
-    { privateTtlMs: 3 * HOUR_MS },
-  );
+  const images = createImageLifecycle({
+    ...host,
+    glance: undefined,
+    hasLostRecords: () => false,
+    trust: { keys: [] },
+    swarm: { publishTombstone: async (image: ImageKey) => void tombstoned.push(image) } as never,
+  });
   onTestFinished(() => images.close());
   for (const part of parts) await publish(host, 1, part);
   const packs = () => Array.from(store.inventory(), ({ pack }) => pack).sort();
@@ -63,18 +58,6 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
     expect(await host.left()).toEqual(all);
     await host.images.forget(ref, 'deleted', isOfImage(key));
     expect(await host.left()).toEqual([0, 0]);
-  });
-
-  test('keeps the view while its image is requested, and no longer', async () => {
-    const host = await hostWith(parts);
-    host.images.start();
-    for (let hours = 0; hours < 6; hours += 2) {
-      host.images.noteRequested(ref);
-      await host.clock.advance(2 * HOUR_MS);
-    }
-    expect(await host.left()).toEqual(all);
-    await host.clock.advance(2 * HOUR_MS);
-    await expect.poll(host.left).toEqual([0, 0]);
   });
 
   test('lists, pins and purges one image', async () => {

@@ -32,7 +32,10 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     onRecords: tombstones.apply,
   });
   const channel = openTrackerChannel(deps, {
-    onConnect: () => channel.send({ tombstones: tombstones.all(), announcements: local.announcements() }),
+    onConnect(current) {
+      channel.send({ tombstones: tombstones.all(), announcements: local.announcements() });
+      if (current.isTrusted) handlers?.onTrustedTracker?.();
+    },
     onTombstone({ locator, signed }) {
       const record = local.byTopic.get(locator)?.[0];
       const search = recent.searches.get(locator);

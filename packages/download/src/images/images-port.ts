@@ -37,6 +37,8 @@ export interface ImageHandlers {
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
   /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */
   readonly onTombstoned: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
+  /** This host has connected to a seeder as its tracker, or to itself. Must not throw. */
+  readonly onTrustedTracker?: () => void;
   readonly onSignRequest: (request: SignRequest, from: SignRequester) => Promise<SignAnswer>;
   /** A peer has called `reportUpload`. Must not throw. */
   readonly onUpload: (ref: ImageRef) => void;

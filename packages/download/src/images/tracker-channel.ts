@@ -1,7 +1,8 @@
 import { abortable } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 import { imageChannel, MAX_IMAGE_ITEMS } from '@quarry/tracker';
-import type { ImageUpdate, Lookup, LookupAnswer, RelayedTombstone, TrackerClient } from '@quarry/tracker';
+import type { CurrentTracker, TrackerClient } from '@quarry/tracker';
+import type { ImageUpdate, Lookup, LookupAnswer, RelayedTombstone } from '@quarry/tracker';
 
 /** Pause before an incomplete answer is requested again. */
 const RETRY_MS = 200;
@@ -17,13 +18,13 @@ export interface TrackerChannel {
 
 export function openTrackerChannel(
   { tracker, clock }: { readonly tracker: TrackerClient; readonly clock: Clock },
-  events: { onConnect(): void; onTombstone(tombstone: RelayedTombstone): void },
+  events: { onConnect(current: CurrentTracker): void; onTombstone(tombstone: RelayedTombstone): void },
 ): TrackerChannel {
   const pending = new Map<number, { readonly lookup: Lookup; readonly resolve: (answer: LookupAnswer) => void }>();
   let lastId = 0;
   const sendUpdate = tracker.open(imageChannel, {
-    onConnect() {
-      events.onConnect();
+    onConnect(current) {
+      events.onConnect(current);
       send({ lookups: Array.from(pending.values(), ({ lookup }) => lookup) });
     },
     onNotice({ tombstones, answer }) {

@@ -5,4 +5,4 @@ export { openRestorer, type Restorer } from './restore-manifest.ts';
 export { createSeeding } from './seed-sources.ts';
 export type { Seeding, SeedSource } from './seed-sources.ts';
 export { createSigning } from './sign-image.ts';
-export type { RunningOriginReads, SeededImages, Signing } from './signing-port.ts';
+export type { RunningOriginReads, Signing } from './signing-port.ts';

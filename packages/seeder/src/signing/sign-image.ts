@@ -11,7 +11,7 @@ import type { Job, Offer, SignedImage, Signing, SigningDeps, SignProgress } from
 import { createSlack } from './slack.ts';
 
 export function createSigning(deps: SigningDeps): Signing {
-  const { store, viewMaker, seededImages, metrics } = deps;
+  const { store, viewMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const running = new Map<ImageRef, SignProgress>();
   let workedBytes = 0;
@@ -47,11 +47,8 @@ export function createSigning(deps: SigningDeps): Signing {
     },
     retain(ref, manifest, image) {
       const references = [store.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
-      const entry = { ref };
-      seededImages.add(entry);
       return {
         release() {
-          seededImages.delete(entry);
           for (const reference of references.splice(0)) reference?.release();
         },
       };

@@ -114,12 +114,6 @@ export interface SignedImage {
 /** The images that are being read from the origin, for `quarry status`. */
 export type RunningOriginReads = Set<{ readonly image: string; doneBytes: number; readonly totalBytes: number }>;
 
-/**
- * What this process seeds: one entry for each result of `Signing.retain` until its release, and for each signed private
- * image. The catalog also has records of files that an earlier process has seeded.
- */
-export type SeededImages = Set<{ readonly ref: ImageRef }>;
-
 /** The parts with which a seeder takes over a manifest from another host. */
 export interface AdoptDeps extends IngestDeps {
   readonly downloads: Downloads;
@@ -137,7 +131,6 @@ export interface SigningDeps extends AdoptDeps {
   /** Whether images without an offer are served from the files of the origin, without a copy. */
   readonly isInPlace: boolean;
   readonly originReads: RunningOriginReads;
-  readonly seededImages: SeededImages;
   readonly viewMaker?: ViewMaker | undefined;
   readonly metrics: IngestMetrics;
 }

@@ -9,7 +9,7 @@ import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker' | 'seededImages'> {
+export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker'> {
   readonly signing: Signing;
 }
 
@@ -39,19 +39,23 @@ export interface ServedImages {
 interface Served {
   readonly manifest: ManifestId;
   readonly isDescribed: boolean;
+}
+
+interface ServedPublic extends Served {
+  readonly packs: readonly PackId[];
+  isWhole: boolean;
   release(): void;
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
-  const { store, catalog, signer, signing, viewMaker, seededImages } = deps;
-  const ofPublic = new Map<ImageRef, Served & { readonly packs: readonly PackId[]; isWhole: boolean }>();
+  const { store, catalog, signer, signing, viewMaker } = deps;
+  const ofPublic = new Map<ImageRef, ServedPublic>();
   const ofPrivate = new Map<ImageRef, Served>();
 
   const remove = (ref: ImageRef): void => {
-    for (const images of [ofPublic, ofPrivate]) {
-      images.get(ref)?.release();
-      images.delete(ref);
-    }
+    ofPublic.get(ref)?.release();
+    ofPublic.delete(ref);
+    ofPrivate.delete(ref);
   };
   const letGo = (ref: ImageRef): void => {
     remove(ref);
@@ -69,10 +73,8 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
     });
   };
   const addPrivate = async (ref: ImageRef, manifest: ManifestId, image: OriginImage | undefined, need: Need) => {
-    const entry = { ref };
     remove(ref);
-    seededImages.add(entry);
-    ofPrivate.set(ref, { manifest, isDescribed: !!image, release: () => void seededImages.delete(entry) });
+    ofPrivate.set(ref, { manifest, isDescribed: !!image });
     if (image) await viewMaker?.make(image, { mayFetch: need === 'view' || need === 'chunks' });
   };
   const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {

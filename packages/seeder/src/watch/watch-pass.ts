@@ -147,6 +147,14 @@ async function passOnce(watch: Watch, isForced: boolean, areDeletionsConfirmed: 
   watch.queue.start();
 }
 
+/** The image as in the last list. Undefined if the lists are too rare, or fail, so that it may be deleted by now. */
+export function findFreshlyListed(watch: Watch, ref: ImageRef): OriginImage | undefined {
+  const { everyMs, wholeAtMs, wholeTookMs, listed, deps } = watch;
+  const isFrequent = everyMs > 0 && everyMs <= MAX_WHOLE_MS;
+  const isOnTime = deps.clock.now() - wholeAtMs < MAX_WHOLE_MS + everyMs + 2 * wholeTookMs;
+  return isFrequent && isOnTime && watch.lastPass?.error === undefined ? listed.get(ref) : undefined;
+}
+
 export function noteListed({ listed, deps }: Watch, { listed: entry, image }: ListedEntry): void {
   if (image) listed.set(entry.ref, image);
   else listed.delete(entry.ref);

@@ -10,7 +10,9 @@ import type { HourSpan } from '../reading-hours.ts';
 import type { WatchStage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
+import { createLeaseAnswers, type AnswerLease } from './lease-answers.ts';
 import { isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
+import type { PresenceDeps } from './presence-cache.ts';
 import { createSeedQueue } from './seed-queue.ts';
 import { createSignRequests, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
 import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
@@ -21,7 +23,7 @@ export interface WatcherDeps
     SeedersDeps,
     Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
   /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
-  readonly glance: SignRequestsDeps['glance'] | undefined;
+  readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
   /** See `AdoptDeps`. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
   /** Whether `quarry pause` is in force. */
@@ -43,6 +45,8 @@ export interface Watcher {
   passNow(options?: { readonly areDeletionsConfirmed?: boolean; readonly retriesFailed?: boolean }): Promise<void>;
   /** Undefined if the origin is not Glance. */
   readonly answer: AnswerRequest | undefined;
+  /** Undefined if the origin is not Glance. */
+  readonly answerLease: AnswerLease | undefined;
   /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
   /** All images of the last list, and those that hosts have named since. */
@@ -118,6 +122,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     },
     // A read that starts earlier could evict the images that were seeded before.
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
+    answerLease: glance && createLeaseAnswers(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),

@@ -37,7 +37,7 @@ test('300 hosts that wait for an image cause one question to Glance, and one rea
   gate.resolve();
   await idle(watcher);
   expect(await askAll()).toEqual(new Set(['signed']));
-  expect(glance.use).toEqual({ questions: 1, opened: [key.ref] });
+  expect(glance.use).toEqual({ questions: 1, presences: 0, lists: 0, opened: [key.ref] });
   expect((await ask(awaiting(key))).workedBytes).toBe(key.imageBytes);
   expect((await read(key.ref)).equals(bytesOf(1))).toBe(true);
 });

@@ -19,6 +19,7 @@ interface WatchSettings {
   /** The state that an earlier process has saved. */
   readonly saved?: WatchState;
   readonly storeMaxBytes?: number;
+  readonly everyMs?: number;
 }
 
 export function seedServiceOf(
@@ -45,10 +46,10 @@ export function seedServiceOf(
   return { seedService, tombstoned, delivered };
 }
 
-/** The only seeder of its cluster. It has one read, and lists its origin only on command. */
+/** The only seeder of its cluster. It has one read, and by default lists its origin only on command. */
 export function watcherOf(
   deps: TestSeeder & Pick<WatcherDeps, 'lister' | 'seedService' | 'glance'> & Partial<Pick<WatcherDeps, 'onHidden'>>,
-  { policy = defaultPolicy, hours = [], saved = emptyState }: WatchSettings,
+  { policy = defaultPolicy, hours = [], saved = emptyState, everyMs = 0 }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
   return createWatcher(
@@ -62,7 +63,7 @@ export function watcherOf(
       labels: { note() {} },
       isPaused: () => false,
     },
-    { store: 'memory', everyMs: 0, reads: 1, hours },
+    { store: 'memory', everyMs, reads: 1, hours },
   );
 }
 
@@ -81,7 +82,7 @@ function createGlance() {
   const files = createMemoryOrigin();
   const records = new Map<ImageRef, Record<string, unknown>>();
   const hidden = new Set<ImageRef>();
-  const use = { questions: 0, opened: [] as ImageRef[] };
+  const use = { questions: 0, presences: 0, lists: 0, opened: [] as ImageRef[] };
   /** Each entry of `breaksAfter` ends one answer after this many bytes. */
   const link = { sentBytes: 0, breaksAfter: [] as number[], hasRanges: true };
   const faults: { question?: Error; read?: Error; readWaitsFor?: Promise<void>; duringList?: () => Promise<unknown> } =
@@ -119,11 +120,13 @@ function createGlance() {
       return await listingOf(ref);
     },
     async presenceOf(ref) {
+      use.presences += 1;
       if (!isShown(ref)) return { kind: hidden.has(ref) ? 'hidden' : 'deleted' };
       const { status, hash, visibility } = recordOf(records.get(ref), ref);
       return status === 'deactivated' && visibility !== 'public' ? { kind: 'locked' } : { kind: 'present', hash };
     },
     async *listRecords() {
+      use.lists += 1;
       for (const ref of records.keys().filter(isShown)) yield await listingOf(ref);
       await faults.duringList?.();
     },

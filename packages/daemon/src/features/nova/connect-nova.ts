@@ -80,7 +80,7 @@ function observerOf({ labels, noteRequested, metrics, logger }: NovaNode, use: N
       const kind = isLazy ? 'lazy' : 'whole';
       use.noteDownload(image); // no client asks for the original image of a prepared disk
       labels.note(image, described);
-      noteRequested(image); // otherwise the view of a private image could expire at once
+      noteRequested(image);
       logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });
       metrics.count('quarry_base_files_total', 1, { result: kind });
       metrics.observe('quarry_base_file_seconds', durationMs / 1000, { result: kind });

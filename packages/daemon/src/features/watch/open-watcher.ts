@@ -20,13 +20,14 @@ import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch
 import { readToml } from '../../config/config-files.ts';
 import { ConfigError } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
+import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
 
 /** One read can wait for the store while another one hashes. */
 const MIN_READS = 2;
 
 /**
- * Opens the watcher with its policy and saved state.
+ * Opens the watcher with its policy and saved state. It then answers the hosts that renew their leases.
  * @throws ConfigError, SeederError SEEDER_BAD_POLICY
  */
 export async function openWatcher(
@@ -35,6 +36,7 @@ export async function openWatcher(
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
       readonly skipped: SkippedItems;
+      readonly network: LeaseCallsDeps['network'];
     },
   { node, watch, origin: { kind } }: Config,
 ): Promise<Watcher> {
@@ -50,10 +52,12 @@ export async function openWatcher(
   const lister = glance
     ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
     : listOrigin(origin, deps.skipped);
-  return createWatcher(
+  const watcher = createWatcher(
     { ...deps, table, file, lister, seedService },
     { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },
   );
+  if (watcher.answerLease) serveLeases(deps, watcher.answerLease);
+  return watcher;
 }
 
 /** `policy` is undefined if no file is set. @throws ConfigError, SeederError SEEDER_BAD_POLICY */

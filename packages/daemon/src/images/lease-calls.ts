@@ -1,0 +1,71 @@
+/** Both halves of the call `leases`, with which a host asks a seeder which private images it may keep. */
+import { deriveImageSecret, isImageProof, makeImageProof } from '@quarry/content';
+import type { ImageKey, Signer } from '@quarry/content';
+import type { Network } from '@quarry/network';
+import { createRequestLimit, SwarmError } from '@quarry/network/messages';
+import { within } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import type { AnswerLease, LeaseVerdict } from '@quarry/seeder/watch';
+import type { Member } from '@quarry/tracker';
+import { leaseAnswer, leaseRequest, MAX_LEASES_PER_CALL } from './lease-messages.ts';
+
+export interface LeaseCallsDeps {
+  readonly network: Pick<Network, 'peerId' | 'dial' | 'call' | 'handle' | 'certificateOf'>;
+  readonly clock: Clock;
+}
+
+export type SeederAddress = Pick<Member, 'peer' | 'addresses'>;
+
+export interface LeasedImage {
+  readonly key: ImageKey;
+  /** Undefined if no seeder of this cluster has signed the image. */
+  readonly secret: Uint8Array | undefined;
+}
+
+const CALL_NAME = 'leases';
+const MAX_MESSAGE_BYTES = 256 * 1024;
+const DIAL_MS = 5000;
+/** Limit on the calls of a node. Each image costs the seeder one signature. */
+const REQUEST_LIMIT = { burst: 64, perSecond: 2 };
+
+/** Yields each image with its verdict. Rejects like `Network.call`, also if the peer is no seeder. */
+export async function* requestLeases(
+  { network, clock }: LeaseCallsDeps,
+  { peer, addresses }: SeederAddress,
+  images: readonly LeasedImage[],
+  { signal }: Abortable,
+): AsyncGenerator<readonly [LeasedImage, LeaseVerdict]> {
+  if (peer !== network.peerId)
+    await within(clock, DIAL_MS, signal, (options) => network.dial(peer, addresses, options));
+  if (network.certificateOf(peer)?.role !== 'seeder')
+    throw new SwarmError('SWARM_REFUSED', 'the peer has no certificate of a seeder');
+  for (let first = 0; first < images.length; first += MAX_LEASES_PER_CALL) {
+    const part = images.slice(first, first + MAX_LEASES_PER_CALL);
+    const leases = part.map(({ key, secret }) => ({
+      key,
+      proof: secret ? makeImageProof(secret, network.peerId, peer) : new Uint8Array(),
+    }));
+    const options = { signal, maxBytes: MAX_MESSAGE_BYTES };
+    const answer = leaseAnswer.decode(await network.call(peer, CALL_NAME, leaseRequest.encode({ leases }), options));
+    for (const [index, image] of part.entries()) yield [image, answer.leases[index]?.verdict ?? 'unknown'];
+  }
+}
+
+/** Makes this seeder answer the calls of all hosts, including its own. */
+export function serveLeases(
+  { network, signer, clock }: LeaseCallsDeps & { readonly signer: Signer },
+  answer: AnswerLease,
+): void {
+  const admits = createRequestLimit(clock, REQUEST_LIMIT);
+  network.handle(CALL_NAME, { maxRequestBytes: MAX_MESSAGE_BYTES }, async ({ peer, bytes, signal }) => {
+    if (network.certificateOf(peer)?.role !== 'seeder' && !admits(peer))
+      throw new SwarmError('SWARM_REFUSED', 'too many requests. Try again later');
+    await clock.sleep(0, { signal }); // the seeder's own thousands of images must not block the event loop
+    const leases = [];
+    for (const { key, proof } of leaseRequest.decode(bytes).leases) {
+      const isProven = isImageProof(proof, await deriveImageSecret(signer, key), peer, network.peerId);
+      leases.push({ verdict: answer(key, { isProven }) });
+    }
+    return leaseAnswer.encode({ leases });
+  });
+}

@@ -1,0 +1,45 @@
+/** The request and the answer of the call `leases`. */
+import { decodeImageKey, encodeImageKey, limits } from '@quarry/content';
+import type { ImageKey } from '@quarry/content';
+import { pb } from '@quarry/network/messages';
+import type { Message } from '@quarry/network/messages';
+import type { LeaseVerdict } from '@quarry/seeder/watch';
+
+export const MAX_LEASES_PER_CALL = 256;
+
+interface WantedLease {
+  /** The key of the image, also if the host has only its guest view. */
+  readonly key: ImageKey;
+  /** See `makeImageProof`. Empty for an offer. */
+  readonly proof: Uint8Array;
+}
+
+interface LeaseRequest {
+  readonly leases: readonly WantedLease[];
+}
+
+interface DecidedLease {
+  readonly verdict: LeaseVerdict;
+}
+
+interface LeaseAnswer {
+  /** In the order of the request. */
+  readonly leases: readonly DecidedLease[];
+}
+
+const wantedLease = pb.message<WantedLease>('WantedLease', {
+  key: [1, pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey })],
+  proof: [2, pb.bytes(limits.digestBytes)],
+});
+
+export const leaseRequest: Message<LeaseRequest> = pb.message<LeaseRequest>('LeaseRequest', {
+  leases: [1, pb.repeated(wantedLease, MAX_LEASES_PER_CALL)],
+});
+
+const decidedLease = pb.message<DecidedLease>('DecidedLease', {
+  verdict: [1, pb.oneOf(['unknown', 'renewed', 'refused', 'pending'])],
+});
+
+export const leaseAnswer: Message<LeaseAnswer> = pb.message<LeaseAnswer>('LeaseAnswer', {
+  leases: [1, pb.repeated(decidedLease, MAX_LEASES_PER_CALL)],
+});

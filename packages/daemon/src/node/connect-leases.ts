@@ -1,0 +1,39 @@
+/** Gives the leases of private images the seeders, the downloads and the data directory of this daemon. */
+import { join } from 'node:path';
+import { moveToFront, readSaved, replaceFile } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import { leaseStateSchema } from '../images/decide-leases.ts';
+import { Leases, type LeasesDeps } from '../images/leases.ts';
+import type { Cluster } from './open-cluster.ts';
+import type { Base } from './base.ts';
+import type { Disk } from './open-disk.ts';
+
+type LeaseParts = Base & Disk & Cluster & Pick<LeasesDeps, 'images'>;
+
+/** Background downloads can wait for ever for a source, so they must not keep an image. */
+const BACKGROUND_VIAS: readonly string[] = ['prefetch', 'rehearsal', 'lazy', 'seed'];
+
+export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Promise<Leases> {
+  const { config, self, swarm, downloads, logger } = parts;
+  const path = join(config.node.dataDirectory, 'leases.json');
+  const saved = await readSaved(path, fromJson(leaseStateSchema), (details) =>
+    logger.warn('the saved leases of private images were damaged. They begin again', details),
+  );
+  const deps: LeasesDeps = {
+    ...parts,
+    seeders() {
+      const others = moveToFront(swarm.services.knownSeeders(), ({ peer }) => peer === swarm.tracker()?.peer);
+      return self.role === 'seeder' ? [{ peer: self.peer, addresses: [] }, ...others] : others;
+    },
+    isInUse: (ref) => downloads.running().some(({ image, via }) => image === ref && !BACKGROUND_VIAS.includes(via)),
+    save: (state) =>
+      replaceFile(path, `${JSON.stringify(state)}\n`).catch((error: unknown) =>
+        logger.warn('cannot save a file that keeps the state of this host', { path, error }),
+      ),
+  };
+  const leases = new Leases(deps, saved, lifecycle);
+  lifecycle.onClose('the leases of private images', () => leases.settled());
+  swarm.handle({ onTrustedTracker: () => leases.renewNow() });
+  return leases;
+}

@@ -1,0 +1,181 @@
+// When a host deletes private images by itself. The seeder is real. The clock is virtual, and the network is in memory.
+import { asImage, domain, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import type { ImageKey, PeerId, Signer } from '@quarry/content';
+import { sampleManifest } from '@quarry/content/conformance';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createSeededRandom, silentLogger } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
+import { createMemoryNetworks } from '../../../tracker/test/support/memory-network.ts';
+import type { LeaseState } from '../../src/images/decide-leases.ts';
+import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
+import { requestLeases, serveLeases } from '../../src/images/lease-calls.ts';
+import { Leases } from '../../src/images/leases.ts';
+import { createMetrics } from '../../src/metrics/metrics.ts';
+import { openLocalPins } from '../support/local-pins.ts';
+import { createSigner } from '../support/signer.ts';
+import { publish, sourceKey } from '../support/view-host.ts';
+
+const MINUTE_MS = 60_000;
+const DAY_MS = 86_400_000;
+const addressOf = (peer: string) => ({ peer: peer as PeerId, addresses: [] });
+
+async function createWorld() {
+  const seeder = await startGlanceSeeder();
+  const { glance, signer, trust } = seeder;
+  const facts = { day: 0, isInUse: false, isCutOff: false, seeders: ['seeder'] };
+  const clock = { ...seeder.clock, wallMs: () => seeder.clock.wallMs() + facts.day * DAY_MS };
+  const networks = createMemoryNetworks(clock);
+  networks.isCut = () => facts.isCutOff;
+  const serve = (name: string, role: 'seeder' | 'node', answer = seeder.watcher.answerLease): void => {
+    const network = networks.add(name as PeerId, { role, name, zone: '' });
+    if (answer) serveLeases({ network, signer, clock }, answer);
+  };
+  serve('seeder', 'seeder');
+  const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
+  const network = networks.add('host' as PeerId);
+  const host = { ...disk, network, clock, trust, logger: silentLogger, pins: await openLocalPins(disk) };
+  const others = { metrics: createMetrics(), hasLostRecords: () => false, glance: undefined, swarm: {} as never };
+  const deps = {
+    ...host,
+    images: createImageLifecycle({ ...host, ...others }),
+    seeders: () => facts.seeders.map(addressOf),
+    isInUse: () => facts.isInUse,
+    isStoreFailing: () => false,
+    save: async (state: LeaseState) => void (saved = state),
+  };
+  let saved: LeaseState | undefined;
+  let running = new AbortController();
+  onTestFinished(() => running.abort());
+  let count = 0;
+  return {
+    ...host,
+    glance,
+    facts,
+    serve,
+    foundHidden: seeder.foundHidden,
+    /** Puts a private image into Glance, and these parts of it on the host. */
+    add: async (
+      parts: readonly ('image' | 'view')[] = ['image', 'view'],
+      author: Signer = signer,
+    ): Promise<ImageKey> => {
+      count += 1;
+      const key = sourceKey(count);
+      glance.add(createSeededRandom(count).bytes(1000), { os_hash_algo: 'sha256', os_hash_value: key.hash.value });
+      for (const part of parts) await publish({ ...host, signer: author }, count, part);
+      return key;
+    },
+    restart: async (): Promise<Leases> => {
+      running.abort();
+      running = new AbortController();
+      const leases = new Leases(deps, saved, running);
+      leases.start();
+      await clock.advance(MINUTE_MS);
+      return leases;
+    },
+    left: async () => [...new Set(await Array.fromAsync(disk.catalog.listRecords(), (one) => asImage(one).ref))].sort(),
+  };
+}
+
+test('a deleted image goes within ten minutes with its view and its pin, and a living one stays for ever', async () => {
+  const { add, restart, left, glance, pins, store, clock, facts } = await createWorld();
+  const living = await add(['view']);
+  const pinned = await add();
+  const viewOnly = await add(['view']);
+  await pins.pinLocal({ owner: 'operator', image: pinned.ref, manifest: sampleManifest(1).id });
+  await restart();
+  for (const { ref } of [pinned, viewOnly]) glance.remove(ref);
+  for (facts.day of [0, 100, 200]) {
+    await clock.advance(10 * MINUTE_MS);
+    expect([await left(), [...store.inventory()].length, pins.list()]).toEqual([[living.ref], 1, []]);
+  }
+});
+
+test('a new connection deletes what the host has missed, as soon as no unshelve reads it', async () => {
+  const { add, restart, left, glance, clock, facts } = await createWorld();
+  const { ref } = await add();
+  const leases = await restart();
+  glance.remove(ref);
+  facts.isInUse = true;
+  leases.renewNow();
+  await clock.advance(MINUTE_MS);
+  expect(await left()).toEqual([ref]);
+  facts.isInUse = false;
+  await clock.advance(MINUTE_MS);
+  expect(await left()).toEqual([]);
+});
+
+test.for([1, 5, 13])('without a seeder, private images go after 14 days with a restart every %i days', async (step) => {
+  const { add, restart, left, catalog, clock, facts } = await createWorld();
+  const open = { ...sourceKey(9), domain: publicDomain, manifest: sampleManifest(1).id, publishedAtMs: 0 };
+  await catalog.putRecord(await signImageRecord(open, createSigner()));
+  await add();
+  await restart();
+  await add(['view']); // the host dies before it has saved a lease for this one
+  await add(['image'], createSigner());
+  facts.isCutOff = true;
+  for (facts.day = step; facts.day < 14; facts.day += step) await restart();
+  await restart();
+  expect(await left()).toHaveLength(4);
+  if (step === 1) await restart();
+  else await clock.advance(10 * MINUTE_MS);
+  expect(await left()).toEqual([open.ref]);
+});
+
+test('after a jump of the clock a late seeder saves the images, and a jump back makes no lease longer', async () => {
+  const { add, restart, left, clock, facts } = await createWorld();
+  await add();
+  const offer = await add(['image'], createSigner());
+  await restart();
+  Object.assign(facts, { day: 1000, isCutOff: true });
+  const leases = await restart();
+  leases.renewNow();
+  await clock.advance(8 * MINUTE_MS);
+  facts.isCutOff = false;
+  leases.noteAccepted(offer);
+  await clock.advance(30 * MINUTE_MS);
+  expect(await left()).toHaveLength(2);
+  facts.isCutOff = true;
+  for (facts.day of [0, 15]) await clock.advance(30 * MINUTE_MS);
+  expect(await left()).toEqual([]);
+});
+
+test('a host keeps what Glance hides or has lost, and everything while Glance fails', async () => {
+  const { add, restart, left, glance, foundHidden, clock } = await createWorld();
+  const { ref } = await add();
+  glance.hidden.add(ref);
+  await restart();
+  expect(foundHidden).toEqual([ref]);
+  glance.api.presenceOf = async () => ({ kind: 'absent' });
+  await clock.advance(30 * MINUTE_MS);
+  glance.api.presenceOf = () => Promise.reject(new Error('HTTP 503'));
+  await clock.advance(30 * MINUTE_MS);
+  expect(await left()).toEqual([ref]);
+});
+
+test('the first seeder that knows decides, and a node that poses as one does not', async () => {
+  const { add, restart, left, serve, glance, facts, clock } = await createWorld();
+  const living = await add();
+  glance.remove((await add()).ref);
+  serve('hostile', 'node', () => 'refused');
+  serve('blind', 'seeder', () => 'unknown');
+  serve('stuck', 'seeder', () => 'pending');
+  facts.seeders = ['hostile', 'dead', 'blind', 'stuck', 'seeder'];
+  await restart();
+  await clock.advance(5 * MINUTE_MS);
+  expect(await left()).toEqual([living.ref]);
+});
+
+test('a host without the secret learns nothing about an image, and costs Glance nothing', async () => {
+  const world = await createWorld();
+  const deleted = await world.add([]);
+  const keys = [deleted, await world.add([]), sourceKey(9), { ...deleted, ref: imageRef('../x') }];
+  world.glance.remove(deleted.ref);
+  const fields = { ...deleted, domain: domain('project:a'), manifest: sampleManifest(1).id, publishedAtMs: 0 };
+  const { secret: forged } = await signImageRecord(fields, createSigner());
+  const images = keys.flatMap((key) => [forged, undefined].map((secret) => ({ key, secret })));
+  const answers = requestLeases(world, addressOf('seeder'), images, new AbortController());
+  const verdicts = Array.fromAsync(answers, ([, verdict]) => verdict);
+  await world.clock.advance(MINUTE_MS);
+  expect([new Set(await verdicts), world.glance.use.presences]).toEqual([new Set(['unknown']), 0]);
+});

@@ -1,0 +1,114 @@
+/**
+ * Finds out which images Glance still has. The cost does not grow with the number of hosts, or of living images: one
+ * request runs at a time, and one list replaces many of them.
+ */
+import { imageLocator } from '@quarry/content';
+import type { ImageHash, ImageKey, ImageLocator, ImageRef } from '@quarry/content';
+import type { GlanceOrigin } from '@quarry/origin';
+import { createExpiringMap } from '@quarry/runtime';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+
+/** `failed`: Glance has not answered. */
+export type Presence = Awaited<ReturnType<GlanceOrigin['presenceOf']>> | { readonly kind: 'failed' };
+
+export interface PresenceDeps {
+  readonly glance: Pick<GlanceOrigin, 'presenceOf' | 'listRecords'>;
+  /** Called when Glance has confirmed a deletion. Must not throw. */
+  readonly onDeleted: (key: ImageKey) => void;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** How long a list, or an answer about one image, serves all hosts. */
+const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
+/** Maximum age of a failure, and of the answer that one image exists. It is longer than the pause between two polls. */
+const FRESH_MS = 30_000;
+/** Pause after each question. So Glance gets at most five per second. */
+const PAUSE_MS = 200;
+/** If more images than this need an answer within `MEMORY.keepMs`, the seeder lists Glance. */
+const MAX_QUESTIONS = 100;
+
+export class PresenceCache {
+  readonly #deps: PresenceDeps;
+  readonly #options: Abortable;
+  readonly #answers;
+  readonly #lists;
+  readonly #queue = new Map<ImageLocator, ImageKey>();
+  #isWorking = false;
+
+  /** `signal` ends the questions to Glance. */
+  constructor(deps: PresenceDeps, { signal }: Abortable) {
+    this.#deps = deps;
+    this.#options = { signal };
+    this.#answers = createExpiringMap<ImageLocator, Presence & { readonly atMs: number }>(deps.clock, MEMORY);
+    this.#lists = createExpiringMap<'last', ReadonlyMap<ImageRef, ImageHash | undefined>>(deps.clock, MEMORY);
+    signal.addEventListener('abort', this.#answers.clear);
+    signal.addEventListener('abort', this.#lists.clear);
+  }
+
+  /** Undefined: the image waits for its turn. Call it again within a few seconds. */
+  find(key: ImageKey): Presence | undefined {
+    const known = this.#findKnown(key);
+    if (known) return known;
+    this.#queue.set(imageLocator(key), key);
+    if (!this.#isWorking) void this.#work();
+    return undefined;
+  }
+
+  #findKnown(key: ImageKey): Presence | undefined {
+    const hash = this.#lists.get('last')?.get(key.ref);
+    if (hash?.value === key.hash.value) return { kind: 'present', hash };
+    const answer = this.#answers.get(imageLocator(key));
+    if (answer?.kind !== 'present' && answer?.kind !== 'failed') return answer;
+    return this.#deps.clock.now() - answer.atMs < FRESH_MS ? answer : undefined;
+  }
+
+  /** Never rejects. */
+  async #work(): Promise<void> {
+    const { onDeleted, clock, logger } = this.#deps;
+    this.#isWorking = true;
+    try {
+      for (const [locator, key] of this.#queue) {
+        if (this.#needsList()) this.#lists.set('last', await this.#list());
+        if (!this.#findKnown(key)) {
+          const presence = await this.#request(key.ref);
+          this.#answers.set(locator, { ...presence, atMs: clock.now() });
+          if (presence.kind === 'deleted') onDeleted(key);
+          await clock.sleep(PAUSE_MS, this.#options);
+        }
+        this.#queue.delete(locator);
+      }
+    } catch (error) {
+      logger.debug('the checks of leases have ended', { error }); // only the signal ends them
+    } finally {
+      this.#isWorking = false;
+    }
+  }
+
+  #needsList(): boolean {
+    return !this.#lists.get('last') && this.#answers.values().length + this.#queue.size > MAX_QUESTIONS;
+  }
+
+  /** An incomplete list is safe, because each missing image gets its own question. */
+  async #list(): Promise<ReadonlyMap<ImageRef, ImageHash | undefined>> {
+    const hashes = new Map<ImageRef, ImageHash | undefined>();
+    try {
+      for await (const { image } of this.#deps.glance.listRecords(this.#options))
+        if (image) hashes.set(image.ref, image.hash);
+    } catch (error) {
+      this.#options.signal.throwIfAborted();
+      this.#deps.logger.warn('cannot list Glance to find deleted images', { error });
+    }
+    return hashes;
+  }
+
+  async #request(ref: ImageRef): Promise<Presence> {
+    try {
+      return await this.#deps.glance.presenceOf(ref, this.#options);
+    } catch (error) {
+      this.#options.signal.throwIfAborted();
+      this.#deps.logger.debug('cannot ask Glance whether an image is deleted', { image: ref, error });
+      return { kind: 'failed' };
+    }
+  }
+}

@@ -1,0 +1,48 @@
+// A deleted disk leaves a host that no tombstone reaches.
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { boots, statusOf, usesTracker } from './support/attacked-cluster.ts';
+import { createCluster, wipeData } from './support/cluster.ts';
+import type { Member } from './support/cluster.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { newImage, startSmallGlance } from './support/small-glance.ts';
+import { until } from './support/until.ts';
+
+const IN_15_DAYS = `const { now } = Date; Date.now = () => now() + ${15 * 86_400_000};`;
+const presentBytes = async (host: Member): Promise<number> => (await statusOf(host)).store.presentBytes;
+
+test('a host deletes a disk that all other daemons have forgotten, and the rest after 14 days alone', async () => {
+  const deleted = newImage(2, 'private');
+  const living = newImage(1, 'private');
+  const glance = await startSmallGlance([deleted, living]);
+  onTestFinished(() => glance.stop());
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--guest-views', 'false'] });
+  const node = await startGatewayNode(cluster, 'node', glance.url, seeder.joining);
+  await usesTracker(node, seeder.id);
+  for (const image of [deleted, living]) {
+    await seeder.seed(image.id, { getsView: false });
+    expect(await boots(node, image)).toBe(true);
+  }
+  await hasSigned(node, [deleted.id, living.id]);
+
+  await seeder.kill();
+  await wipeData(seeder.directory);
+  glance.delete(deleted);
+  await seeder.start();
+  await expect.poll(() => presentBytes(node)).toBe(living.bytes.length);
+
+  await node.kill('SIGTERM');
+  await seeder.kill();
+  const env = { ...process.env, NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(IN_15_DAYS)}` };
+  const startLater = () => cluster.startNode('node', seeder.joining, undefined, { env });
+  const first = await startLater();
+  await until(async () => (await readFile(join(node.directory, 'leases.json'), 'utf8')).includes('"isOverdue":true'));
+  expect(await presentBytes(first)).toBe(living.bytes.length);
+  await first.kill();
+  const second = await startLater();
+  await expect.poll(() => presentBytes(second)).toBe(0);
+});
