@@ -76,7 +76,7 @@ describe('the doctor', () => {
     const glance = await ward.serve((_, response) => response.writeHead(300).end('{"versions":[]}'));
     const daemon = healthyDaemon({
       version,
-      members: [member({ role: 'seeder' })],
+      members: [member({ role: 'seeder' }), member({ role: 'seeder' })],
     });
     const data = join(ward.directory, 'joined');
     await mkdir(data, { mode: 0o700 });
@@ -244,6 +244,17 @@ describe('the doctor', () => {
       expect.stringContaining('no host assigns'),
       expect.stringContaining('4.77 MiB/s'),
     ]);
+  });
+
+  test.for([
+    ['node', ['seeder'], true],
+    ['seeder', ['node'], true],
+    ['seeder', ['seeder'], false],
+    ['node', ['seeder', 'seeder'], false],
+  ] as const)('advises a second seeder without a warning, on a %s beside %j: %s', async ([role, others, isAdvised]) => {
+    const daemon = healthyDaemon({ members: others.map((other) => member({ role: other })) });
+    const advice = { level: 'ok', advice: expect.stringContaining('second seeder') };
+    expect(await findingsFor(ward.patient({}, { daemon, role }), 'seeders')).toMatchObject(isAdvised ? [advice] : []);
   });
 
   test('names the tracker, and warns if it is a node in place of a seeder, or has set a host aside', async () => {

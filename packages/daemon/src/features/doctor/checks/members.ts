@@ -55,6 +55,13 @@ export async function checkMembers({ config, role, daemon }: ExaminedHost): Prom
     findings.push(
       findingsOf('seeders').ok('there is no seeder, so the hosts share only images that are signed already'),
     );
+  // A cluster with one seeder is healthy, so this is no warning.
+  if (seeders === 1)
+    findings.push({
+      ...findingsOf('seeders').ok('only one seeder is connected'),
+      advice:
+        'While it is down, only the hosts with a copy of a snapshot can unshelve it without the store. To add a second seeder, run "quarry join --show --seeder" on the first one.',
+    });
   if (banned.length > 0)
     findings.push(
       findingsOf('banned').warning(
