@@ -23,9 +23,10 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
   const { known, protections } = parts;
   const evicting = createSemaphore(1);
   return {
-    reference(packs) {
+    reference(packs, options) {
       calls.check();
       const ids = new Set(packs);
+      if (options?.keepsOnlyDescriptors) return protections.referenceDescriptors(ids);
       for (const id of ids) {
         const pack = known.find(id);
         if (pack) known.touch(pack);
@@ -80,7 +81,8 @@ export async function evictPacks(
       if (only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
       const bytes = known.storedBytesOf(pack);
       const isLinked = known.isLinked(pack);
-      const staysKnown = isLinked || (parts.keepsDescriptors && !only && !pack.presence.source);
+      const keepsDescriptor = parts.keepsDescriptors || protections.keepsDescriptor(pack.id);
+      const staysKnown = isLinked || (keepsDescriptor && !only && !pack.presence.source);
       if (!(await (staysKnown ? removeOwnFile(parts, pack) : lifecycle.remove(pack)))) continue;
       hasProgress = true;
       if (!isLinked) evictedPacks += 1;
@@ -130,7 +132,8 @@ function findVictims(
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
   const isExcluded = (id: PackId): boolean => only !== undefined && protections.isWeaklyPinned(id);
-  const staysKnown = (pack: KnownPack): boolean => known.isLinked(pack) || (keepsDescriptors && !only);
+  const staysKnown = (pack: KnownPack): boolean =>
+    known.isLinked(pack) || ((keepsDescriptors || protections.keepsDescriptor(pack.id)) && !only);
   // A guest view can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
   const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);

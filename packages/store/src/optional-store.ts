@@ -28,7 +28,14 @@ interface Slot {
   readonly onPresent: Set<Parameters<PackStore['onPresent']>[0]>;
   readonly onAbsent: Set<(pack: PackId) => void>;
   readonly onChange: Set<(ref: ImageRef, records: readonly ImageRecord[]) => void>;
-  readonly references: Set<{ readonly packs: readonly PackId[]; reference?: PackReference }>;
+  readonly references: Set<EarlyReference>;
+}
+
+/** A reference from the time before the store was open. */
+interface EarlyReference {
+  readonly packs: readonly PackId[];
+  readonly options: Parameters<PackStore['reference']>[1];
+  reference?: PackReference;
 }
 
 /**
@@ -104,7 +111,7 @@ function attach(slot: Slot, store: DiskStore, records: readonly ImageRecord[]): 
       for (const listener of listeners) listener(...args);
     };
   slot.store = store;
-  for (const early of slot.references) early.reference = store.packs.reference(early.packs);
+  for (const early of slot.references) early.reference = store.packs.reference(early.packs, early.options);
   store.packs.onPresent(notify(onPresent));
   store.packs.onAbsent(notify(onAbsent));
   store.images.onChange(notify(onChange));
@@ -123,9 +130,9 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
   return {
     onPresent: (listener) => slot.store?.packs.onPresent(listener) ?? listen(slot.onPresent, listener),
     onAbsent: (listener) => slot.store?.packs.onAbsent(listener) ?? listen(slot.onAbsent, listener),
-    reference(ids) {
-      if (slot.store) return packs().reference(ids);
-      const early: { readonly packs: PackId[]; reference?: PackReference } = { packs: [...ids] };
+    reference(ids, options) {
+      if (slot.store) return packs().reference(ids, options);
+      const early: EarlyReference = { packs: [...ids], options };
       slot.references.add(early);
       return {
         release: () => {

@@ -13,9 +13,12 @@ export interface PinsAndReferences {
   isPinned(id: PackId): boolean;
   isReferenced(id: PackId): boolean;
   isProtected(id: PackId): boolean;
+  /** Whether an eviction must leave the descriptor. The owner of a weak pin expects the whole pack to go. */
+  keepsDescriptor(id: PackId): boolean;
   /** The packs with a pin, also a weak one. */
   pinnedPacks(): ReadonlySet<PackId>;
   reference(ids: ReadonlySet<PackId>): PackReference;
+  referenceDescriptors(ids: ReadonlySet<PackId>): PackReference;
   pin(packs: Iterable<PackId>, reason: string, isWeak: boolean): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): ReadonlyMap<string, readonly PackId[]>;
@@ -32,6 +35,7 @@ export async function openPinsAndReferences(deps: {
 }): Promise<PinsAndReferences> {
   const { database, exclusively, onUnleased } = deps;
   const references = new Map<PackId, number>();
+  const descriptorReferences = new Map<PackId, number>();
   const pinCounts = new Map<PackId, number>();
   const weakPinCounts = new Map<PackId, number>();
   const pinned = new Map<string, readonly PackId[]>();
@@ -53,21 +57,10 @@ export async function openPinsAndReferences(deps: {
     isPinned: (id) => pinCounts.has(id),
     isReferenced: (id) => references.has(id),
     isProtected: (id) => pinCounts.has(id) || references.has(id),
+    keepsDescriptor: (id) => descriptorReferences.has(id) && !weakPinCounts.has(id),
     pinnedPacks: () => new Set([...pinCounts.keys(), ...weakPinCounts.keys()]),
-    reference(ids) {
-      for (const id of ids) count(references, id, 1);
-      let isReleased = false;
-      return {
-        release() {
-          if (isReleased) return;
-          isReleased = true;
-          for (const id of ids) {
-            count(references, id, -1);
-            if (!references.has(id)) onUnleased(id);
-          }
-        },
-      };
-    },
+    reference: (ids) => addReference(references, ids, onUnleased),
+    referenceDescriptors: (ids) => addReference(descriptorReferences, ids),
     pin: (packs, reason, isWeak) =>
       exclusively(async () => {
         const all = [...new Set([...(pinned.get(reason) ?? []), ...packs])];
@@ -83,6 +76,25 @@ export async function openPinsAndReferences(deps: {
         remember(reason, [], false);
       }),
     pins: () => new Map(pinned),
+  };
+}
+
+function addReference(
+  counts: Map<PackId, number>,
+  ids: ReadonlySet<PackId>,
+  onLastRelease?: (id: PackId) => void,
+): PackReference {
+  for (const id of ids) count(counts, id, 1);
+  let isReleased = false;
+  return {
+    release() {
+      if (isReleased) return;
+      isReleased = true;
+      for (const id of ids) {
+        count(counts, id, -1);
+        if (!counts.has(id)) onLastRelease?.(id);
+      }
+    },
   };
 }
 

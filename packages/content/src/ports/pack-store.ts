@@ -106,8 +106,10 @@ export interface PackStore {
   /**
    * Prevents eviction of packs until the reference is released, including packs that are added later. References end
    * with the process. Marks the packs as used.
+   * `keepsOnlyDescriptors`: a store on a disk still evicts the chunks, but the packs stay known. That does not hold
+   * for a pack with a weak pin, or with chunks in an image file. Such a reference has no other effect.
    */
-  reference(packs: Iterable<PackId>): PackReference;
+  reference(packs: Iterable<PackId>, options?: { readonly keepsOnlyDescriptors: boolean }): PackReference;
   /**
    * Prevents eviction of packs, also after a restart. A pack with several reasons remains pinned until all reasons are
    * removed. `isWeak`: `evict` removes the packs after all others, but not with `only`, and `discard` removes them.

@@ -100,9 +100,9 @@ function keepCalls(
     async sync() {
       state.enter();
     },
-    reference(referenced) {
+    reference(referenced, options) {
       state.enter();
-      const ids = new Set(referenced);
+      const ids = new Set(options?.keepsOnlyDescriptors ? [] : referenced);
       for (const id of ids) {
         state.references.set(id, (state.references.get(id) ?? 0) + 1);
         const pack = state.packs.get(id);
