@@ -5,11 +5,11 @@ import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
 import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
-import type { Abortable } from '@quarry/runtime';
+import { codesOf, type Abortable } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
-import type { Originals } from './originals.ts';
+import type { BackingFile, Originals } from './originals.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
@@ -19,6 +19,8 @@ type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
 const NO_ROOM = 'the cache of this host has no room for its changes';
+/** The errors of an image that no connected host can send. */
+const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
 
 /**
  * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
@@ -31,11 +33,11 @@ export async function placeDisk(
   place: Place,
   { signal }: Abortable,
 ): Promise<number> {
-  const { image, view, original, origin, lazyObstacle } = unshelve;
+  const { image, view, origin } = unshelve;
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
-  const below = { snapshot: image.ref, maxBytes: view.manifest.imageBytes, lazyObstacle, signal };
-  const backing = original && (await deps.originals.provide(original, below));
+  const backing = await provideBacking(deps, unshelve, { signal });
+  const original = backing && unshelve.original;
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
     const changes = await findChanges(deps, snapshot, original, backing, { signal });
@@ -45,7 +47,7 @@ export async function placeDisk(
       copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(view.manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
     try {
-      await placeChanges({ ...deps, swarm: fallback.swarm }, { ...unshelve, changes, copy }, place, {
+      await placeChanges({ ...deps, swarm: fallback.swarm }, { ...unshelve, original, changes, copy }, place, {
         download,
         signal,
       });
@@ -57,6 +59,26 @@ export async function placeDisk(
     }
     return receivedOf(download.bytes().bytesBySource);
   });
+}
+
+/**
+ * Undefined if the disk must hold all data: the base image is gone, or this host cannot get it while no seeder runs. In
+ * the second case Nova downloads the base image, and rebases the disk.
+ */
+async function provideBacking(
+  { originals, hasSeeder, logger }: PreparerDeps & { readonly originals: Originals },
+  { image, view, original, lazyObstacle }: Unshelve,
+  { signal }: Abortable,
+): Promise<BackingFile | undefined> {
+  if (!original) return undefined;
+  const below = { snapshot: image.ref, maxBytes: view.manifest.imageBytes, lazyObstacle, signal };
+  try {
+    return await originals.provide(original, below);
+  } catch (error) {
+    if (hasSeeder(original.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code))) throw error;
+    logger.info('cannot get a base image without a seeder, so the disk holds all data', { image: image.ref, error });
+    return undefined;
+  }
 }
 
 async function placeChanges(

@@ -12,6 +12,8 @@ import type { Placer } from '../placer/placer.ts';
 export type PreparerDeps = ImageFileDeps &
   ManifestDeps & {
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
+    /** Whether this host can ask a seeder for the image now. */
+    readonly hasSeeder: (image: ImageRef) => boolean;
     readonly compute: Pick<Compute, 'blocks' | 'digests'>;
     readonly downloads: Downloads;
     readonly reads: ImageReads;

@@ -62,7 +62,8 @@ export async function provideBaseFile(
   const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(view.manifest), signal } as const;
   return await deps.downloads.run(start, async (download) => {
     // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
-    if (image.domain === publicDomain) return await provideWhole(download);
+    // The base image of an unshelve has no origin. It does not wait for a seeder that is away.
+    if (image.domain === publicDomain && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
     return await provideWhole(download, fallback.swarm);
   });

@@ -19,6 +19,7 @@ export function preparerDepsOf(
     compute,
     fileNames: createFileNames(),
     nova: undefined,
+    hasSeeder: () => true,
     room: { reserveInCache: async () => ({ [Symbol.dispose]() {} }), fitsOnDisk: async () => true },
     isBroughtWithoutView: async () => false,
     observer: { placedBase() {}, preparedDisk() {}, declined() {} },

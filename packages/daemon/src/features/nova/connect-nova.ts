@@ -55,6 +55,7 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
     ...node,
     ...unlessCutOff(node.swarm),
     nova,
+    hasSeeder: (image) => node.swarm.seedersFor(image).length > 0,
     room: createPreparerRoom(node, { instancesPath, minFree: node.config.store.minFree }),
     isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node, use),
