@@ -1,8 +1,7 @@
 import type { Lifecycle } from '@quarry/runtime';
 import { guardKeys } from './guard-keys.ts';
 import type { KeyGuardDeps } from './guard-keys.ts';
-import { createImageWork, createSnapshotWork } from './host/fill-work.ts';
-import type { FillDeps } from './host/fill-work.ts';
+import { createImageWork } from './host/fill-work.ts';
 import { createLazyWork } from './host/lazy-work.ts';
 import type { LazyDeps } from './host/lazy-work.ts';
 import { createLocalWork } from './host/local-work.ts';
@@ -10,11 +9,12 @@ import { PinService } from './host/pin-service.ts';
 import type { PinServiceDeps } from './host/pin-service.ts';
 import { createRehearsalWork } from './host/rehearsal-work.ts';
 import type { RehearsalDeps } from './host/rehearsal-work.ts';
+import { SnapshotWork, type SnapshotDeps } from './host/snapshot-work.ts';
 import { sparingStore } from './host/sparing-store.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
-export type PinsDeps = FillDeps &
+export type PinsDeps = SnapshotDeps &
   RehearsalDeps &
   LazyDeps &
   PinCallsDeps &
@@ -32,7 +32,7 @@ export async function openPins(
     operator: localWork,
     rule: localWork,
     prefetch: createImageWork(deps),
-    shelve: createSnapshotWork(sparing),
+    shelve: new SnapshotWork(sparing),
     drain: createImageWork(sparing),
     lazy: createLazyWork(deps, lifecycle),
     rehearsal: createRehearsalWork(sparing, lifecycle),

@@ -3,7 +3,7 @@
  * chunk from a library of all packs.
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
-import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, imageRef } from '@quarry/content';
+import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, guestViewRef, imageRef } from '@quarry/content';
 import { pieceMask, publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
 import type {
   ChunkSet,
@@ -19,7 +19,7 @@ import type {
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
-import type { FoundManifest } from '@quarry/download';
+import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
 import { createDownloadTable } from '@quarry/download/records';
 import { removeImage } from '@quarry/image';
 import type { CallHandler } from '@quarry/network';
@@ -75,6 +75,14 @@ export async function imageOf(name: string, seeds: readonly number[], signer = s
   return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, signer), manifest };
 }
 
+/** The signed guest view of an image, of these whole packs. */
+export async function viewOf({ record }: FoundManifest, seeds: readonly number[]): Promise<FoundManifest> {
+  const ref = guestViewRef(record.ref);
+  const { manifest } = await imageOf(ref, seeds);
+  const fields = { ref, domain: record.domain, imageBytes: record.imageBytes, hash: record.hash, publishedAtMs: 0 };
+  return { record: await signImageRecord({ ...fields, manifest: manifest.id }, seederKey), manifest };
+}
+
 export function wanted(owner: PinOwner, { record }: { readonly record: ImageRecord }, lifeMs = DAY_MS): WantedPin {
   return { owner, record, lifeMs };
 }
@@ -108,6 +116,8 @@ export function createWorld() {
   const tombstones = new Set<string>();
   /** A host that is not named here is in the default group. Undefined: it waits for approval. */
   const groups = new Map<string, string | undefined>();
+  /** The guest views that hosts find, and the answer of each seeder about a snapshot. */
+  const signing = { views: [] as ImageRecord[], answer: (_kind: SignRequest['kind']): SignAnswer['state'] => 'gone' };
   const expelled = new Set<string>();
   const isExpelled = (host: string): boolean => expelled.has(host);
   const lastGroupOf = (host: string) => (groups.has(host) ? groups.get(host) : DEFAULT_GROUP);
@@ -145,7 +155,9 @@ export function createWorld() {
       state[options?.onUnstored ? 'unstoredChunks' : 'storedChunks'] += count;
     };
     const swarm: PinsDeps['swarm'] = {
-      findRecords: async () => [],
+      findRecords: async (ref) => signing.views.filter((view) => view.ref === ref),
+      seedersFor: () => peersOf('seeder'),
+      askSeeder: async (_, { kind }) => ({ state: signing.answer(kind), reason: '', workedBytes: 0 }),
       findManifest: async (id) => manifests.get(id),
       findDescriptor: async (pack) => sampleOf(pack).descriptor,
       reportNoSource: () => void (state.noSourceReports += 1),
@@ -278,7 +290,7 @@ export function createWorld() {
     [...members.values()].flatMap((one) => (one.role === role ? one.peer : []));
   const copyHosts = () =>
     peersOf('node').map((peer) => ({ peer, zone: members.get(peer)?.zone ?? '', group: hostList.groupOf(peer) }));
-  return { clock, add, run, members, groups, expelled, copyHosts, peersOf, tombstones, holdings, handlers };
+  return { clock, add, run, members, groups, expelled, copyHosts, peersOf, tombstones, holdings, handlers, signing };
 }
 
 function isWhole(store: PackStore, pack: PackId): boolean {

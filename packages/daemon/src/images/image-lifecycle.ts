@@ -72,7 +72,8 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     await pins.endWith(deleted, { isWholeImage });
     let packs = 0;
     let bytes = 0;
-    for (const one of new Set(deleted.map((record) => record.ref))) {
+    // A pin may have stored the view since the records were read.
+    for (const one of viewRef ? [image, viewRef] : [image]) {
       const removed = await removeImage({ store, catalog }, one, { which: goes });
       packs += removed.packs.length;
       bytes += removed.bytes;

@@ -80,19 +80,19 @@ export async function addPublicPacks(
 }
 
 /**
- * Stores the record and the manifest of an image, unless the catalog has that record. Does not sync.
+ * Stores the record and the manifest of an image, unless the catalog has that record. Syncs only with `isDurable`.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_STORE_FAILED
  */
 export async function listImage(
   { catalog }: { readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'> },
   { record, manifest }: { readonly record: ImageRecord; readonly manifest: Manifest },
-  { signal }: AbortOptions,
+  { signal, isDurable = false }: AbortOptions & { readonly isDurable?: boolean },
 ): Promise<void> {
   try {
     const records = await catalog.findRecords(record.ref, { signal });
     if (records.some(({ signature }) => Buffer.compare(signature, record.signature) === 0)) return;
     await catalog.putManifest(manifest, { signal, isDurable: false });
-    await catalog.putRecord(record, { signal, isDurable: false });
+    await catalog.putRecord(record, { signal, isDurable });
   } catch (error) {
     throw storeFailure(`the record of image ${record.ref} was saved`, error, signal);
   }

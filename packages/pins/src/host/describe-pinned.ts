@@ -1,6 +1,7 @@
-import type { ImageCatalog, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { ImageCatalog, PackDescriptor, PackId } from '@quarry/content';
 import { findImage, getDescriptors } from '@quarry/download';
 import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
+import type { Abortable } from '@quarry/runtime';
 import { refusal } from '../pin-error.ts';
 import { unionOf } from './decide-space.ts';
 import type { PinNeeds } from './decide-space.ts';
@@ -9,15 +10,18 @@ import type { PinJob } from './pin-work.ts';
 
 export type DescribeDeps = ImageFileDeps & Omit<FindImageDeps, 'origin'> & { readonly catalog: ImageCatalog };
 
-export interface DescribedPin {
+export interface NeededImage {
   readonly found: FoundManifest;
-  readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
   readonly needs: PinNeeds;
+}
+
+export interface DescribedPin extends NeededImage {
+  readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
 }
 
 /** Maximum time for which peers are asked for a manifest or a descriptor. */
 const SEARCH_MS = 5000;
-/** Maximum number of descriptors that `findPinNeeds` has in memory. Each takes up to 144 KiB. */
+/** Maximum number of descriptors that `findNeeds` has in memory. Each takes up to 144 KiB. */
 const BATCH_PACKS = 64;
 
 /**
@@ -25,30 +29,30 @@ const BATCH_PACKS = 64;
  * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the signal's reason
  */
 export async function describePinned(deps: DescribeDeps, job: PinJob): Promise<DescribedPin> {
-  const found = await findManifest(deps, job);
+  const found = await findPinned(deps, job);
   const descriptors = await getDescriptors(deps, found.manifest, { searchMs: SEARCH_MS, signal: job.signal });
   return { found, descriptors, needs: await needsOf(found.manifest, descriptors) };
 }
 
 /** Like `describePinned`, for the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB. */
-export async function findPinNeeds(
+export async function findNeeds(
   deps: DescribeDeps,
-  job: PinJob,
-  choosePacks: (manifest: Manifest) => readonly PackId[],
-): Promise<Omit<DescribedPin, 'descriptors'>> {
-  const found = await findManifest(deps, job);
+  found: FoundManifest,
+  chosen: readonly PackId[],
+  { signal }: Abortable,
+): Promise<NeededImage> {
   const { manifest } = found;
-  const chosen = choosePacks(manifest);
   const parts: { readonly needs: PinNeeds }[] = [];
   for (let first = 0; first < chosen.length; first += BATCH_PACKS) {
     const packs = chosen.slice(first, first + BATCH_PACKS);
-    const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: SEARCH_MS, signal: job.signal });
+    const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: SEARCH_MS, signal });
     parts.push({ needs: await needsOf(manifest, descriptors) });
   }
   return { found, needs: unionOf(parts) };
 }
 
-async function findManifest(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {
+/** Finds the record and the manifest of a pin. @throws as `describePinned` */
+export async function findPinned(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {
   if (!record) {
     const listed = await findListed(deps, pin);
     if (listed) return listed;

@@ -284,7 +284,7 @@ export class PinService {
       else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
       else if (this.#deps.isExpelled(running.pin.requester)) void this.#end(running, 'its host has left the cluster');
       else if (this.#isDeleted(running)) void this.#end(running, DELETED);
-      else if (running.retryAtMs <= clock.now()) running.start();
+      else if (running.retryAtMs <= clock.now()) running.retry();
     }
   }
 

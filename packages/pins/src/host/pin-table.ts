@@ -61,7 +61,8 @@ export function createPinTable(store: Pick<PackStore, 'pin' | 'unpin' | 'pins' |
     if (earlier?.reason === reason && new Set(packs).symmetricDifference(new Set(earlier.packs)).size === 0) return;
     const reference = store.reference(packs);
     try {
-      if (earlier?.reason === reason) await store.unpin(reason); // the store only adds packs to a reason
+      // The store only adds packs to a reason. A pin that only grows stays saved all the time.
+      if (earlier?.reason === reason && !new Set(packs).isSupersetOf(new Set(earlier.packs))) await store.unpin(reason);
       await store.pin(packs, reason, { isWeak: ownerRules[pin.owner].isWeak });
       rows.set(key, { pin, packs, reason });
       if (earlier && earlier.reason !== reason) await store.unpin(earlier.reason);

@@ -14,6 +14,10 @@ export interface PinJob extends Abortable {
   readonly pin: Pin;
   /** From the request. Undefined for a pin of an earlier run of the daemon. */
   readonly record: ImageRecord | undefined;
+  /** Whether the pin stays `complete` during this attempt. See `repeatLater`. */
+  readonly isComplete: boolean;
+  /** The packs that earlier attempts have pinned. */
+  readonly savedPacks: readonly PackId[];
   /** The saved pins of this host, with this one as soon as it is saved. */
   savedPins(): Iterable<SavedPin>;
   /** Reserves space in the store. @throws PinError PIN_REFUSED */
@@ -21,6 +25,8 @@ export interface PinJob extends Abortable {
   /** Pins these packs. Afterwards the pin survives a restart. */
   save(packs: readonly PackId[]): Promise<void>;
   showProgress(read: () => PinProgress): void;
+  /** Requests another attempt although this one succeeds, after the same pause as for a failure. */
+  repeatLater(): void;
 }
 
 export interface PinWork {

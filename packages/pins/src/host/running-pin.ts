@@ -35,7 +35,7 @@ export class RunningPin {
   reservation: Reservation | undefined;
   /** Resolves when the pin is no longer `filling` or `ending`. Never rejects. */
   settled: Promise<void> = Promise.resolve();
-  /** `Clock.now` at which a failed pin is due for another attempt. */
+  /** `Clock.now` at which the pin is due for `retry`. */
   retryAtMs: number = Infinity;
   /** Whether the requester knows of the failure or the end. Only then does its next request begin anew. */
   isReported = false;
@@ -87,11 +87,21 @@ export class RunningPin {
   /** Begins a new attempt, unless the pin has ended. `after`: the removal of an earlier pin with the same key. */
   start(after: Promise<void> = Promise.resolve()): void {
     if (this.#hasEnded) return;
+    this.#setState('filling', '');
+    this.#begin(after);
+  }
+
+  /** Like `start`, but a complete pin keeps its state, so that it still counts as a copy. */
+  retry(): void {
+    if (this.state !== 'complete') this.start();
+    else if (!this.#hasEnded) this.#begin();
+  }
+
+  #begin(after?: Promise<void>): void {
     this.#stopping.abort(new Error('another attempt begins'));
     this.#stopping = new AbortController();
     const { signal } = this.#stopping;
     this.retryAtMs = Infinity;
-    this.#setState('filling', '');
     this.settled = Promise.all([this.settled, after]).then(() => this.#attempt(signal));
   }
 
@@ -128,13 +138,13 @@ export class RunningPin {
   }
 
   async #attempt(signal: AbortSignal): Promise<void> {
-    const { work, clock, logger } = this.#deps;
+    const { work, logger } = this.#deps;
     const { owner, image } = this.pin;
     try {
       signal.throwIfAborted();
       const remark = await work.complete(this.#jobOf(signal));
       signal.throwIfAborted();
-      this.#failures = 0;
+      if (this.retryAtMs === Infinity) this.#failures = 0;
       this.#setState('complete', remark ?? '');
     } catch (error) {
       if (signal.aborted) return;
@@ -145,10 +155,14 @@ export class RunningPin {
         return await this.#remove(messageOf(error));
       }
       if (this.#failures === 0) logger.warn('cannot complete a pin. Quarry tries again later', { owner, image, error });
-      this.retryAtMs = clock.now() + Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures);
-      this.#failures += 1;
+      this.#planRetry();
       this.#setState('failed', codesOf(error).includes('SWARM_NO_SOURCE') ? NO_SOURCE : messageOf(error));
     }
+  }
+
+  #planRetry(): void {
+    this.retryAtMs = this.#deps.clock.now() + Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 2 ** this.#failures);
+    this.#failures += 1;
   }
 
   #jobOf(signal: AbortSignal): PinJob {
@@ -157,10 +171,13 @@ export class RunningPin {
       pin: this.pin,
       record: this.record,
       signal,
+      isComplete: this.state === 'complete',
+      savedPacks: this.packs,
       savedPins: () => table.all(),
       reserve: (needs) => reserve(this, needs),
       save: (packs) => table.save(this.pin, packs),
       showProgress: (read) => void (this.#readProgress = read),
+      repeatLater: () => this.#planRetry(),
     };
   }
 

@@ -36,7 +36,8 @@ function rowOf(group: readonly ListedPin[], ruleOf: ReadonlyMap<string, string>,
   const { name, image, owner } = group[0] as ListedPin;
   const hosts = [...new Set(group.map(({ host }) => names.host(host)))].sort();
   const requesters = new Set(group.flatMap(({ requester }) => (requester === '' ? [] : names.host(requester))));
-  const failure = group.find(({ state }) => state === 'failed');
+  // The reason of a complete copy names the part that it lacks.
+  const failure = group.find(({ state, reason }) => state === 'failed' || (owner === 'shelve' && reason !== ''));
   const remarks = [
     owner === 'rule' ? ruleOf.get(image) : undefined,
     requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,

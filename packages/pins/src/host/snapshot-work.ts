@@ -1,0 +1,128 @@
+/**
+ * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder: Glance's
+ * file and its guest view, each with its record, its private chunks and the descriptors of its public packs. The public
+ * chunks belong to base images, which many hosts have.
+ */
+import type { Manifest, PackId, PackReference } from '@quarry/content';
+import { addPublicPacks, listImage, type FoundManifest } from '@quarry/download';
+import { createSemaphore, createTokenBucket, messageOf } from '@quarry/runtime';
+import type { Abortable, Clock } from '@quarry/runtime';
+import { progressOf, unionOf } from './decide-space.ts';
+import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
+import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillDeps, type FillPolicy } from './fill-work.ts';
+import { keyOfPin, type SavedPin } from './pin-table.ts';
+import type { PinJob, PinWork } from './pin-work.ts';
+import { createViewSearch, type ViewSearch, type ViewSearchDeps } from './view-search.ts';
+
+export type SnapshotDeps = FillDeps & ViewSearchDeps;
+
+/** The speed at which a host copies shelved snapshots. That is an eighth of a link of 1 Gbit/s. */
+const SLOW_BYTES_PER_SECOND = 16 * 2 ** 20;
+/** A slow copy fetches about one segment at a time. */
+const SLICE_BYTES = 16 * 2 ** 20;
+/** Maximum time for which a pin stays `filling` while a seeder makes its view. The second copy waits meanwhile. */
+const VIEW_WAIT_MS = 30_000;
+
+/**
+ * Laws:
+ * - The file alone spares the store. So a pin that cannot get the view is complete with a remark, and tries again later.
+ * - The records and the chunks of a complete pin survive a power failure.
+ */
+export class SnapshotWork implements PinWork {
+  readonly #deps: SnapshotDeps;
+  readonly #policy: FillPolicy;
+  readonly #findView: ViewSearch;
+  readonly #describing = createSemaphore(MAX_DESCRIBED);
+  /** Keeps the descriptors of public packs in a full cache. By the key of the pin, then by the manifest's id. */
+  readonly #references = new Map<string, Map<string, PackReference>>();
+
+  constructor(deps: SnapshotDeps) {
+    this.#deps = deps;
+    this.#policy = createSlowPolicy(deps.clock);
+    this.#findView = createViewSearch(deps);
+  }
+
+  async complete(job: PinJob): Promise<string | undefined> {
+    const { signal } = job;
+    const file = await this.#describe(() => findPinned(this.#deps, job), { signal });
+    if (!job.isComplete) await this.#pin(job, file, []);
+    await fetchMissing(this.#deps, file, this.#policy, { signal });
+    let remark: string | undefined;
+    try {
+      await this.#copyView(job, file);
+    } catch (error) {
+      signal.throwIfAborted();
+      job.repeatLater();
+      remark = `this copy lacks the raw image, so a fast unshelve needs a seeder: ${messageOf(error)}`;
+    }
+    await this.#deps.store.sync();
+    return remark;
+  }
+
+  async cleanUp({ pin }: SavedPin): Promise<void> {
+    const key = keyOfPin(pin);
+    for (const reference of this.#references.get(key)?.values() ?? []) reference.release();
+    this.#references.delete(key);
+  }
+
+  /** Rejects with the reason why this host cannot have the whole view now. */
+  async #copyView(job: PinJob, file: NeededImage): Promise<void> {
+    const { signal } = job;
+    const waitMs = job.isComplete ? Infinity : VIEW_WAIT_MS;
+    const found = await this.#findView(file.found.record, { waitMs, signal });
+    const view = await this.#describe(async () => found, { signal });
+    await this.#pin(job, view, [file]);
+
+    // The seeder may have evicted the view. A wait for a source would delay all other copies of this host.
+    const lost = new AbortController();
+    const reportNoSource = (): void => lost.abort(new Error('no host or seeder has its chunks'));
+    const impatient = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
+    await fetchMissing(impatient, view, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
+    if (!publicPacksOf(found.manifest).every((pack) => this.#deps.store.present(pack)))
+      throw new Error('no host has sent the digests of its base image');
+  }
+
+  #describe(find: () => Promise<FoundManifest>, options: Abortable): Promise<NeededImage> {
+    return this.#describing.run(async () => {
+      const found = await find();
+      return await findNeeds(this.#deps, found, [...found.manifest.secrets.keys()], options);
+    }, options);
+  }
+
+  /** Adds one form of the snapshot to the pin. @throws PinError PIN_REFUSED; as `listImage` */
+  async #pin(job: PinJob, added: NeededImage, earlier: readonly NeededImage[]): Promise<void> {
+    const { signal } = job;
+    const { store } = this.#deps;
+    const { manifest } = added.found;
+    const needs = unionOf([...earlier, added]);
+    await job.reserve(needs);
+    job.showProgress(() => progressOf(needs, (pack) => store.present(pack)));
+    await listImage(this.#deps, added.found, { isDurable: true, signal });
+    // An earlier attempt may have pinned the view, which must stay while this attempt checks the file.
+    await job.save([...new Set([...job.savedPacks, ...needs.chunks.keys()])]);
+
+    const key = keyOfPin(job.pin);
+    const references = this.#references.get(key) ?? new Map<string, PackReference>();
+    this.#references.set(key, references);
+    if (!references.has(manifest.id))
+      references.set(manifest.id, store.reference(publicPacksOf(manifest), { keepsOnlyDescriptors: true }));
+    await addPublicPacks(this.#deps, manifest, { signal });
+  }
+}
+
+function createSlowPolicy(clock: Clock): FillPolicy {
+  const pace = createTokenBucket({ tokensPerSecond: SLOW_BYTES_PER_SECOND, burst: SLICE_BYTES, nowMs: clock.now() });
+  return {
+    downloading: createSemaphore(1),
+    async fill(file, ranges, options) {
+      for (const slice of sliceRanges(ranges, SLICE_BYTES)) {
+        const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
+        await clock.sleep(pace.take(clock.now(), wantedBytes - presentBytes), options);
+      }
+    },
+  };
+}
+
+function publicPacksOf({ packs, secrets }: Manifest): readonly PackId[] {
+  return packs.filter((pack) => !secrets.has(pack));
+}
