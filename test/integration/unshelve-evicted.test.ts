@@ -65,6 +65,7 @@ describeWithOpenStack('an unshelve', () => {
         expect((await lstat(baseFileOf(shelved.snapshot))).isSymbolicLink()).toBe(changedMiB < CACHE_MIB);
       }
       expect(await readMetric(site.node, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(instances.length);
+      expect(await readMetric(site.node, 'quarry_slow_unshelves_total{cause="not-ready"}')).toBe(instances.length);
       expect(await readMetric(seeder, 'quarry_pins{owner="lazy"}')).toBe(1);
       expect((await countStoreBytes(seeder)) - seederBytes).toBeLessThan(MIB);
       expect((await site.node.client.call(evictPacks, {})).keptBytes).toBeLessThan(CACHE_MIB * MIB);

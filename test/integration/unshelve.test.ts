@@ -9,7 +9,9 @@ import type { RunningProcess } from '@quarry/storm';
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { makeGuestDisks } from '../../benchmarks/files.ts';
 import type { GuestDisks } from '../../benchmarks/files.ts';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { examineHost, showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
+import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
 import { acquireLock } from '../../packages/storm/src/nova-compute.ts';
 import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
@@ -20,12 +22,12 @@ import { startNovaClient } from '../openstack/nova-client.ts';
 import type { NovaClient, NovaImages } from '../openstack/nova-client.ts';
 import { startCloud } from '../openstack/start-cloud.ts';
 import type { Cloud } from '../openstack/start-cloud.ts';
-import { startNovaApi } from '../openstack/start-nova-api.ts';
+import { startNovaApi, type NovaApiChanges } from '../openstack/start-nova-api.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
-import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { expectSameBytesEverywhere } from './support/reported-bytes.ts';
 import { until } from './support/until.ts';
 
@@ -46,12 +48,18 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   /** Of the second host. */
   let instances: string;
   let base: string;
+  let seeder: Seeder;
+  const apiChanges: NovaApiChanges = {};
   let counted: Readonly<Record<'prepared' | 'downloaded', number>>;
 
   const socket = (): string => join(cluster.root, 'placer.sock');
-  const startPlacer = async (imagesType: string, lastStep?: string): Promise<RunningProcess> => {
+  const startPlacer = async (
+    imagesType: string,
+    lastStep?: string,
+    more: readonly string[] = [],
+  ): Promise<RunningProcess> => {
     await placer?.stop();
-    const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`];
+    const settings = [`instances_path=${instances}`, `libvirt.images_type=${imagesType}`, ...more];
     const words = ['placer', '--listen', socket(), '--unshelve-nova', novaApi.url];
     words.push(...settings.flatMap((setting) => ['--nova-set', setting]));
     const preloaded = lastStep === undefined ? [] : ['--import', dyingPlacer];
@@ -117,6 +125,28 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const downloads = all.filter(({ image, via }) => image === snapshot && via !== 'prefetch');
     expect(downloads).toMatchObject([{ via: 'unshelve', isOk: true, imageBytes: (await stat(disks.snapshot)).size }]);
   };
+  const startSecond = async (novaUrl: string): Promise<void> => {
+    await second?.kill('SIGTERM');
+    const own = ['--unshelve-nova', novaUrl, '--unshelve-instances', instances, '--unshelve-placer', socket()];
+    second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...seeder.joining, ...own]);
+  };
+  /** The record of a download can end after its client. */
+  const expectSlow = async (snapshot: string, cause: string, reason: string): Promise<void> => {
+    const find = async () =>
+      (await hosts()[1].client.call(listFetches, {})).flatMap(({ image, slowUnshelve }) =>
+        image === snapshot ? (slowUnshelve ?? []) : [],
+      );
+    await expect.poll(find).toMatchObject([{ cause, reason: expect.stringContaining(reason) }]);
+  };
+  const findWarnings = async (): Promise<readonly string[]> => {
+    const { findings } = await hosts()[1].client.call(showHealth);
+    return findings.filter(({ check }) => check === 'slow unshelves').map(({ message }) => message);
+  };
+  const shelveAndUnshelve = async (): Promise<string> => {
+    const shelved = await shelve();
+    await novaOn(hosts()[1]).unshelveDisk({ ...shelved, base, diskBytes });
+    return shelved.snapshot;
+  };
   const nameInBase = (image: string): string => createHash('sha1').update(image).digest('hex');
   /** `_base` has the true snapshot. Deletes it, as Nova's cache manager does later. */
   const expectCachedAndClean = async (snapshot: string): Promise<void> => {
@@ -127,7 +157,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
 
   beforeAll(async () => {
     cluster = await createCluster();
-    novaApi = await startNovaApi((instance) => startedFrom.get(instance));
+    novaApi = await startNovaApi((instance) => startedFrom.get(instance), apiChanges);
     instances = join(await realpath(cluster.root), 'instances');
     await mkdir(instances);
     [cloud, nova, disks] = await Promise.all([
@@ -136,10 +166,10 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       makeGuestDisks(cluster.root, { sizeBytes: diskBytes, changedPart: 0.25, signal }),
     ]);
     const account = { token: cloud.nova.token };
-    const { joining } = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    seeder = await startGlanceSeeder(cluster, cloud.glance.url, account);
+    const { joining } = seeder;
     first = await startGatewayNode(cluster, 'first', cloud.glance.url, joining);
-    const own = ['--unshelve-nova', novaApi.url, '--unshelve-instances', instances, '--unshelve-placer', socket()];
-    second = await startGatewayNode(cluster, 'second', cloud.glance.url, [...joining, ...own]);
+    await startSecond(novaApi.url);
     const original = { name: 'original', diskFormat: 'qcow2', path: disks.original } as const;
     base = (await cloud.as(cloud.nova).createImage({ ...original, more: { visibility: 'public' } })).id;
     await startPlacer('qcow2');
@@ -147,6 +177,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
 
   beforeEach(async () => {
     counted = await count();
+    Object.assign(apiChanges, { status: undefined, server: undefined });
   });
 
   afterAll(async () => {
@@ -202,6 +233,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual({ ...counted, prepared: counted.prepared + 1 });
     await isSame(path, disks.snapshot);
     expect(readsOfImageData(await readAccessLog(cloud.glance), snapshot)).toHaveLength(1);
+    await expectSlow(snapshot, 'not-ready', 'a seeder read it from the store');
     await novaOn(here).delete(snapshot);
   });
 
@@ -220,6 +252,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
       const { path } = await novaOn(hosts()[1]).unshelveDisk({ instance, snapshot, base, diskBytes });
       await isSame(path, disks.snapshot);
       expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
+      await expectSlow(snapshot, 'earlier-failure', 'placer');
     },
   );
 
@@ -291,6 +324,16 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
   });
 
+  test('is slow if the policy of Nova hides the instance, which warns until a disk is prepared', async () => {
+    apiChanges.status = 403;
+    await expectSlow(await shelveAndUnshelve(), 'nova-access', 'its policy forbids');
+    expect(await findWarnings()).toEqual([expect.stringContaining('HTTP 403')]);
+    expect(await hosts()[1].client.call(showMetrics)).toContain('slow_unshelves_total{cause="nova-access"} 1\n');
+    apiChanges.status = undefined;
+    await shelveAndUnshelve();
+    expect(await findWarnings()).toEqual([]);
+  });
+
   test.for([
     ['images_type of Nova is raw', 'raw'],
     ['images_type of Nova is flat', 'flat'],
@@ -305,5 +348,34 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     expect((await readFile(path)).equals(await readFile(disks.snapshot))).toBe(true);
     expect(existsSync(join(directory, 'disk'))).toBe(false);
     expect(await count()).toEqual({ ...counted, downloaded: counted.downloaded + 1 });
+    if (imagesType === undefined) await expectSlow(snapshot, 'placer', socket());
+    else await expectSlow(snapshot, 'nova-settings', `images_type is ${imagesType}`);
+  });
+
+  test('is slow if the seeder makes no guest views', async () => {
+    await startPlacer('qcow2');
+    await seeder.kill('SIGTERM');
+    await seeder.start(['--guest-views', 'false']);
+    await until(async () => (await hosts()[1].client.call(showStatus)).tracker?.peer === seeder.id);
+    await expectSlow(await shelveAndUnshelve(), 'seeder-settings', 'seeder.guestViews is off');
+  });
+
+  test('is slow with a wrong host name, which a seeder can explain after a restart of the host', async () => {
+    await startPlacer('qcow2');
+    apiChanges.server = { tenant_id: 'p', hostId: createHash('sha224').update('pc1.example').digest('hex') };
+    const snapshot = await shelveAndUnshelve();
+    await expectSlow(snapshot, 'host-name', 'whose name is not');
+    await startSecond(novaApi.url);
+    expect(await findWarnings()).toContainEqual(expect.stringContaining('whose name is not'));
+    const words = ['explain', `${snapshot}@${hosts()[1].id}`, '--socket', join(seeder.directory, 'control.sock')];
+    await until(async () => (await cluster.run(...words)).out.includes('Remedy: Start the placer with'));
+    await startPlacer('qcow2', undefined, ['host=c1.example']);
+    const { findings } = await hosts()[1].client.call(examineHost, { isThorough: false });
+    expect(JSON.stringify(findings)).not.toContain('whose name is not');
+  });
+
+  test('is slow if nova.url names a server that is not the Nova API', async () => {
+    await startSecond(`${novaApi.url}/wrong`);
+    await expectSlow(await shelveAndUnshelve(), 'nova-url', 'is not version 2.1 of the Nova API');
   });
 });

@@ -2,19 +2,33 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 
+/** A test can change these while the API runs. */
+export interface NovaApiChanges {
+  /** Of the answers about instances. */
+  status?: number | undefined;
+  /** Further fields of each instance. */
+  server?: object | undefined;
+}
+
 /**
  * Answers as Nova's API does for `GET /servers/{id}` while instances are unshelved. Nova itself would need a database,
  * a message queue and cells.
  */
 export async function startNovaApi(
   imageOf: (instance: string) => string | undefined,
+  changes: NovaApiChanges = {},
 ): Promise<{ readonly url: string; stop(): Promise<void> }> {
   const server = createServer((request, response) => {
+    if (request.url === '/v2.1/') return void response.end(JSON.stringify({ version: { id: 'v2.1' } }));
     const instance = /^\/v2[.]1\/servers\/([^/]+)$/.exec(request.url ?? '')?.[1] ?? '';
     const id = imageOf(instance);
-    response.writeHead(id === undefined || request.headers['x-auth-token'] === undefined ? 404 : 200);
+    response.writeHead(
+      id === undefined || request.headers['x-auth-token'] === undefined ? 404 : (changes.status ?? 200),
+    );
     const states = { 'OS-EXT-STS:vm_state': 'shelved_offloaded', 'OS-EXT-STS:task_state': 'spawning' };
-    response.end(JSON.stringify({ server: { id: instance, image: { id }, flavor: { disk: 0 }, ...states } }));
+    response.end(
+      JSON.stringify({ server: { id: instance, image: { id }, flavor: { disk: 0 }, ...states, ...changes.server } }),
+    );
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');

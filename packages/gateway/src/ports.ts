@@ -121,6 +121,8 @@ export interface PreparedDisks {
   ): Promise<Preparation | 'placed' | undefined>;
   /** Called when a client asks for the data of an image, and when Glance does not show it the image. Must not throw. */
   noteDownload?(image: ImageRef): void;
+  /** Called instead of `plan` if Glance has no hash of an active image that Quarry can check. Must not throw. */
+  noteNoHash?(image: Omit<GlanceImage, 'hash' | 'imageBytes'>, caller: GlanceCaller): void;
 }
 
 /** Work that can replace one download. It holds no resources until it runs. */

@@ -2,6 +2,7 @@
  * nova: all that knows the files and the API of nova-compute. This entry is the part that runs in the daemon.
  *   prepare/   decides whether a base file and a disk replace Nova's download, and gets their bytes. Start at `preparer.ts`
  *   placer/    the process of Nova's user that writes them, and its client. Start at `placer.ts`
+ *   slow/      finds the cause of each unshelve that was slow. Start at `decide-cause.ts`
  *   doctor/    explains why a host cannot do that, and compares base files with their images
  */
 export { checkBaseFiles } from './doctor/check-base-files.ts';
@@ -16,3 +17,7 @@ export { createLinkService } from './prepare/link-service.ts';
 export type { PreparerObserver, PreparerRoom } from './prepare/preparer-deps.ts';
 export { createPreparer } from './prepare/preparer.ts';
 export { planMsFor } from './prepare/run-preparation.ts';
+export { hasShelvedName } from './prepare/decide.ts';
+export { REMEDIES, slowBecause } from './slow/causes.ts';
+export { checkLastingCauses, findLastingCauses } from './doctor/lasting-causes.ts';
+export { createUnshelveNotes, type UnshelveNotes } from './slow/unshelve-notes.ts';

@@ -1,6 +1,7 @@
 import { text } from 'node:stream/consumers';
 import { hostAuthoritiesWith, messageOf, requestOverHttp } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
+import { NovaError } from './nova-error.ts';
 
 /** What Nova reports about an instance. Users cannot write any of it. */
 export interface NovaInstance {
@@ -13,6 +14,8 @@ export interface NovaInstance {
   readonly project: string | undefined;
   /** SHA-224 of the project's id and the host's name, in hex. Empty if the instance has no host. */
   readonly hostId: string | undefined;
+  /** When Nova has last saved the instance, in Unix milliseconds. */
+  readonly updatedAtMs?: number | undefined;
 }
 
 /** https://docs.openstack.org/api-ref/compute/#show-server-details */
@@ -22,6 +25,7 @@ interface ServerAnswer {
     readonly 'OS-EXT-STS:task_state'?: string | null;
     readonly tenant_id?: string;
     readonly hostId?: string;
+    readonly updated?: string;
     readonly image?: { readonly id?: string };
     readonly flavor?: { readonly disk?: number };
   };
@@ -39,7 +43,17 @@ export function tokensIn(headers: Tokens): Tokens {
 /** The first version that shows the flavor's sizes with the instance (Pike). */
 const MICROVERSION = { 'openstack-api-version': 'compute 2.47' };
 
-export type NovaApi = ReturnType<typeof createNovaApi>;
+export interface NovaApi {
+  readonly url: string;
+  /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
+  show(
+    instance: string,
+    caller: { readonly headers: Tokens },
+    options: AbortOptions,
+  ): Promise<NovaInstance | undefined>;
+  /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
+  check(options: AbortOptions): Promise<void>;
+}
 
 interface Endpoint {
   readonly url: string;
@@ -48,7 +62,7 @@ interface Endpoint {
 }
 
 /** `url` ends with the version of the API, as in "http://controller:8774/v2.1". */
-export function createNovaApi({ url, caFile }: Endpoint) {
+export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   const base = url.replace(/\/+$/, '');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
     try {
@@ -61,15 +75,16 @@ export function createNovaApi({ url, caFile }: Endpoint) {
     }
   };
   return {
-    /** Asks with the tokens of a download. Undefined if Nova does not show the instance to this caller. */
-    async show(
-      instance: string,
-      { headers }: { readonly headers: Tokens },
-      options: AbortOptions,
-    ): Promise<NovaInstance | undefined> {
+    url: base,
+    async show(instance, { headers }, options) {
       const response = await get(`/servers/${instance}`, { ...tokensIn(headers), ...MICROVERSION }, options);
       if (response.status === 404) return undefined;
-      if (response.status !== 200) throw new Error(`Nova does not show the instance (HTTP ${response.status})`);
+      if (response.status !== 200)
+        throw new NovaError(
+          'NOVA_API_REFUSED',
+          `Nova does not show the instance (HTTP ${response.status}) at ${base}`,
+          { details: { status: response.status } },
+        );
       const { server } = JSON.parse(response.body) as ServerAnswer;
       return {
         vmState: server?.['OS-EXT-STS:vm_state'],
@@ -78,10 +93,10 @@ export function createNovaApi({ url, caFile }: Endpoint) {
         flavorGiB: server?.flavor?.disk,
         project: server?.tenant_id,
         hostId: server?.hostId,
+        updatedAtMs: Date.parse(server?.updated ?? '') || undefined,
       };
     },
-    /** Rejects unless this is version 2.1 of the Nova API. Its version document needs no token. */
-    async check(options: AbortOptions): Promise<void> {
+    async check(options) {
       const response = await get('/', {}, options);
       const parsing = Promise.resolve(response.body).then(JSON.parse);
       // An answer that is not JSON gets the error below.

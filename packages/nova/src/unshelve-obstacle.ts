@@ -9,15 +9,18 @@ export function findUnshelveObstacle(
   host: string,
 ): string | undefined {
   // A rebuild, an evacuation and a new instance send the same requests to Glance.
-  if (instance?.vmState !== 'shelved_offloaded' || instance.taskState !== 'spawning')
-    return 'Nova is not unshelving the instance that it names';
+  if (!instance || !isUnshelving(instance)) return 'Nova is not unshelving the instance that it names';
   if (instance.image !== snapshot) return 'Nova starts the instance that it names from another image';
   if (isElsewhere(instance, host)) return `Nova unshelves the instance that it names on another host than "${host}"`;
   return undefined;
 }
 
+export function isUnshelving({ vmState, taskState }: NovaInstance): boolean {
+  return vmState === 'shelved_offloaded' && taskState === 'spawning';
+}
+
 /** Source: `generate_hostid` in nova/utils.py. */
-function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
+export function isElsewhere({ project, hostId }: NovaInstance, host: string): boolean {
   return hostId !== undefined && hostId !== createHash('sha224').update(`${project}${host}`).digest('hex');
 }
 

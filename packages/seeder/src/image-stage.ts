@@ -22,18 +22,27 @@ export interface ReadFailure {
   readonly isItsOwn: boolean;
   /** Whether hosts wait, and the store has not sent a byte. They wait on, however often that happens. */
   readonly awaitsStore?: boolean;
+  /** Whether Glance has refused the data to the account of this seeder. */
+  readonly isForbidden?: boolean;
   readonly wallMs: number;
 }
 
 export function afterFailure(image: WatchedImage, failure: ReadFailure): WatchedImage {
-  const { message, isItsOwn, awaitsStore = false, wallMs } = failure;
+  const { message, isItsOwn, awaitsStore = false, isForbidden, wallMs } = failure;
   const attempts = Math.min(isItsOwn ? MAX_ATTEMPTS : MAX_ATTEMPTS - 1, image.attempts + 1);
   if (attempts >= MAX_ATTEMPTS)
     return { ...image, attempts, stage: 'skipped', reason: `given up: ${message}`, notBeforeMs: 0 };
   const usualMs = Math.min(MAX_BACK_OFF_MS, FIRST_BACK_OFF_MS * 2 ** (attempts - 1));
   const doHostsWait = awaitsStore || (image.isAwaited && attempts < AWAITED_ATTEMPTS);
   const delayMs = doHostsWait ? attempts * AWAITED_BACK_OFF_MS : usualMs;
-  return { ...image, attempts, awaitsStore, reason: `reading failed: ${message}`, notBeforeMs: wallMs + delayMs };
+  return {
+    ...image,
+    attempts,
+    awaitsStore,
+    isForbidden,
+    reason: `reading failed: ${message}`,
+    notBeforeMs: wallMs + delayMs,
+  };
 }
 
 /** A host may be restarting. With these tries and their pauses it has more than ten minutes for that. */

@@ -86,6 +86,8 @@ export interface WatchedImage {
   readonly lateOffers?: number | undefined;
   /** See `ReadFailure`. */
   readonly awaitsStore?: boolean | undefined;
+  /** See `ReadFailure`. */
+  readonly isForbidden?: boolean | undefined;
   /** Unix time before which it is not read again. */
   readonly notBeforeMs: number;
   /** See `SignOptions`. */

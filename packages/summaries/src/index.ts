@@ -221,6 +221,17 @@ export interface DownloadSummary extends DownloadOnHost {
   readonly cause: string;
   /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
   readonly whyNotShared?: string | undefined;
+  /** Set for an unshelve that got no prepared disk, or whose bytes came from the store. */
+  readonly slowUnshelve?: UnshelveCause | undefined;
+}
+
+export interface UnshelveCause {
+  /** A label of `quarry_slow_unshelves_total`, such as `nova-url`. */
+  readonly cause: string;
+  /** A clause without a full stop. */
+  readonly reason: string;
+  /** One or more sentences. */
+  readonly remedy: string;
 }
 
 export interface DownloadExplanation extends DownloadSummary {

@@ -88,6 +88,7 @@ export interface Swarm {
   /**
    * Asks the seeders to read an image and sign its manifest, and waits while a seeder makes progress. Resolves when
    * the record can be found. Rejects with SWARM_NOT_SIGNED, whose message has the reason of each seeder.
+   * Its `details.obstacle` is a `SeederObstacle`, if one is known.
    */
   awaitSignature(image: ImageKey, options: SignatureWait): Promise<void>;
   /**
@@ -95,6 +96,35 @@ export interface Swarm {
    * then serves both. May be called often.
    */
   reportNoSource(record: ImageRecord): void;
+}
+
+/** Why a host gets no signature or no guest view from a seeder. */
+export type SeederObstacle =
+  /** No seeder is connected, or it does not answer or work. */
+  | 'silent'
+  /** The seeder works, but the client cannot wait for it. */
+  | 'busy'
+  /** Keystone or Glance refuses the account of the seeder. */
+  | 'account'
+  /** Glance shows the image to that account, but refuses its data. */
+  | 'forbidden'
+  /** The seeder cannot ask Glance. */
+  | 'origin'
+  /** The Glance of the seeder has no such image. */
+  | 'unknown-image'
+  /** Guest views are turned off, or qemu-img is missing. */
+  | 'no-views'
+  /** The state or the content of this image is the reason. */
+  | 'image';
+
+/** The report of a seeder that has signed an image. */
+export interface SignatureReport {
+  /** Whether the seeder has read the image from the store during this wait. */
+  readonly hasReadStore: boolean;
+  /** With `awaitsView`: why the image has no guest view. Empty: the seeder knows no reason. */
+  readonly reason: string;
+  /** The `SeederObstacle` behind the reason. Another version may send an unknown one. */
+  readonly obstacle?: string | undefined;
 }
 
 export interface SignatureWait extends AbortOptions {
@@ -108,6 +138,8 @@ export interface SignatureWait extends AbortOptions {
   readonly client?: DownloadClient | undefined;
   /** The limit on reads from the origin. Default: none. */
   readonly limitBytesPerSecond?: number | undefined;
+  /** Called before the wait resolves. */
+  readonly onSigned?: ((report: SignatureReport) => void) | undefined;
 }
 
 /** A client that waits for the signature of an image, and can get that image from the origin instead. */

@@ -3,7 +3,7 @@ import type { ImageCatalog, PackStore, PeerId, Signer } from '@quarry/content';
 import { createClusterImages, type Trust } from '@quarry/download';
 import { hostsByAddress, SwarmError } from '@quarry/network';
 import type { ClusterKey, Credentials, Libp2pNetwork } from '@quarry/network';
-import { errorCode, messageOf } from '@quarry/runtime';
+import { isCodedError, messageOf } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, Random, AbortOptions } from '@quarry/runtime';
 import {
   createFetcher,
@@ -65,6 +65,8 @@ export interface SwarmDeps extends Credentials {
 }
 
 const UNSIGNED_WARNING_MS = 3_600_000;
+/** A user can keep a seeder busy, and can delete or deactivate her image. That must not raise a warning. */
+const OBSTACLES_OF_USERS: readonly unknown[] = ['busy', 'unknown-image', 'image'];
 
 type OwnHandlers = Omit<SwarmHandlers, keyof PeerHandlers>;
 
@@ -72,7 +74,12 @@ const noHandlers: OwnHandlers = {
   mayDownload: async () => false,
   findOwnTokens: async () => undefined,
   onTombstoned() {},
-  onSignRequest: async () => ({ state: 'refused', reason: 'its origin is not Glance', workedBytes: 0 }),
+  onSignRequest: async () => ({
+    state: 'refused',
+    reason: 'its origin is not Glance',
+    obstacle: 'origin',
+    workedBytes: 0,
+  }),
   onUpload() {},
   onNoSource() {},
   onSetting: async () => {},
@@ -187,7 +194,9 @@ async function explainUnsigned(warnings: Warnings, signing: Promise<void>): Prom
     warnings.set(UNSIGNED_TOPIC, undefined);
   } catch (error) {
     const message = `${messageOf(error)}, so this host read it from Glance and shares nothing of it. Run "quarry doctor" on the seeder`;
-    if (errorCode(error) === 'SWARM_NOT_SIGNED') warnings.set(UNSIGNED_TOPIC, message, { forMs: UNSIGNED_WARNING_MS });
+    const isUnsigned = isCodedError(error) && error.code === 'SWARM_NOT_SIGNED';
+    if (isUnsigned && !OBSTACLES_OF_USERS.includes(error.details.obstacle))
+      warnings.set(UNSIGNED_TOPIC, message, { forMs: UNSIGNED_WARNING_MS });
     throw error;
   }
 }

@@ -145,6 +145,7 @@ function laterParts(findParts: (options: AbortOptions) => Promise<PassingParts>)
     preparedDisks: {
       plan: async (image, options) => (await findParts(options)).preparedDisks?.plan(image, options),
       noteDownload: (image) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteDownload?.(image)),
+      noteNoHash: (...args) => void findParts({}).then(({ preparedDisks }) => preparedDisks?.noteNoHash?.(...args)),
     },
   };
 }

@@ -15,6 +15,8 @@ export interface AwaitSignatureDeps extends Pick<SeederCalls, 'seedersFor' | 'as
 /** Why a host stops waiting for a seeder. `isFinal`: it does not ask the next one. */
 interface Ending {
   readonly reason: string;
+  /** A `SeederObstacle`. */
+  readonly obstacle: string | undefined;
   readonly isFinal?: boolean;
 }
 
@@ -37,15 +39,20 @@ export async function awaitSignature(deps: AwaitSignatureDeps, key: ImageKey, op
 
 async function awaitSeeders(deps: AwaitSignatureDeps, key: ImageKey, options: SignatureWait): Promise<void> {
   const reasons: string[] = [];
+  let obstacle: string | undefined = 'silent';
   for (const seeder of deps.seedersFor(key.ref)) {
     const name = deps.nameOf(seeder);
     const ending = await awaitSeeder(deps, seeder, key, options);
     if (!ending) return;
     reasons.push(`seeder ${name}: ${ending.reason}`);
+    if (obstacle === 'silent') obstacle = ending.obstacle;
     if (ending.isFinal) break;
   }
   const reason = reasons.join('; ') || 'no seeder is connected';
-  throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, { canRetry: true });
+  throw new SwarmError('SWARM_NOT_SIGNED', `no seeder has signed image ${key.ref} (${reason})`, {
+    details: { obstacle },
+    canRetry: true,
+  });
 }
 
 /** Resolves to undefined when the seeder has signed the image. */
@@ -61,6 +68,7 @@ async function awaitSeeder(
   let progress = firstProgress(clock.now());
   let kind: 'await' | 'refill' | 'follow' = options.needsChunks ? 'refill' : 'await';
   let ending: Ending | undefined;
+  let hasWaited = false;
   try {
     for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `it has made no progress for ${formatDuration(stallMs)}`;
@@ -71,8 +79,13 @@ async function awaitSeeder(
           progress = { ...progress, movedAtMs: clock.now() };
           continue;
         }
-        if (answer.state === 'signed') return undefined;
-        if (answer.state !== 'working') return { reason: answer.reason };
+        if (answer.state === 'signed') {
+          options.onSigned?.({ ...answer, hasReadStore: hasWaited && (answer.storeBytes ?? 0) > 0 });
+          return undefined;
+        }
+        if (answer.state === 'gone') return { reason: answer.reason, obstacle: 'unknown-image' };
+        if (answer.state === 'refused') return { reason: answer.reason, obstacle: answer.obstacle };
+        hasWaited ||= kind !== 'follow';
         const wasMeasured = progress.workedMs >= MEASURE_MS;
         progress = nextProgress(progress, answer, clock.now());
         if (!wasMeasured && progress.workedMs >= MEASURE_MS) ending = compareWithOrigin(progress, key, options);
@@ -80,9 +93,10 @@ async function awaitSeeder(
         // One lost call to a busy seeder must not send all hosts to the origin.
         signal?.throwIfAborted();
         reason = `it does not answer: ${messageOf(error)}`;
-        if (!seedersFor(key.ref).includes(seeder)) return { reason };
+        if (!seedersFor(key.ref).includes(seeder)) return { reason, obstacle: 'silent' };
       }
-      if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress)) ending = { reason };
+      if (clock.now() - progress.movedAtMs >= stallMs && !isStoreSilent(progress))
+        ending = { reason, obstacle: 'silent' };
       if (!ending) await clock.sleep(pauseMs, { signal });
     }
     return ending;
@@ -101,7 +115,7 @@ function compareWithOrigin(
 ): Ending | undefined {
   if (!client || decideWait({ ...answer, imageBytes, seederBytesPerSecond, limitBytesPerSecond }) === 'wait') return;
   const waitMs = (1000 * (answer?.aheadBytes ?? 0)) / seederBytesPerSecond;
-  return { reason: `it needs about ${formatDuration(waitMs)}, and Glance is quicker`, isFinal: true };
+  return { reason: `it needs about ${formatDuration(waitMs)}, and Glance is quicker`, obstacle: 'busy', isFinal: true };
 }
 
 /** Returns a test for a stalled seeder: whether it waits for a store that does not answer this host either. */

@@ -31,13 +31,15 @@ export interface SignRequest {
 export interface SignAnswer {
   /** `working`: the image is queued or being read. `gone`: Glance has no image with this key. */
   readonly state: 'signed' | 'working' | 'refused' | 'gone';
-  /** For operators, with `refused` and `gone`. */
+  /** For operators, with `refused` and `gone`. With `signed` after `follow`: why the image has no guest view. */
   readonly reason: string;
+  /** The `SeederObstacle` behind the reason. It is a text, so that a later version can add others. */
+  readonly obstacle?: string | undefined;
   /** Bytes that the seeder has read or hashed since its start, of all images. Also grows while a read must wait. */
   readonly workedBytes: number;
   /** With `working`: by how much `workedBytes` will grow until this image is signed. It is an estimate. */
   readonly aheadBytes?: number | undefined;
-  /** With `working`: the bytes of this image that the seeder has read from the store. They are wasted if hosts leave. */
+  /** The bytes of this image that the seeder has read from the store. With `working`, they are wasted if hosts leave. */
   readonly storeBytes?: number | undefined;
   /** With `working`: the seeder waits for an answer of the store, for this image or for one ahead of it. */
   readonly awaitsStore?: boolean | undefined;
@@ -81,6 +83,7 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   storeBytes: [6, pb.optional(pb.uint())],
   awaitsStore: [7, pb.optional(pb.bool)],
   waitingDownloads: [8, pb.optional(pb.uint())],
+  obstacle: [9, pb.optional(pb.text(32))],
 });
 
 /** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */

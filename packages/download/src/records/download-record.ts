@@ -1,7 +1,7 @@
 import { isSuccess } from '@quarry/content';
 import type { BytesBySource, DownloadResult } from '@quarry/content';
 import type { Schema } from '@quarry/runtime/schema';
-import type { DownloadSummary } from '@quarry/summaries';
+import type { DownloadSummary, UnshelveCause } from '@quarry/summaries';
 import * as v from 'valibot';
 import type { Part, TimeByCause } from './attribute-time.ts';
 import type { DownloadVia } from './download-port.ts';
@@ -25,6 +25,19 @@ export interface DownloadRecord
   readonly streams: number;
   /** Number of other downloads that ended during this one. Their waits cannot be separated from its own. */
   readonly beside: number;
+  readonly slowUnshelve?: SlowUnshelve | undefined;
+}
+
+export interface SlowUnshelve extends UnshelveCause {
+  /**
+   * When `status` warns of the cause. `if-repeated`: a user could provoke it, so it must hit two projects.
+   * Undefined: the cause passes, or another check reports it.
+   */
+  readonly warns?: 'at-once' | 'if-repeated' | undefined;
+  /** The domain of a private snapshot, which stands for its project. */
+  readonly domain?: string | undefined;
+  /** The settings that the host had. It is only compared. */
+  readonly setup?: string | undefined;
 }
 
 export interface PeerUse {

@@ -5,7 +5,7 @@ import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
-import { isKept, MAX_RECORDS, type DownloadRecord } from './download-record.ts';
+import { isKept, MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
 import { createSpeedometer, type Speedometer } from './speedometer.ts';
 import { explainDownload, runningCause, summarizeDownload, type DownloadPlace } from './explain-download.ts';
 import { createRecordMaker, type HostFacts } from './make-record.ts';
@@ -27,7 +27,11 @@ export interface DownloadTable extends Downloads {
   causeSince(beganMs: number, bytesBySource: BytesBySource): string;
   /** Adds a listener for each download that ends. It must not throw. */
   onEnded(listener: EndListener): void;
+  /** Sets the function that recognises a slow unshelve in each download that ends. It must not throw. */
+  explainUnshelves(explain: ExplainUnshelve): void;
 }
+
+type ExplainUnshelve = (record: DownloadRecord) => SlowUnshelve | undefined;
 
 type EndListener = (
   record: DownloadRecord,
@@ -57,9 +61,12 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
   const listeners: EndListener[] = [];
   let records = saved;
   let begunCount = 0;
+  let explainUnshelve: ExplainUnshelve | undefined;
 
   const record = ({ fetch, image, via, bytes }: Running, end: DownloadEnd & { durationMs: number }) => {
-    const made = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
+    const measured = maker.recordOf({ ...end, fetch, image, via, bytesBySource: bytes().bytesBySource });
+    const slowUnshelve = explainUnshelve?.(measured);
+    const made = slowUnshelve ? { ...measured, slowUnshelve } : measured;
     maker.noteEnd();
     addBytes(endedBytes, via, made.bytesBySource);
     if (isKept(made)) records = [...records, made].slice(-MAX_RECORDS);
@@ -92,7 +99,10 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     recent: () => records.map((one) => summarizeDownload(one, place)).toReversed(),
     records: () => records,
     explain(what) {
-      const found = records.find(({ fetch }) => fetch === what) ?? records.findLast(({ image }) => image === what);
+      const ofImage = records.filter(({ image }) => image === what);
+      // A copy of a snapshot can end after its unshelve, and must not hide why that was slow.
+      const awaited = ofImage.findLast(({ via }) => via === 'gateway' || via === 'unshelve');
+      const found = records.find(({ fetch }) => fetch === what) ?? (awaited?.slowUnshelve ? awaited : ofImage.at(-1));
       return found && explainDownload(found, place);
     },
     bytesByVia() {
@@ -105,6 +115,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
       return runningCause(maker.recordOf({ ...anyDownload, durationMs: clock.now() - beganMs, bytesBySource }));
     },
     onEnded: (listener) => void listeners.push(listener),
+    explainUnshelves: (explain) => void (explainUnshelve = explain),
   };
 }
 

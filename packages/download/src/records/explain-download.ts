@@ -21,6 +21,7 @@ const ONE_PEER = 0.6;
 const MIN_LISTED_PART = 0.05;
 
 export function summarizeDownload(record: DownloadRecord, place: DownloadPlace): DownloadSummary {
+  const { slowUnshelve: slow } = record;
   return {
     fetch: record.fetch,
     image: record.image,
@@ -34,11 +35,17 @@ export function summarizeDownload(record: DownloadRecord, place: DownloadPlace):
     bytesBySource: record.bytesBySource,
     cause: causeOf(record),
     whyNotShared: whyNotShared(record),
+    ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, remedy: slow.remedy } }),
   };
 }
 
+/** On a host without fast unshelves, the operator wants to know what the ordinary download has waited for. */
+function obstacleOf({ slowUnshelve }: DownloadRecord): string | undefined {
+  return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
+}
+
 function causeOf(record: DownloadRecord): string {
-  if (isSuccess(record)) return mainCause(record);
+  if (isSuccess(record)) return obstacleOf(record) ?? mainCause(record);
   const [reason = ''] = failureText(record).split('. ');
   return isFailure(record) ? reason : `cancelled: ${reason}`;
 }
@@ -191,9 +198,10 @@ function causeText(record: DownloadRecord, cause: Cause): string {
 }
 
 function wordsFor(record: DownloadRecord, place: DownloadPlace): string[] {
-  const { durationMs, streams, beside, waits } = record;
+  const { durationMs, streams, beside, waits, slowUnshelve: slow } = record;
   const { local, peer, seeder, origin } = record.bytesBySource;
   const words = [headline(record, place)];
+  if (slow) words.push(`This unshelve was slow (${slow.cause}): ${slow.reason}.`, `Remedy: ${slow.remedy}`);
   if (isSuccess(record) || bytesOf(record) > 0)
     words.push(
       `Sources: ${formatBytes(local)} from its own disk, ${formatBytes(peer)} from other hosts, ${formatBytes(seeder)} from seeders, ${formatBytes(origin)} from Glance.`,
@@ -223,7 +231,8 @@ function headline(record: DownloadRecord, { node }: DownloadPlace): string {
     return `The download of ${image} to ${node} ${ended} after ${time}: ${failureText(record).replace(/\.$/, '')}.`;
   }
   const size = formatBytes(bytesOf(record));
-  return `${image} (${size}) was downloaded to ${node} in ${time}. Main reason for the time: ${mainCause(record)}.`;
+  const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
+  return obstacleOf(record) ? downloaded : `${downloaded} Main reason for the time: ${mainCause(record)}.`;
 }
 
 function timeText(ms: number): string {

@@ -14,7 +14,10 @@ export function downloadClientOf(deps: HandlerDeps, exchange: Exchange, ref: Ima
   const { endedWaits } = deps;
   const key = downloadKey(exchange);
   const notSigned = (reason: string): CodedError =>
-    new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref} (${reason})`, { canRetry: true });
+    new CodedError('SWARM_NOT_SIGNED', `no seeder has signed image ${ref} (${reason})`, {
+      details: { obstacle: 'busy' },
+      canRetry: true,
+    });
   const remember = (error: unknown): void => {
     if (key !== undefined) setRecent(endedWaits, key, error, MAX_ENDED_WAITS);
   };

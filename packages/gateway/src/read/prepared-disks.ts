@@ -58,9 +58,13 @@ async function findChanges(
   metadata: GlanceMetadata | undefined,
 ): Promise<object | undefined> {
   takePreparation(deps, exchange); // an earlier one is out of date
-  const image = metadata?.status === 'active' ? boundImage(metadata) : undefined;
-  if (!image) return undefined;
+  if (metadata?.status !== 'active') return undefined;
   const { request, caller, signal } = exchange;
+  const image = boundImage(metadata);
+  if (!image) {
+    deps.preparedDisks?.noteNoHash?.(metadata, caller);
+    return undefined;
+  }
   const findAllowed = async (ref: ImageRef, options: Abortable): Promise<GlanceImage | undefined> => {
     const allowed = await findAllowedImage(deps, { ref, rawHeaders: request.rawHeaders }, options);
     if (allowed.image) deps.images.noteCaller?.(ref, caller);
@@ -71,7 +75,7 @@ async function findChanges(
   const preparation = await deps.preparedDisks?.plan(image, { caller, client, findAllowed, signal });
   if (preparation === 'placed') return { disk_format: 'raw' };
   // Without a checksum for `Content-Md5`, the client could not check the image if the preparation fails.
-  if (!preparation || metadata?.checksum === undefined) return undefined;
+  if (!preparation || metadata.checksum === undefined) return undefined;
   remember(deps, exchange, preparation);
   return { checksum: undefined, os_hash_algo: undefined, os_hash_value: undefined };
 }

@@ -4,6 +4,7 @@ import { errorCode, messageOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { Placer } from '../placer/placer.ts';
+import { slowByNovaError } from '../slow/causes.ts';
 import type { Finding } from './finding.ts';
 
 /** For `quarry doctor`: what the disks of unshelved instances need besides base files. */
@@ -20,10 +21,8 @@ export async function checkDisks(
   const status = await placer.status(options).catch(() => undefined); // the check of base files has the reason
   if (status?.problems.length !== 0) warn('the placer cannot write base files', 'Repair the check "base files".');
   await nova.check(options).catch((error: unknown) => {
-    warn(
-      messageOf(error),
-      'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1".',
-    );
+    const { reason, remedy } = slowByNovaError(error);
+    warn(reason, remedy);
   });
   const unreadable = status && (await findUnreadable(status.baseDirectory));
   if (unreadable !== undefined)

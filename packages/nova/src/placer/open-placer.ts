@@ -18,7 +18,7 @@ import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
 import type { PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
-import { refused } from './placer.ts';
+import { LIMITED_DOWNLOADS, LIMITED_VMDK, refused } from './placer.ts';
 import type { BaseDownload, BaseOutlook, DiskOutlook, Download, OriginalState, Placer } from './placer.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
@@ -28,7 +28,7 @@ export interface PlacerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   /** Nova's API. Its address and its certificate authorities must not come from the daemon. */
-  readonly api: NovaApi;
+  readonly api: Pick<NovaApi, 'show' | 'check'>;
 }
 
 export interface PlacerProcess extends Placer {
@@ -36,8 +36,6 @@ export interface PlacerProcess extends Placer {
   recover(): Promise<void>;
   close(): Promise<void>;
 }
-
-const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
 
 /** The placer for the paths in `nova`. The other settings apply until it has found the process of nova-compute. */
 export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): PlacerProcess {
@@ -95,7 +93,7 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
       const ofReaders = mount ? await findReaderProblems(running, mount) : [];
       const lazyProblems = [...(await findLazyProblems(config)), ...ofReaders];
       const problems = await findProblems(config);
-      return { instancesPath, baseDirectory, problems, lazyProblems };
+      return { instancesPath, baseDirectory, host: config.host, problems, lazyProblems };
     },
 
     async recover() {
@@ -166,7 +164,7 @@ async function lookAtOriginal(
   const found = await lstat(files.base).catch(ignoreMissing);
   // Nova copies a base file from another host directly to its final name.
   if ((await findLockHolder(nova, files.base)) !== undefined) {
-    if (!found && nova.limitsDownloads) throw refused('the download of its original image may wait for this one');
+    if (!found && nova.limitsDownloads) throw refused(LIMITED_DOWNLOADS);
     return { kind: 'locked' };
   }
   if (found) {

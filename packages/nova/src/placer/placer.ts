@@ -157,12 +157,19 @@ export interface PlaceOptions extends AbortOptions {
 /** A placer that sends nothing for this time has stalled. One that works on a request sends heartbeats. */
 export const SILENCE_MS = 60_000;
 
+/** Refusals that a setting of Nova causes only for some images. */
+export const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
+export const LIMITED_DOWNLOADS =
+  'the download of its original image may wait for this one, because Nova has max_concurrent_disk_ops';
+
 /** The line that stands for `onBuilt` in an answer. */
 export const BUILT = 'built';
 
 export interface PlacerStatus {
   readonly instancesPath: string;
   readonly baseDirectory: string;
+  /** The name by which Nova knows this host. An earlier version does not report it. */
+  readonly host?: string;
   /** Reasons why the placer can write neither base files nor disks on this host. */
   readonly problems: readonly HostProblem[];
   /** Further reasons why base files cannot be lazy. */

@@ -10,6 +10,11 @@ export function isInstanceId(text: string): boolean {
   return UUID.test(text);
 }
 
+/** Whether the image has the name that Nova gives the snapshot of a shelve. Users can choose any name. */
+export function hasShelvedName({ name }: Pick<GlanceImage, 'name'>): boolean {
+  return name.endsWith('-shelved');
+}
+
 /** The ids that an image names. Users can set these properties, so they only say where to look. */
 export function downloadOf({
   ref,
@@ -37,7 +42,7 @@ export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): strin
 /** Why this image gets no base file without a disk, as a clause. Undefined: it can get one. */
 export function findBaseObstacle(image: GlanceImage): string | undefined {
   // An unshelve gets a prepared disk or the ordinary download. A false name only costs its owner the base file.
-  return image.name.endsWith('-shelved') ? 'it is the snapshot of a shelved instance' : findFormatObstacle(image);
+  return hasShelvedName(image) ? 'it is the snapshot of a shelved instance' : findFormatObstacle(image);
 }
 
 /**

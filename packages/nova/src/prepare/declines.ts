@@ -2,6 +2,7 @@ import type { ImageRef } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
 import { errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { createRecentFailures } from '../recent-failures.ts';
+import { ObstacleError, slowBecause } from '../slow/causes.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 /** Logs and counts why Nova gets the ordinary download. */
@@ -11,8 +12,8 @@ export interface Declines {
   base(image: GlanceImage, reason: unknown): undefined;
   /** Has an effect once in an hour for each snapshot. */
   disk(snapshot: GlanceImage, reason: unknown): undefined;
-  /** Whether the disk of this snapshot was declined in the last hour. */
-  hasDisk(snapshot: ImageRef): boolean;
+  /** @throws ObstacleError if the disk of this snapshot was declined in the last hour */
+  refuseRepeat(snapshot: ImageRef): void;
 }
 
 /** Maximum number of log lines that are remembered. */
@@ -23,6 +24,7 @@ const LOG_AGAIN_MS = 60_000;
 export function createDeclines({ clock, logger, observer }: PreparerDeps): Declines {
   const logged = new Map<string, number>();
   const disks = createRecentFailures(clock);
+  const reasons = new Map<ImageRef, string>();
   const explain: Declines['explain'] = ({ ref: image }, reason) => {
     const message = `no base file from Quarry, so a download of this image is an ordinary one: ${messageOf(reason)}`;
     const quietUntilMs = logged.get(image + message);
@@ -39,10 +41,15 @@ export function createDeclines({ clock, logger, observer }: PreparerDeps): Decli
     disk({ ref: image, instance }, reason) {
       if (disks.has(image)) return;
       disks.add(image);
+      setRecent(reasons, image, messageOf(reason), MAX_LINES);
       observer.declined('disk');
       logger[levelOf(reason)](`Nova downloads the whole snapshot: ${messageOf(reason)}`, { image, instance });
     },
-    hasDisk: (snapshot) => disks.has(snapshot),
+    refuseRepeat(snapshot) {
+      if (!disks.has(snapshot)) return;
+      const reason = `an attempt with this snapshot has failed within the last hour: ${reasons.get(snapshot)}`;
+      throw new ObstacleError(slowBecause('earlier-failure', reason));
+    },
   };
 }
 

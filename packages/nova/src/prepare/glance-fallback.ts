@@ -4,6 +4,7 @@
  */
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
+import type { ProgressSource } from '@quarry/content';
 import { findManifest, limitedOrigin, openImageFile, type ChunkCounts, type FetchListener } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, ImageError, selectRanges } from '@quarry/image';
@@ -31,8 +32,9 @@ export interface GlanceFile {
  * - A fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads Glance, if the read could not help.
  * - A seeder is asked for the chunks only if the image is shared, or if Glance's file cannot help.
  * - A store that keeps failing ends the fetch.
+ * - `progress` has only the bytes from Glance. The file of the guest view counts those from hosts.
  */
-export interface GlanceFallback extends AsyncDisposable {
+export interface GlanceFallback extends AsyncDisposable, ProgressSource {
   readonly swarm: PreparerDeps['swarm'];
   /** Whether Glance has sent data. */
   hasRead(): boolean;
@@ -52,7 +54,7 @@ const NO_PROGRESS: FetchProgress = {
 export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signal }: Abortable): GlanceFallback {
   const { swarm, clock } = deps;
   let lastRead: Promise<unknown> = Promise.resolve();
-  let hasRead = false;
+  let originBytes = 0;
 
   const fetch: Swarm['fetch'] = async (wants, options = {}) => {
     const beganMs = clock.now();
@@ -65,8 +67,10 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
     if (report) return report;
 
     const before = progress;
+    let countedBytes = 0;
     const onCounts: FetchListener['onCounts'] = (counts) => {
-      hasRead ||= counts.bytesBySource.origin > 0;
+      originBytes += counts.bytesBySource.origin - countedBytes;
+      countedBytes = counts.bytesBySource.origin;
       const bytesBySource = sumOf(before.bytesBySource, counts.bytesBySource);
       const wireBytesBySource = sumOf(before.wireBytesBySource, counts.wireBytesBySource);
       onProgress({ ...before, bytesBySource, wireBytesBySource });
@@ -78,7 +82,8 @@ export function openGlanceFallback(deps: PreparerDeps, file: GlanceFile, { signa
   };
   return {
     swarm: { ...swarm, fetch },
-    hasRead: () => hasRead,
+    hasRead: () => originBytes > 0,
+    progress: () => ({ peer: 0, seeder: 0, origin: originBytes, missingBytes: undefined }),
     async [Symbol.asyncDispose]() {
       await lastRead;
     },

@@ -140,7 +140,6 @@ async function viewOf(deps: PreparerDeps, image: GlanceImage, options: FileOptio
   // A seeder would read the image from the store to make its view.
   if (image.diskFormat === 'raw') checkSize(image.imageBytes, options);
   const view = await awaitView(deps, image, options);
-  if (!view) throw new Error('no seeder has made the guest view of its original image');
   checkSize(view.manifest.imageBytes, options);
   return view;
 }

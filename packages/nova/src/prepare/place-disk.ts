@@ -7,6 +7,7 @@ import type { RunningDownload } from '@quarry/download/records';
 import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import { codesOf, type Abortable } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
+import { asErrorOfBaseImage } from '../slow/causes.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
 import type { BackingFile, Originals } from './originals.ts';
@@ -14,7 +15,12 @@ import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
 
-type Unshelve = DiskPlan & Pick<GlanceFile, 'origin'> & { readonly lazyObstacle: string | undefined };
+interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
+  readonly lazyObstacle: string | undefined;
+  /** Called if Nova must download the base image, because no seeder runs. */
+  readonly onNoBase?: () => void;
+}
+
 type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
@@ -46,6 +52,7 @@ export async function placeDisk(
     const isSpared =
       copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(view.manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
+    download.follow(fallback);
     try {
       await placeChanges({ ...deps, swarm: fallback.swarm }, { ...unshelve, original, changes, copy }, place, {
         download,
@@ -67,7 +74,7 @@ export async function placeDisk(
  */
 async function provideBacking(
   { originals, hasSeeder, logger }: PreparerDeps & { readonly originals: Originals },
-  { image, view, original, lazyObstacle }: Unshelve,
+  { image, view, original, lazyObstacle, onNoBase }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
   if (!original) return undefined;
@@ -75,7 +82,9 @@ async function provideBacking(
   try {
     return await originals.provide(original, below);
   } catch (error) {
-    if (hasSeeder(original.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code))) throw error;
+    if (hasSeeder(original.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
+      throw signal.aborted ? error : asErrorOfBaseImage(error);
+    onNoBase?.();
     logger.info('cannot get a base image without a seeder, so the disk holds all data', { image: image.ref, error });
     return undefined;
   }

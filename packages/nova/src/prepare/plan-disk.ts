@@ -1,13 +1,18 @@
-import type { ImageRef, SignatureWait } from '@quarry/content';
-import { findGuestView, findViewWhenSigned, type FoundManifest } from '@quarry/download';
+import type { ImageRef, SignatureReport, SignatureWait } from '@quarry/content';
+import { findGuestView, findManifest, findViewWhenSigned, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
-import { errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
 import type { BaseOutlook, DiskOutlook } from '../placer/placer.ts';
+import { ObstacleError, slowBecause, slowBySeeder } from '../slow/causes.ts';
 import { maxDiskBytesOf } from '../unshelve-obstacle.ts';
 import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime, STEPS_PER_STALL, type TimedStep } from './run-preparation.ts';
+
+const NO_VIEW = 'no seeder has made its guest view';
+const NO_ACCESS =
+  'a seeder has signed it, but has not let this host read it. The seeder must check the token of Nova with Glance first';
 
 /** The client of a download. */
 export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
@@ -63,29 +68,33 @@ export async function planDisk(
   const { instance = '', original: named } = downloadOf(image);
   const details = await step(async (options) => await deps.nova?.show(instance, caller, options));
   const reason = findObstacle(image, details, host);
-  if (reason !== undefined || !details) throw new Error(reason);
+  if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
   const view = await awaitView(deps, image, { client, signal });
-  if (!view) throw new Error('no seeder has made its guest view');
-  if (view.manifest.imageBytes > maxDiskBytesOf(details)) throw new Error('its disk is larger than that of the flavor');
+  if (view.manifest.imageBytes > maxDiskBytesOf(details))
+    throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
   // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
   const original = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
   return { image, view, instance, original };
 }
 
 /**
- * Finds the guest view of an image. If there is none, it waits while a seeder works towards it. Undefined if the seeder
- * has signed the image without a view. Rejects with the reason if the wait ends earlier.
+ * Finds the guest view of an image. If there is none, it waits while a seeder works towards it.
+ * @throws ObstacleError if the seeder has signed the image, and this host gets no view; as `Swarm.awaitSignature`
  */
 export async function awaitView(
   deps: PreparerDeps,
   image: GlanceImage,
   { client, signal }: Abortable & Pick<SignatureWait, 'client'>,
-): Promise<FoundManifest | undefined> {
+): Promise<FoundManifest> {
   const found = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, signal }));
   if (found) return found;
   const wait = { client, stallMs: STEPS_PER_STALL * deps.planMs, limitBytesPerSecond: deps.originLimit?.(), signal };
-  return await findViewWhenSigned(deps, image, wait).catch((cause: unknown) => {
-    if (errorCode(cause) !== 'SWARM_NOT_SIGNED') throw cause;
-    throw new Error(`no seeder has made its guest view: ${messageOf(cause)}`, { cause });
-  });
+  let report: SignatureReport | undefined;
+  const view = await findViewWhenSigned(deps, image, { ...wait, onSigned: (signed) => void (report = signed) });
+  if (view) return view;
+  if (report?.reason) throw new ObstacleError(slowBySeeder(report.obstacle, `${NO_VIEW}: ${report.reason}`));
+  const file = await findManifest(deps, image, { searchMs: 0, signal });
+  throw new ObstacleError(
+    file ? slowBySeeder(undefined, NO_VIEW) : slowBecause('seeder-settings', NO_ACCESS, 'if-repeated'),
+  );
 }

@@ -21,7 +21,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly placer: Placer;
     readonly fileNames: Pick<FileNames, 'remove'>;
     /** Undefined: no disks are prepared. */
-    readonly nova: Pick<NovaApi, 'show'> | undefined;
+    readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;
     /** Whether an operator has brought the image to this host, but not this guest view of it. */
     readonly isBroughtWithoutView: (image: ImageRef, view: Manifest) => Promise<boolean>;

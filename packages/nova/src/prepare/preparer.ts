@@ -4,11 +4,15 @@ import { findGuestView, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, within, type Abortable } from '@quarry/runtime';
 import { tokensIn, type Tokens } from '../nova-api.ts';
-import type { BaseFile, BaseOutlook, DiskOutlook, NewDisk } from '../placer/placer.ts';
+import type { BaseFile, BaseOutlook, NewDisk } from '../placer/placer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
+import { slowByError } from '../slow/causes.ts';
+import type { PlanTrace } from '../slow/decide-cause.ts';
+import { notePlan, withStoreReads, withTrace } from './note-plan.ts';
+import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
-import { createDeclines } from './declines.ts';
-import { createHostLoad } from './host-load.ts';
+import { createDeclines, type Declines } from './declines.ts';
+import { createHostLoad, type HostLoad } from './host-load.ts';
 import { createOriginals } from './originals.ts';
 import { placeDisk } from './place-disk.ts';
 import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan-disk.ts';
@@ -34,20 +38,47 @@ interface Client {
   readonly endMs: number;
 }
 
-type TimedOptions = Abortable & { readonly timeoutMs: () => number };
+type TimedOptions = Abortable & { readonly timeoutMs: () => number; readonly trace: PlanTrace };
 
 /** Maximum number of images of which a client is remembered. */
 const MAX_CLIENTS = 1024;
 
 /**
  * Writes a base file while Nova waits for the download of an image, and for an unshelve also the disk. If that is not
- * possible, Nova gets the image, and the log has the reason.
+ * possible, Nova gets the image, and the log has the reason. `notes` gets the reason of an unshelve.
  */
-export function createPreparer(deps: PreparerDeps): PreparedDisks {
-  const { placer, observer, settings, clock } = deps;
+export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): PreparedDisks {
+  const deps = withStoreReads(services, notes);
+  const { clock } = deps;
   const load = createHostLoad(deps.planMs);
-  const originals = createOriginals(deps);
   const declines = createDeclines(deps);
+  const plan = createPlanner(deps, load, declines, notes);
+  return {
+    async plan(image, { signal, ...requester }) {
+      using counted = load.enter();
+      const { timeoutMs } = counted;
+      const { caller } = requester;
+      const beganMs = clock.now();
+      const trace: PlanTrace = {};
+      const options = { signal, timeoutMs, trace };
+      trace.disks = await lookAtDisks({ ...withTrace(deps, image, trace), declines }, image, requester, options);
+      const request = caller.headers['x-openstack-request-id'];
+      if (request === undefined) return undefined;
+      const planned = await plan(image, { ...requester, request }, options).catch((error: unknown) => {
+        signal.throwIfAborted();
+        trace.error ??= error;
+        return trace.disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
+      });
+      const step: TimedStep = (work) => within(clock, timeoutMs, signal, work);
+      if (!signal.aborted) await notePlan(deps, notes, { image, request, beganMs, trace, caller, step });
+      return planned;
+    },
+  };
+}
+
+function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
+  const { placer, observer, clock } = deps;
+  const originals = createOriginals(deps);
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
   const failures = createRecentFailures(clock);
   /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
@@ -69,7 +100,8 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
         const { origin } = options;
         const timed = { ...deps, originals, planMs: counted.timeoutMs() };
         if (disk) {
-          const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle }, place, placing);
+          const onNoBase = (): void => notes.noteNoBase(image.ref);
+          const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle, onNoBase }, place, placing);
           return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
         const provided = await provideBaseFile(timed, { image, origin, view, lazyObstacle }, place, placing);
@@ -77,8 +109,9 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       },
       onFailed(error, isCut) {
         if (isCut) failures.add(image.ref);
-        if (disk) declines.disk(image, error);
-        else declines.base(image, error);
+        if (!disk) return declines.base(image, error);
+        notes.setCause(image.ref, slowByError(error));
+        declines.disk(image, error);
       },
     }).finally(() => clients.delete(image.ref));
   }
@@ -86,19 +119,27 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
   async function plan(
     image: GlanceImage,
     requester: Requester & { readonly request: string },
-    disks: DiskOutlook | undefined,
-    { timeoutMs, signal }: TimedOptions,
+    { timeoutMs, signal, trace }: TimedOptions,
   ): Promise<Preparation | 'placed' | undefined> {
     const { ref, diskFormat } = image;
     const { request } = requester;
+    const { disks } = trace;
+    const traced = withTrace(deps, image, trace);
     const { instance } = downloadOf(image);
     const step: TimedStep = (work) => within(clock, timeoutMs, signal, work);
-    const outlook = await step((options) => placer.lookAtBase({ image: ref, request, diskFormat, instance }, options));
+    const outlook = await step((options) =>
+      traced.placer.lookAtBase({ image: ref, request, diskFormat, instance }, options),
+    );
+    trace.outlook = outlook;
     if (outlook.stage === 'placed') return 'placed';
     if (outlook.stage === 'cached') return undefined;
     const client = clients.get(ref);
     const isOtherWaiting = client !== undefined && client.request !== request && clock.now() < client.endMs;
-    if (client?.isRunning || isOtherWaiting) return declines.explain(image, 'Nova fetches it with another request');
+    if (client?.isRunning || isOtherWaiting) {
+      trace.isSecondClient = true;
+      trace.error = 'Nova fetches it with another request';
+      return declines.explain(image, trace.error);
+    }
     // Nova also reads the record of a snapshot that it uploads.
     if (outlook.stage === 'unlocked' && instance !== undefined && !disks?.isSpawning) return undefined;
     if (outlook.stage === 'unlocked') throw new Error(outlook.obstacle ?? 'Nova does not fetch it for an instance');
@@ -113,13 +154,17 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
       return { image, run: (runOptions) => run({ ...found, image, request }, runOptions) };
     };
     try {
-      if (disks?.isSpawning && !declines.hasDisk(ref)) {
+      if (disks?.isSpawning) {
+        declines.refuseRepeat(ref);
         refuse(obstacle ?? disks.obstacle);
-        const disk = await planDisk({ ...deps, planMs }, image, { ...requester, host: outlook.host }, { step, signal });
+        const onHost = { ...requester, host: outlook.host };
+        const disk = await planDisk({ ...traced, planMs }, image, onHost, { step, signal });
+        trace.hasDisk = true;
         const tokens = tokensIn(requester.caller.headers);
         return asPreparation({ disk, tokens, view: disk.view, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
+      trace.error ??= error;
       declines.disk(image, error);
     }
     // The image may still get a base file without a disk.
@@ -132,36 +177,28 @@ export function createPreparer(deps: PreparerDeps): PreparedDisks {
     }
   }
 
-  /** Undefined if no disk can be prepared. Rejects if Nova would start an old disk instead of this image. */
-  async function lookAtDisks(image: GlanceImage, requester: Requester, { signal, timeoutMs }: TimedOptions) {
-    const { nova } = deps;
-    if (!nova) return await refuseStaleDisk(image, settings.instancesPath);
-    try {
-      return await within(clock, timeoutMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
-    } catch (error) {
-      signal.throwIfAborted();
-      await within(clock, timeoutMs, signal, (options) =>
-        refuseStaleDisk(image, settings.instancesPath, (instance) => nova.show(instance, requester.caller, options)),
-      );
-      return image.instance === undefined ? undefined : declines.disk(image, error);
-    }
-  }
+  return plan;
+}
 
-  return {
-    async plan(image, { signal, ...requester }) {
-      using counted = load.enter();
-      const { timeoutMs } = counted;
-      const disks = await lookAtDisks(image, requester, { signal, timeoutMs });
-      const request = requester.caller.headers['x-openstack-request-id'];
-      if (request === undefined) return undefined;
-      try {
-        return await plan(image, { ...requester, request }, disks, { signal, timeoutMs });
-      } catch (error) {
-        signal.throwIfAborted();
-        return disks?.isSpawning ? declines.disk(image, error) : declines.explain(image, error);
-      }
-    },
-  };
+/** Undefined if no disk can be prepared. Rejects if Nova would start an old disk instead of this image. */
+async function lookAtDisks(
+  deps: PreparerDeps & { readonly declines: Declines },
+  image: GlanceImage,
+  requester: Requester,
+  { signal, timeoutMs, trace }: TimedOptions,
+) {
+  const { nova, settings, clock, declines } = deps;
+  if (!nova) return await refuseStaleDisk(image, settings.instancesPath);
+  try {
+    return await within(clock, timeoutMs, signal, (options) => clearStaleDisks(deps, image, requester, options));
+  } catch (error) {
+    signal.throwIfAborted();
+    trace.error = error;
+    await within(clock, timeoutMs, signal, (options) =>
+      refuseStaleDisk(image, settings.instancesPath, (instance) => nova.show(instance, requester.caller, options)),
+    );
+    return image.instance === undefined ? undefined : declines.disk(image, error);
+  }
 }
 
 /** Finds out how to write a base file without a disk. Rejects with the reason why that is not possible. */

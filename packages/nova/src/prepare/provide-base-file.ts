@@ -65,6 +65,7 @@ export async function provideBaseFile(
     // The base image of an unshelve has no origin. It does not wait for a seeder that is away.
     if (image.domain === publicDomain && (origin || deps.hasSeeder(image.ref))) return await provideWhole(download);
     await using fallback = openGlanceFallback(deps, { image, origin, isShared: true }, { signal });
+    download.follow(fallback);
     return await provideWhole(download, fallback.swarm);
   });
 }

@@ -2,7 +2,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { GlanceImage } from '@quarry/gateway';
 import { NovaError } from '../nova-error.ts';
-import { downloadOf, isInstanceId, isStale } from './decide.ts';
+import { downloadOf, hasShelvedName, isInstanceId, isStale } from './decide.ts';
 import type { NovaInstance } from '../nova-api.ts';
 import { baseFilesOf, exists, findSuspects, instanceFilesOf } from '../placer/instance-files.ts';
 import type { InstanceFiles } from '../placer/instance-files.ts';
@@ -21,7 +21,7 @@ export async function refuseStaleDisk(
   findInstance?: (instance: string) => Promise<NovaInstance | undefined>,
 ): Promise<undefined> {
   const { snapshot, instance: named } = downloadOf(image);
-  const isShelved = image.name.endsWith('-shelved');
+  const isShelved = hasShelvedName(image);
   if (!isInstanceId(snapshot) || !(findInstance || isShelved)) return;
   const findStale = async (): Promise<string | undefined> => {
     if (await exists(baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, snapshot).base)) return undefined;

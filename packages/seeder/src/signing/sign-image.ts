@@ -1,6 +1,6 @@
 import { publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageRef, Manifest } from '@quarry/content';
-import { codesOf, createKeyedSemaphore, errorCode, messageOf } from '@quarry/runtime';
+import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import { isPrivate } from '../watch-state.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
@@ -10,14 +10,19 @@ import { signOffer } from './sign-offer.ts';
 import type { Job, Offer, SignedImage, Signing, SigningDeps, SignProgress } from './signing-port.ts';
 import { createSlack } from './slack.ts';
 
+/** Maximum number of images in `lastStoreBytes`. */
+const MAX_REMEMBERED = 1024;
+
 export function createSigning(deps: SigningDeps): Signing {
   const { store, viewMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const running = new Map<ImageRef, SignProgress>();
+  const lastStoreBytes = new Map<ImageRef, number>();
   let workedBytes = 0;
 
   return {
     running,
+    lastStoreBytes,
     async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
       const { ref, imageBytes, domain = publicDomain } = image;
       refuseViewName(ref);
@@ -41,6 +46,7 @@ export function createSigning(deps: SigningDeps): Signing {
         return sign(deps, job).finally(() => running.delete(ref));
       };
       const signed = await lock(ref, run, { signal });
+      setRecent(lastStoreBytes, ref, progress.storeBytes, MAX_REMEMBERED);
       metrics.count('quarry_ingested_images_total', 1, { result: 'ok' });
       metrics.count('quarry_ingested_bytes_total', imageBytes);
       return signed;

@@ -29,6 +29,8 @@ export interface Signing {
   workedBytes(): number;
   /** The images that are being signed. */
   readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;
+  /** The final `SignProgress.storeBytes` of the images that were signed last. */
+  readonly lastStoreBytes: ReadonlyMap<ImageRef, number>;
 }
 
 export interface SignProgress {

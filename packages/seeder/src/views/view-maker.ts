@@ -12,7 +12,7 @@ import { projectOf, waitsFor } from './decide-shares.ts';
 import { createFairTurns } from './fair-turns.ts';
 import { findWithoutView, forgetStale } from './own-views.ts';
 import type { ProvideViewDeps } from './provide-view.ts';
-import type { ViewMaker } from './view-port.ts';
+import type { ViewMaker, ViewObstacle } from './view-port.ts';
 import { createViewSpace } from './view-space.ts';
 import type { DisplaceImages, ViewSpaceDeps } from './view-space.ts';
 import { ViewTask, type TaskOwner } from './view-task.ts';
@@ -27,6 +27,7 @@ const MIN_CONVERSIONS = 2;
 const MAX_CONVERSIONS = 8;
 /** Inspections run on the main thread, and each has two manifests in memory. */
 const MAX_INSPECTIONS = 2;
+const REFUSED: ViewObstacle = { obstacle: 'image', reason: 'the image cannot be converted safely and in time' };
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
   const { store, catalog, logger } = deps;
@@ -96,6 +97,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     awaitOriginal: (image, options) => awaitOriginal(image.baseImage && tasks.get(image.baseImage), image, options),
     needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isMaking: (ref) => tasks.get(ref)?.making !== undefined,
+    findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
     giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
     onNoRoom: (displace) => void (displaceImages = displace),
   };

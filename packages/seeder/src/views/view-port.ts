@@ -1,7 +1,13 @@
-import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import type { ImageRef, Manifest, OriginImage, PackReference, SeederObstacle } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import type { Ownership } from './decide-shares.ts';
 import type { DisplaceImages } from './view-space.ts';
+
+/** Hosts get the reason, so it has nothing from the content of the image. */
+export interface ViewObstacle {
+  readonly reason: string;
+  readonly obstacle?: SeederObstacle;
+}
 
 export interface ViewMaker {
   /**
@@ -26,6 +32,8 @@ export interface ViewMaker {
   awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
   /** Whether an attempt to make the view of this image is queued or runs. False while it waits for a retry. */
   isMaking(ref: ImageRef): boolean;
+  /** Why the last attempt for this image has made no view. Undefined if none has failed. */
+  findObstacle(ref: ImageRef): ViewObstacle | undefined;
   /**
    * Deletes views until an image of this size and owner fits into the store. They are made again when there is room. If
    * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.

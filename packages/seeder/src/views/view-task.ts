@@ -8,6 +8,7 @@ import { projectOf, type Project } from './decide-shares.ts';
 import { isOwn } from './own-views.ts';
 import { provideView } from './provide-view.ts';
 import type { Attempt, ProvideViewDeps, Queues } from './provide-view.ts';
+import type { ViewObstacle } from './view-port.ts';
 import type { Holder } from './view-space.ts';
 
 /** Without the extents, which can take megabytes for each image. */
@@ -44,6 +45,8 @@ export class ViewTask {
   view: Outline | undefined;
   /** The attempt that is queued or runs. */
   making: Making | undefined;
+  /** Why the last attempt has failed. */
+  obstacle: ViewObstacle | undefined;
   readonly #deps: ProvideViewDeps;
   readonly #owner: TaskOwner;
   readonly #ending = new AbortController();
@@ -136,6 +139,7 @@ export class ViewTask {
   #begin(): void {
     this.#cancelRetry?.();
     this.#cancelRetry = undefined;
+    this.obstacle = undefined;
     const stopping = new AbortController();
     const attempt = {
       ref: this.ref,
@@ -183,6 +187,7 @@ export class ViewTask {
       logger.info('an image gets no guest view, so hosts download it as usual', { image: this.ref, reason });
       return this.#owner.onRefused(this);
     }
+    this.obstacle = obstacleOf(code);
     if (this.#setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
       logger.warn('cannot make a guest view now. Quarry tries again later', { image: this.ref, error });
     this.retry();
@@ -212,4 +217,9 @@ export class ViewTask {
 
 function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {
   return { id, imageBytes, domain, packs };
+}
+
+function obstacleOf(code = 'no error code'): ViewObstacle {
+  if (code === 'SEEDER_NO_QEMU_IMG') return { obstacle: 'no-views', reason: 'the seeder cannot run qemu-img' };
+  return { reason: code === 'SEEDER_NO_ROOM' ? 'the cache of the seeder is full' : `the attempt has failed (${code})` };
 }

@@ -71,7 +71,8 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
       const codes = codesOf(error);
       const isItsOwn = !codes.some((code) => NOT_ITS_OWN.test(code));
       const awaitsStore = attempt.awaitsStore() && codes.some((code) => NO_ANSWER.test(code));
-      table.failed(image, { message: messageOf(error), isItsOwn, awaitsStore, wallMs: clock.wallMs() });
+      const isForbidden = codes.includes('ORIGIN_FORBIDDEN');
+      table.failed(image, { message: messageOf(error), isItsOwn, awaitsStore, isForbidden, wallMs: clock.wallMs() });
       logger.warn('image not seeded', { image: image.ref, name: image.name, error });
       return true;
     }

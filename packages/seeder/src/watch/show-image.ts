@@ -1,6 +1,6 @@
 /** Asks Glance about an image that a host has named, and puts its record into the watch table. */
 import { imageLocator, isOfImage } from '@quarry/content';
-import type { ImageRef, PeerId } from '@quarry/content';
+import type { ImageRef, PeerId, SeederObstacle } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
 import type { GlanceListing, GlanceOrigin } from '@quarry/origin';
 import { createExpiringMap, createKeyedSemaphore, createSemaphore, errorCode } from '@quarry/runtime';
@@ -23,7 +23,7 @@ export interface ShowDeps {
   readonly clock: Clock;
 }
 
-export type Verdict = Omit<SignAnswer, 'workedBytes'>;
+export type Verdict = Omit<SignAnswer, 'workedBytes'> & { readonly obstacle?: SeederObstacle | undefined };
 export type Sender = Abortable & { readonly peer: PeerId };
 
 /** Time for which Glance's answer about an image serves all hosts. */
@@ -62,6 +62,10 @@ export function createImageQuestions(
   };
 }
 
+function isAccountError(code = ''): boolean {
+  return ['ORIGIN_UNAUTHORIZED', 'ORIGIN_FORBIDDEN', 'ORIGIN_BAD_CREDENTIALS'].includes(code);
+}
+
 /** Never rejects. */
 async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abortable): Promise<Verdict | undefined> {
   try {
@@ -72,7 +76,8 @@ async function showImage(deps: ShowDeps, request: SignRequest, { signal }: Abort
       return await showOnce(deps, request, { signal });
     });
   } catch (error) {
-    return { state: 'refused', reason: `it cannot ask Glance: ${messageOf(error)}` };
+    const obstacle = isAccountError(errorCode(error)) ? 'account' : 'origin';
+    return { state: 'refused', reason: `it cannot ask Glance: ${messageOf(error)}`, obstacle };
   }
 }
 
@@ -93,7 +98,7 @@ async function showOnce(
   }
   if ((await glance.presenceOf(key.ref, { signal })).kind === 'hidden') {
     deps.onHidden(key.ref);
-    return { state: 'refused', reason: 'Glance does not show this image to its account' };
+    return { state: 'refused', reason: 'Glance does not show this image to its account', obstacle: 'account' };
   }
   const known = table.find(key.ref);
   const isKnown = known !== undefined && isOfImage(key)(known);

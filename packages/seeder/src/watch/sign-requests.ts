@@ -10,7 +10,7 @@ import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { followsBase } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import type { ViewMaker } from '../views/view-port.ts';
+import type { ViewMaker, ViewObstacle } from '../views/view-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { describeWait } from './describe-wait.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
@@ -21,14 +21,14 @@ import { createImageQuestions, NOT_IN_GLANCE, type Sender, type ShowDeps, type V
 export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled'> {
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
-  readonly signing: Pick<Signing, 'workedBytes' | 'running'>;
-  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'needsHosts' | 'attempted'> | undefined;
+  readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
+  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'needsHosts' | 'attempted' | 'findObstacle'> | undefined;
 }
 
 export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
 
 const WORKING: Verdict = { state: 'working', reason: '' };
-const SIGNED: Verdict = { state: 'signed', reason: '' };
+const VIEWS_OFF: ViewObstacle = { obstacle: 'no-views', reason: 'seeder.guestViews is off' };
 /** The seeder waits for an offer, a guest view or another seeder. None of these counts bytes. */
 const UNMEASURED: Verdict = { ...WORKING };
 
@@ -76,10 +76,10 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const known = table.find(ref);
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return awaitsView(deps, request) ? UNMEASURED : SIGNED;
+    if (known.stage === 'seeded') return awaitsView(deps, request) ? UNMEASURED : answerSigned(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
-    if (!image) return { state: 'refused', reason: known.reason };
+    if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
     if (hasChanged || !wasQueued) queue.start();
     return answerQueued(deps, image, from.peer);
   };
@@ -95,6 +95,12 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
 function awaitsView({ viewMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
   if (kind === 'offer') return viewMaker?.needsHosts(key.ref) === true;
   return kind === 'follow' && viewMaker?.isMaking(key.ref) === true;
+}
+
+function answerSigned({ signing, viewMaker }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
+  const signed: Verdict = { state: 'signed', reason: '', storeBytes: signing.lastStoreBytes.get(ref) };
+  if (kind !== 'follow') return signed;
+  return { ...signed, ...(viewMaker ? viewMaker.findObstacle(ref) : VIEWS_OFF) };
 }
 
 /** Returns whether the queue may have changed. */
@@ -126,7 +132,7 @@ function answerQueued({ table, queue, signing, clock }: SignRequestsDeps, image:
   const isReading = queue.isReading(ref);
   if (!isReading && attempts >= AWAITED_ATTEMPTS && !awaitsStore) {
     queue.waiters.leave(ref, peer);
-    return { state: 'refused', reason };
+    return { state: 'refused', reason, obstacle: image.isForbidden ? 'forbidden' : undefined };
   }
   const base = image.baseImage && table.queued.get(image.baseImage);
   const awaitsOtherSeeder = followsBase(image, base) && signing.running.size === 0;

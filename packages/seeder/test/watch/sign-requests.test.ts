@@ -196,6 +196,7 @@ test('a refusal has its reason', async () => {
   glance.hidden.add(hidden.ref);
   await expectRefusal(hidden, 'does not show this image to its account');
   expect(foundHidden).toEqual([hidden.ref]);
+  expect(await ask(awaiting(hidden))).toMatchObject({ obstacle: 'account' });
 
   const broken = glance.add(bytesOf(4));
   glance.faults.read = new CodedError('ORIGIN_FORBIDDEN', 'HTTP 403');

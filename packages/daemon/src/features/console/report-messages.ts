@@ -31,7 +31,7 @@ type Downloads = HostProgress['downloads'];
 
 type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
-type Ended = Omit<DownloadSummary, 'node' | 'zone'>;
+type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'slowUnshelve'>;
 
 export interface HostReport {
   readonly figures: Figures;

@@ -55,7 +55,9 @@ export const doctor: Feature = {
     );
     node.serve(showHealth, () => {
       // The status and the console show the current state beside the findings, so they must not be about an earlier one.
+      const unshelve = node.downloads.records().findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
       const state = JSON.stringify([
+        unshelve?.slowUnshelve?.cause,
         node.trackerSummary()?.peer,
         node.network.unreachable().size,
         node.operator.banned.all.length,

@@ -31,7 +31,7 @@ async function open(node: Node): Promise<void> {
   const find = (what: string): DownloadExplanation | undefined => {
     const known = downloads.recent().map((fetch) => ({ ...fetch, name: labels.of(imageRef(fetch.image)).name }));
     const [named] = matchImages(what, known);
-    return downloads.explain(what) ?? (named && downloads.explain(named.fetch));
+    return downloads.explain(what) ?? (named && downloads.explain(named.image));
   };
   memberReports.provide('fetches', (query) => {
     const most = tryParse(v.object({ most: v.number() }), query)?.most;
@@ -111,7 +111,8 @@ function addCommands(cli: Cli): void {
 
 const BAR = 40;
 
-function explanationText({ words, via, waits, timeline, durationMs }: DownloadExplanation): string {
+function explanationText(download: DownloadExplanation): string {
+  const { words, waits, timeline, durationMs } = download;
   const whole = Math.max(1, durationMs);
   const bar = (fromMs: number, toMs: number): string => {
     const from = Math.min(BAR - 1, Math.max(0, Math.floor((BAR * fromMs) / whole)));
@@ -120,7 +121,7 @@ function explanationText({ words, via, waits, timeline, durationMs }: DownloadEx
   };
   return [
     ...words,
-    `Purpose: ${purposeOf(via)}.`,
+    `Purpose: ${purposeText(download)}.`,
     '',
     ...waits.map(({ cause, ms }) => `${(ms / 1000).toFixed(2).padStart(9)} s  ${cause}`),
     '',
@@ -133,16 +134,24 @@ function explanationText({ words, via, waits, timeline, durationMs }: DownloadEx
 
 function downloadsText(downloads: readonly DownloadSummary[], names: Names): string {
   if (downloads.length === 0) return 'No downloads yet.';
-  return textTable(
+  const remedies = downloads.flatMap(({ slowUnshelve: slow }) =>
+    slow ? `Remedy (${slow.cause}): ${slow.remedy}` : [],
+  );
+  const table = textTable(
     ['download', 'image', 'purpose', 'took', 'size', 'from the store', 'main reason for the time'],
-    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, bytesBySource, cause }) => [
+    downloads.map(({ fetch, image, via, durationMs, isOk, imageBytes, bytesBySource, cause, slowUnshelve }) => [
       fetch,
       names.image(image),
-      purposeOf(via),
+      purposeText({ via, slowUnshelve }),
       `${(durationMs / 1000).toFixed(2)} s`,
       formatBytes(imageBytes),
       formatBytes(bytesBySource.seeder + bytesBySource.origin),
       isOk ? cause : `failed: ${cause}`,
     ]),
   );
+  return remedies.length === 0 ? table : [table, '', ...new Set(remedies)].join('\n');
+}
+
+function purposeText({ via, slowUnshelve }: Pick<DownloadSummary, 'via' | 'slowUnshelve'>): string {
+  return slowUnshelve ? `slow unshelve (${slowUnshelve.cause})` : purposeOf(via);
 }

@@ -7,12 +7,14 @@ import type { PreparedDisks } from '@quarry/gateway';
 import { isAllPresent } from '@quarry/image';
 import { checkBaseFiles, checkDisks, createLinkService, createPreparer } from '@quarry/nova';
 import { planMsFor, watchNovaUse, type NovaUse, type PreparerObserver } from '@quarry/nova';
+import { checkLastingCauses, createUnshelveNotes, findLastingCauses, type UnshelveNotes } from '@quarry/nova';
 import { createDiskGuard, createNovaApi } from '@quarry/nova/host';
 import { unlessCutOff } from '../../cluster/unless-cut-off.ts';
 import { writesNovaFiles } from '../../config/nova-section.ts';
 import { findLocalManifest } from '../../images/list-images.ts';
 import type { Node } from '../../node/node.ts';
 import { createPreparerRoom } from './preparer-room.ts';
+import { reportSlowUnshelves } from './report-slow-unshelves.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
 
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
@@ -25,20 +27,32 @@ export async function connectNova(node: NovaNode): Promise<void> {
   // The lazy files of an earlier run need this, whatever the settings are now.
   node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
   const use = watchNovaUse(node.clock, instancesPath);
+  const notes = createUnshelveNotes(node.clock);
+  const unplanned = reportSlowUnshelves(node, notes);
   const disks: PreparedDisks = writesNovaFiles(node.settings)
-    ? await openPreparer(node, instancesPath, use)
+    ? await openPreparer(node, instancesPath, use, notes)
     : createDiskGuard(node.clock, { instancesPath, novaUrl: url });
   if (node.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
-    noteDownload: (image) => use.noteDownload(image),
+    noteDownload(image) {
+      use.noteDownload(image);
+      notes.noteDownload(image);
+    },
+    noteNoHash: unplanned.noteNoHash,
     plan(image, options) {
       if (image.instance !== undefined) use.noteSnapshot();
+      if (url === '') unplanned.noteTurnedOff(image, options.caller);
       return disks.plan(image, options);
     },
   });
 }
 
-async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse): Promise<PreparedDisks> {
+async function openPreparer(
+  node: NovaNode,
+  instancesPath: string,
+  use: NovaUse,
+  notes: UnshelveNotes,
+): Promise<PreparedDisks> {
   const { url, baseFiles, readTimeoutMs } = node.settings;
   const { placer } = node;
   const baseDirectory = join(instancesPath, '_base');
@@ -51,18 +65,21 @@ async function openPreparer(node: NovaNode, instancesPath: string, use: NovaUse)
   node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
   const nova = url === '' ? undefined : createNovaApi({ url, caFile: node.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
-  return createPreparer({
+  const findCauses = () => findLastingCauses(node.downloads.records(), node.clock.wallMs());
+  if (nova) node.addCheck('slow unshelves', (options) => checkLastingCauses({ placer, nova }, findCauses(), options));
+  const deps = {
     ...node,
     ...unlessCutOff(node.swarm),
     nova,
-    hasSeeder: (image) => node.swarm.seedersFor(image).length > 0,
+    hasSeeder: (image: ImageRef) => node.swarm.seedersFor(image).length > 0,
     room: createPreparerRoom(node, { instancesPath, minFree: node.config.store.minFree }),
-    isBroughtWithoutView: (image, view) => isBroughtWithoutView(node, image, view),
+    isBroughtWithoutView: (image: ImageRef, view: Manifest) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
     originLimit: () => node.swarm.originLimit(),
     planMs: planMsFor(node.config.gateway),
-  });
+  };
+  return createPreparer(deps, notes);
 }
 
 /** An operator brings an image to a host so that its first boot needs no network. */
@@ -86,7 +103,9 @@ function observerOf({ labels, noteRequested, metrics, logger }: NovaNode, use: N
       metrics.count('quarry_base_files_total', 1, { result: kind });
       metrics.observe('quarry_base_file_seconds', durationMs / 1000, { result: kind });
     },
-    preparedDisk({ ref: image, instance }, { durationMs, fetchedBytes }) {
+    preparedDisk(described, { durationMs, fetchedBytes }) {
+      const { ref: image, instance } = described;
+      labels.note(image, described); // `quarry explain` finds a snapshot by its name
       logger.info('prepared the disk of an instance', { audit: true, image, instance, fetchedBytes, durationMs });
       metrics.count('quarry_unshelve_disks_total', 1, { result: 'prepared' });
       metrics.observe('quarry_unshelve_seconds', durationMs / 1000);

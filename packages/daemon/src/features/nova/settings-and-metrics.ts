@@ -6,6 +6,10 @@ export const metrics = {
     'Disks of unshelved instances, by result: prepared by Quarry, or downloaded by Nova as a whole snapshot.',
     'result',
   ),
+  quarry_slow_unshelves_total: counter(
+    'Unshelves that got no prepared disk, or whose bytes came from the store, by cause. `quarry explain` has the remedy.',
+    'cause',
+  ),
   quarry_unshelve_seconds: histogram('Time to prepare the disk of an unshelved instance.'),
   quarry_base_files_total: counter(
     'Base files that Nova lacked, by result: whole or lazy from Quarry, or downloaded by Nova.',

@@ -1,0 +1,47 @@
+/** Puts the causes of slow unshelves into the records of downloads, a metric and the log. */
+import type { DownloadTable, SlowUnshelve } from '@quarry/download/records';
+import type { PreparedDisks } from '@quarry/gateway';
+import { hasShelvedName, REMEDIES, slowBecause, type UnshelveNotes } from '@quarry/nova';
+import type { Logger } from '@quarry/runtime';
+import { UNSIGNED_TOPIC, type Warnings } from '../../common/warnings.ts';
+import type { Metrics } from '../../metrics/metrics.ts';
+
+interface ReportDeps {
+  readonly downloads: DownloadTable;
+  readonly metrics: Metrics<'quarry_slow_unshelves_total'>;
+  readonly logger: Logger;
+  readonly warnings: Warnings;
+}
+
+type NoteSnapshot = NonNullable<PreparedDisks['noteNoHash']>;
+
+/** Returns the functions for snapshots that get no plan. Nova is not asked about these, so their name decides. */
+export function reportSlowUnshelves({ downloads, metrics, logger, warnings }: ReportDeps, notes: UnshelveNotes) {
+  // Prometheus misses the first increase of a counter that has not begun at 0.
+  const counts = new Map(Object.keys(REMEDIES).map((cause) => [cause, 0]));
+  metrics.onScrape(() => {
+    for (const [cause, count] of counts) metrics.set('quarry_slow_unshelves_total', count, { cause });
+  });
+  downloads.explainUnshelves((record) => notes.explain(record));
+  downloads.onEnded(({ image, via, result, slowUnshelve }) => {
+    // A ready snapshot needs no wait for a signature, which would end that warning.
+    if (via === 'unshelve' && result === 'ok') warnings.set(UNSIGNED_TOPIC, undefined);
+    if (!slowUnshelve) return;
+    const { cause, reason } = slowUnshelve;
+    counts.set(cause, (counts.get(cause) ?? 0) + 1);
+    logger.info('an unshelve was slow', { image, cause, reason });
+  });
+  const noting =
+    (slow: SlowUnshelve): NoteSnapshot =>
+    (image, { headers }) => {
+      const request = headers['x-openstack-request-id'];
+      if (hasShelvedName(image) && !notes.hasBegun(image.ref, request)) notes.set(image, { request, slow });
+    };
+  return {
+    noteTurnedOff: noting(slowBecause('turned-off', 'fast unshelves are off, because nova.url is not set')),
+    noteNoHash: noting({
+      ...slowBecause('snapshot', 'Glance has no hash of the snapshot that Quarry can check'),
+      remedy: 'If new snapshots have none either, set hashing_algorithm = sha512 in glance-api.conf.',
+    }),
+  };
+}

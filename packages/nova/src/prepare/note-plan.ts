@@ -1,0 +1,131 @@
+/** Gathers the facts for `decideCause`. Nova waits meanwhile, so a question that has failed is not repeated. */
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { SignatureReport, Swarm } from '@quarry/content';
+import type { SlowUnshelve } from '@quarry/download/records';
+import type { GlanceImage } from '@quarry/gateway';
+import { errorCode, messageOf } from '@quarry/runtime';
+import type { NovaApi, NovaInstance } from '../nova-api.ts';
+import { instanceFilesOf, SPAWN_MS } from '../placer/instance-files.ts';
+import { downloadOf, hasShelvedName } from './decide.ts';
+import type { Requester } from './plan-disk.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+import type { TimedStep } from './run-preparation.ts';
+import { isUnshelving } from '../unshelve-obstacle.ts';
+import { describeSetup, slowBecause } from '../slow/causes.ts';
+import { decideCause, type CauseFacts, type PlanTrace } from '../slow/decide-cause.ts';
+import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
+
+type DiagnosisDeps = Pick<PreparerDeps, 'nova' | 'placer' | 'settings' | 'clock'>;
+
+interface EndedPlan extends Pick<Requester, 'caller'> {
+  readonly image: GlanceImage;
+  readonly request: string;
+  /** A time of `Clock.now`. */
+  readonly beganMs: number;
+  readonly trace: PlanTrace;
+  readonly step: TimedStep;
+}
+
+/** Applies if a disk was planned, and the gateway has not run the preparation. */
+const NOT_RUN = slowBecause(
+  'other',
+  'the gateway could not replace the download: the snapshot is tiny or has no checksum, or another client read it too',
+);
+/** The clocks of this host and of Nova's controller may differ by this much. */
+const CLOCK_SKEW_MS = 1000;
+
+/** The same services, which also write their answers about this snapshot into `trace`. */
+export function withTrace(deps: PreparerDeps, image: GlanceImage, trace: PlanTrace): PreparerDeps {
+  const { nova, placer } = deps;
+  const onPlacerError = (error: unknown): never => {
+    trace.placerError = error;
+    throw error;
+  };
+  return {
+    ...deps,
+    nova: nova && {
+      ...nova,
+      show(instance, ...rest) {
+        const shown = nova.show(instance, ...rest);
+        if (instance === image.instance) trace.shown = shown;
+        return shown;
+      },
+    },
+    placer: {
+      ...placer,
+      lookAtDisks: (...args) => placer.lookAtDisks(...args).catch(onPlacerError),
+      lookAtBase: (...args) => placer.lookAtBase(...args).catch(onPlacerError),
+    },
+  };
+}
+
+/** The same services, which also note each image that a seeder reads from the store for them. */
+export function withStoreReads(deps: PreparerDeps, notes: UnshelveNotes): PreparerDeps {
+  const awaitSignature: Swarm['awaitSignature'] = (image, wait) => {
+    const onSigned = (report: SignatureReport): void => {
+      if (report.hasReadStore) notes.noteStoreRead(image.ref);
+      wait.onSigned?.(report);
+    };
+    return deps.swarm.awaitSignature(image, { ...wait, onSigned });
+  };
+  return { ...deps, swarm: { ...deps.swarm, awaitSignature } };
+}
+
+/** Notes why an ordinary download after this plan would be a slow unshelve. Never rejects. */
+export async function notePlan(deps: DiagnosisDeps, notes: UnshelveNotes, plan: EndedPlan): Promise<void> {
+  const { image, request, beganMs, trace } = plan;
+  const { nova } = deps;
+  if (trace.hasDisk) return notes.set(image, { request, beganMs, slow: NOT_RUN });
+  const isBesideOther = trace.isSecondClient || trace.outlook?.isDownloading;
+  if (!nova || notes.hasBegun(image.ref, request) || (isBesideOther && notes.isOpen(image.ref))) return;
+  notes.set(image, { request, slow: await diagnosePlan({ ...deps, nova }, plan) });
+}
+
+/** Why a plan has ended without a disk. Undefined if the download is no unshelve. */
+async function diagnosePlan(
+  deps: DiagnosisDeps & { readonly nova: NovaApi },
+  { image, trace, caller, step }: EndedPlan,
+): Promise<SlowUnshelve | undefined> {
+  const { nova, placer, settings } = deps;
+  const { instance: id } = downloadOf(image);
+  if (trace.outlook?.stage === 'cached' || trace.outlook?.stage === 'placed') return undefined;
+  if (!hasShelvedName(image) && !trace.disks?.isSpawning) return undefined;
+  if (id === undefined) return slowBecause('snapshot', 'its property instance_uuid names no instance');
+  const answer = await readAnswer(nova, trace.shown ?? step((options) => nova.show(id, caller, options)), step);
+  const needsStatus = trace.placerError === undefined && (!answer.instance || isUnshelving(answer.instance));
+  const asking = needsStatus ? step((options) => placer.status(options)) : undefined;
+  const status = await asking?.catch(() => undefined); // the error of the plan decides then
+  const baseDirectory = join(settings.instancesPath, '_base');
+  const isDiskNew = await isBegunLately(deps, id, answer.instance);
+  const slow = decideCause({ ...trace, ...answer, image, baseDirectory, status, isDiskNew });
+  return slow?.warns && status ? { ...slow, setup: describeSetup(nova, status) } : slow;
+}
+
+async function readAnswer(
+  nova: Pick<NovaApi, 'check' | 'url'>,
+  shown: Promise<NovaInstance | undefined>,
+  step: TimedStep,
+): Promise<Pick<CauseFacts, 'instance' | 'novaError'>> {
+  try {
+    const instance = await shown;
+    if (instance?.vmState !== undefined) return { instance };
+    // Any web server answers that it has no such instance.
+    await step((options) => nova.check(options));
+    return {};
+  } catch (error) {
+    const lacksUrl = error instanceof SyntaxError || errorCode(error) === 'RUNTIME_STALLED';
+    return { novaError: lacksUrl ? new Error(`Nova does not answer at ${nova.url} (${messageOf(error)})`) : error };
+  }
+}
+
+/** Nova saves the state `spawning`, and then writes `disk.info`. */
+async function isBegunLately(
+  { settings, clock }: DiagnosisDeps,
+  id: string,
+  instance: NovaInstance | undefined,
+): Promise<boolean> {
+  const info = await stat(instanceFilesOf(settings, id).info).catch(() => undefined); // the file proves nothing then
+  const sinceMs = instance?.updatedAtMs ?? clock.wallMs() - SPAWN_MS;
+  return info !== undefined && info.mtimeMs + CLOCK_SKEW_MS >= sinceMs;
+}

@@ -1,0 +1,129 @@
+/** The causes of slow unshelves. Their names are the labels of a metric, and docs/unshelve.md lists them. */
+import type { SlowUnshelve } from '@quarry/download/records';
+import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import type { NovaApi } from '../nova-api.ts';
+import { LIMITED_DOWNLOADS, LIMITED_VMDK, type PlacerStatus } from '../placer/placer.ts';
+
+export const REMEDIES = {
+  'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
+  'nova-url':
+    'Set nova.url to the address that "openstack endpoint list --service nova" shows, up to "/v2.1", and check that the Nova API works.',
+  'nova-certificate':
+    'Add the certificate authority of the Nova API to origin.caFile, or let this host trust it. The certificate must be valid for the name in nova.url.',
+  'nova-access':
+    'Check that nova.url belongs to this region, that Keystone accepts tokens for Nova, and that the policy os_compute_api:servers:show allows each user who may unshelve.',
+  'nova-settings': 'Remove this setting from nova.conf, unless you need it.',
+  'host-name':
+    'Start the placer with "--nova-set host=NAME", and the name that "openstack compute service list" shows for this host.',
+  'instances-path':
+    'Set nova.instancesPath, and "--nova-set instances_path=PATH" of the placer, to the directory of instances. The daemon must be allowed to read _base in it.',
+  placer:
+    'Run "systemctl enable --now quarry-placer.socket", and check that nova.placer names its socket. The log is in "journalctl -u quarry-placer".',
+  'seeder-down': 'Start a seeder. If one runs, "quarry doctor" on this host shows why it cannot be used.',
+  'seeder-busy': 'If this happens often, add a seeder, or raise the limit on reads from Glance.',
+  'seeder-account':
+    'Give the seeder valid credentials of an account that may read the images of all projects (docs/openstack.md).',
+  'seeder-settings':
+    'Run "quarry doctor" on the seeder. It needs qemu-img, seeder.guestViews = true, and the right origin.url and origin.caFile.',
+  'seeder-refused':
+    'Run "quarry watch --stage skipped" on the seeder. Check its rules, its store.maxBytes and its log.',
+  'not-ready':
+    'Run "quarry status" on a seeder to see how many snapshots are ready. Start stopped hosts, or raise store.maxBytes.',
+  network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance work.',
+  'host-disk': 'Free some space on this host, or repair its disk. "quarry doctor" examines it.',
+  snapshot: 'Nothing needs a repair. Only this snapshot is affected.',
+  'base-image': 'Nothing needs a repair. Only snapshots that name this base image are affected.',
+  'earlier-failure': 'Repair that failure if it lasts. Quarry tries this snapshot again after an hour.',
+  other: 'If this happens often, run "quarry doctor" on this host.',
+} as const;
+
+type SlowCause = keyof typeof REMEDIES;
+
+export function slowBecause(cause: SlowCause, reason: string, warns?: SlowUnshelve['warns']): SlowUnshelve {
+  return { cause, reason, remedy: REMEDIES[cause], warns };
+}
+
+/** The settings of this host that an operator changes to repair an unshelve. */
+export function describeSetup({ url }: Pick<NovaApi, 'url'>, { host, baseDirectory }: PlacerStatus): string {
+  return [url, host, baseDirectory].join(' ');
+}
+
+/** No disk can be prepared, and the code that throws this error knows the cause. */
+export class ObstacleError extends Error {
+  readonly slow: SlowUnshelve;
+
+  constructor(slow: SlowUnshelve) {
+    super(slow.reason);
+    this.slow = slow;
+  }
+}
+
+type Kind = readonly [cause: SlowCause, warns?: SlowUnshelve['warns']];
+
+/** The first match decides. The doctor finds a stopped placer or a broken network itself, and also their repair. */
+const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
+  [/^PLACER_UNREACHABLE$/, ['placer']],
+  [/^PLACER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['placer', 'if-repeated']],
+  [/^(IMAGE_NO_SPACE|ENOSPC|EIO|STORE_\w+)$/, ['host-disk', 'if-repeated']],
+  [/^EACCES$/, ['instances-path']],
+  [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_PARTS|SWARM_NO_SOURCE)$/, ['not-ready']],
+  [/^(IMAGE_STALLED|SWARM_CUT_OFF|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
+];
+
+/** By `SeederObstacle`. */
+const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
+  ['silent', ['seeder-down']],
+  ['busy', ['seeder-busy']],
+  ['account', ['seeder-account', 'at-once']],
+  ['forbidden', ['seeder-account', 'if-repeated']],
+  ['origin', ['seeder-settings']],
+  ['no-views', ['seeder-settings', 'at-once']],
+  // Only a download that succeeds can warn. Glance has the snapshot then, so the seeder has asked another Glance.
+  ['unknown-image', ['seeder-settings', 'at-once']],
+  ['image', ['snapshot']],
+]);
+
+/** `obstacle` comes from a seeder, which may have another version. */
+export function slowBySeeder(obstacle: unknown, reason: string): SlowUnshelve {
+  const [cause, warns] = BY_SEEDER.get(obstacle) ?? ['seeder-refused', 'if-repeated'];
+  return slowBecause(cause, reason, warns);
+}
+
+/** The cause behind an error of a plan or a preparation. */
+export function slowByError(error: unknown): SlowUnshelve {
+  if (error instanceof ObstacleError) return error.slow;
+  if (isCodedError(error) && error.code === 'SWARM_NOT_SIGNED')
+    return slowBySeeder(error.details.obstacle, error.message);
+  const reason = messageOf(error);
+  if (reason === LIMITED_DOWNLOADS || reason === LIMITED_VMDK) return slowBecause('nova-settings', reason);
+  // The placer sends only the message of a system error.
+  const codes = reason.startsWith('ENOSPC') ? ['ENOSPC'] : codesOf(error);
+  const [cause, warns] = BY_CODE.find(([pattern]) => codes.some((code) => pattern.test(code)))?.[1] ?? ['other'];
+  return slowBecause(cause, reason, warns);
+}
+
+/** Users choose the base image of a snapshot, and can delete it at any time. So its errors never warn. */
+export function asErrorOfBaseImage(error: unknown): unknown {
+  const slow = slowByError(error);
+  const reason = `its base image cannot be used: ${slow.reason}`;
+  if (['other', 'snapshot'].includes(slow.cause)) return new ObstacleError(slowBecause('base-image', reason));
+  return slow.cause.startsWith('seeder-') ? new ObstacleError({ ...slow, reason, warns: undefined }) : error;
+}
+
+/** The codes of OpenSSL and Node.js for a certificate that is not trusted. */
+const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY|INVALID_CA/;
+const UNAUTHORIZED = 401;
+const FORBIDDEN = 403;
+
+/** The cause behind an error of `NovaApi`. */
+export function slowByNovaError(error: unknown): SlowUnshelve {
+  const reason = messageOf(error);
+  const status = isCodedError(error) ? error.details.status : undefined;
+  if (status === FORBIDDEN) return slowBecause('nova-access', `${reason}: its policy forbids that`, 'at-once');
+  // A user can revoke or restrict her own token.
+  if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: it rejects the token`, 'if-repeated');
+  if (status !== undefined) return slowBecause('nova-url', reason, 'if-repeated');
+  if (codesOf(error).some((code) => CERTIFICATE_ERROR.test(code)))
+    return slowBecause('nova-certificate', `this host does not trust the certificate of the Nova API: ${reason}`);
+  return slowBecause('nova-url', reason);
+}

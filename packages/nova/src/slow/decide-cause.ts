@@ -1,0 +1,87 @@
+/**
+ * A plan ends at its first obstacle, which is often only an effect: with a wrong directory, Nova seems to create no
+ * disk. So this decision examines the host and the Nova API first, and the error of the plan last. Pure.
+ */
+import { resolve } from 'node:path';
+import type { SlowUnshelve } from '@quarry/download/records';
+import type { GlanceImage } from '@quarry/gateway';
+import { messageOf } from '@quarry/runtime';
+import type { NovaInstance } from '../nova-api.ts';
+import type { BaseOutlook, DiskOutlook, PlacerStatus } from '../placer/placer.ts';
+import { isElsewhere, isUnshelving } from '../unshelve-obstacle.ts';
+import { slowBecause, slowByError, slowByNovaError } from './causes.ts';
+
+/** The facts that a plan has gathered. */
+export interface PlanTrace {
+  disks?: DiskOutlook | undefined;
+  outlook?: BaseOutlook;
+  /** Nova's answer about the instance that the snapshot names. */
+  shown?: Promise<NovaInstance | undefined>;
+  placerError?: unknown;
+  /** The first reason for which the disk was declined. */
+  error?: unknown;
+  /** Whether an earlier request for the image counts as that of Nova. */
+  isSecondClient?: boolean;
+  /** Whether the plan includes a disk. */
+  hasDisk?: boolean;
+}
+
+export interface CauseFacts extends Readonly<Omit<PlanTrace, 'shown'>> {
+  readonly image: Pick<GlanceImage, 'ref'>;
+  /** `_base` by the settings of the daemon. */
+  readonly baseDirectory: string;
+  /** Undefined if Nova does not show the instance. */
+  readonly instance?: NovaInstance | undefined;
+  readonly novaError?: unknown;
+  readonly status?: PlacerStatus | undefined;
+  /** Whether Nova has begun the disk on this host in its current action. Failed actions leave the same files. */
+  readonly isDiskNew: boolean;
+}
+
+/** Undefined if the download is not that of an unshelve on this host. */
+export function decideCause(facts: CauseFacts): SlowUnshelve | undefined {
+  const { image, instance } = facts;
+  if (instance && !(isUnshelving(instance) && instance.image === image.ref)) return undefined;
+  return findHostCause(facts) ?? (instance ? findInstanceCause(facts, instance) : findApiCause(facts));
+}
+
+/** The doctor finds these causes without an unshelve, so they need no warning of their own. */
+function findHostCause({ placerError, status, baseDirectory }: CauseFacts): SlowUnshelve | undefined {
+  if (placerError !== undefined) return slowBecause('placer', `the placer has failed: ${messageOf(placerError)}`);
+  if (!status) return undefined;
+  if (resolve(status.baseDirectory) !== baseDirectory)
+    return slowBecause(
+      'instances-path',
+      `the placer has its base files in ${status.baseDirectory}, but nova.instancesPath leads to ${baseDirectory}`,
+    );
+  const [problem] = status.problems;
+  return problem && { ...slowBecause('nova-settings', problem.message), remedy: problem.advice };
+}
+
+function findApiCause({ novaError, disks }: CauseFacts): SlowUnshelve {
+  const reason = 'Nova does not show the instance that the snapshot names';
+  const slow = novaError === undefined ? undefined : slowByNovaError(novaError);
+  // A user can name any instance, also one that she may not see.
+  if (!disks?.isSpawning) return slow ? { ...slow, warns: undefined } : slowBecause('snapshot', reason);
+  return slow ?? slowBecause('nova-access', `${reason}, although it has a directory on this host`, 'if-repeated');
+}
+
+function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshelve | undefined {
+  const { disks, outlook, baseDirectory, isDiskNew, error } = facts;
+  if (!disks || !outlook) return slowByError(error);
+  const isLocked = outlook.stage === 'locked';
+  if (isElsewhere(instance, outlook.host)) {
+    const reason = `Nova unshelves the instance on a host whose name is not "${outlook.host}"`;
+    return disks.isSpawning ? slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined) : undefined;
+  }
+  if (!disks.isSpawning && isLocked) return slowByError(disks.obstacle);
+  if (!disks.isSpawning) {
+    const reason = `Nova unshelves the instance on this host, but not in ${resolve(baseDirectory, '..')}`;
+    return slowBecause('instances-path', reason, 'at-once');
+  }
+  if (isLocked) return slowByError(error);
+  return {
+    ...slowBecause('placer', 'the placer does not see the lock that Nova has during a download', 'at-once'),
+    remedy: 'Run the placer with the process ids of the host, and remove disable_process_locking from nova.conf.',
+  };
+}

@@ -1,0 +1,109 @@
+/**
+ * Carries the cause of a slow unshelve from its plan to the record of its download. Nova reads the metadata of a
+ * snapshot for many purposes, so a note counts only if a download follows it.
+ */
+import { isSuccess, publicDomain } from '@quarry/content';
+import type { DownloadRecord, SlowUnshelve } from '@quarry/download/records';
+import type { GlanceImage } from '@quarry/gateway';
+import { formatBytes, setRecent, type Clock } from '@quarry/runtime';
+import { slowBecause } from './causes.ts';
+
+type Snapshot = Pick<GlanceImage, 'ref' | 'domain' | 'baseImage'>;
+
+interface Outcome {
+  /** Nova's request id. */
+  readonly request: string | undefined;
+  /** Explains the ordinary download, if one follows. Undefined: that would be no unshelve. */
+  readonly slow: SlowUnshelve | undefined;
+  /** When Nova began to wait, as a time of `Clock.now`. Default: now. */
+  readonly beganMs?: number;
+}
+
+export interface UnshelveNotes {
+  /** Replaces the note about this snapshot. */
+  set(snapshot: Snapshot, outcome: Outcome): void;
+  /** Replaces only the cause, after a preparation has failed. */
+  setCause(snapshot: string, slow: SlowUnshelve): void;
+  /** A client has requested the data of this image. */
+  noteDownload(image: string): void;
+  /** A seeder has read this image from the store while this host waited. */
+  noteStoreRead(image: string): void;
+  /** The disk of this snapshot is prepared without its base image. */
+  noteNoBase(snapshot: string): void;
+  /** Whether this request has begun its download. Nova reads the metadata again afterwards. */
+  hasBegun(image: string, request: string | undefined): boolean;
+  /** Whether a cause for this image waits for the end of a download. */
+  isOpen(image: string): boolean;
+  /** See `DownloadTable.explainUnshelves`. */
+  explain(record: DownloadRecord): SlowUnshelve | undefined;
+}
+
+interface Note extends Required<Outcome> {
+  readonly snapshot: Snapshot;
+  slow: SlowUnshelve | undefined;
+  lacksBase?: boolean;
+  stage: 'planned' | 'begun' | 'ended';
+}
+
+const MAX_IMAGES = 1024;
+/** A reason can contain the text of another host. */
+const MAX_REASON_LENGTH = 1000;
+
+export function createUnshelveNotes(clock: Pick<Clock, 'now'>): UnshelveNotes {
+  const notes = new Map<string, Note>();
+  const storeReadTimes = new Map<string, number>();
+
+  const explainPrepared = ({ snapshot, beganMs }: Note, { bytesBySource }: DownloadRecord): string | undefined => {
+    const wasRead = (image = ''): boolean => {
+      const readAtMs = storeReadTimes.get(image);
+      return readAtMs !== undefined && readAtMs >= beganMs;
+    };
+    if (bytesBySource.origin > 0)
+      return `no connected host had all blocks of the snapshot, so ${formatBytes(bytesBySource.origin)} came from the store`;
+    if (wasRead(snapshot.ref)) return 'no host had a usable copy of the snapshot, so a seeder read it from the store';
+    return wasRead(snapshot.baseImage) ? 'a seeder had to read its base image from the store' : undefined;
+  };
+
+  return {
+    set(snapshot, { request, slow, beganMs = clock.now() }) {
+      setRecent(notes, snapshot.ref, { snapshot, request, slow, beganMs, stage: 'planned' }, MAX_IMAGES);
+    },
+    setCause(snapshot, slow) {
+      const note = notes.get(snapshot);
+      if (note) note.slow = slow;
+    },
+    noteDownload(image) {
+      const note = notes.get(image);
+      if (note?.stage === 'planned') note.stage = 'begun';
+    },
+    noteStoreRead: (image) => setRecent(storeReadTimes, image, clock.now(), MAX_IMAGES),
+    noteNoBase(snapshot) {
+      const note = notes.get(snapshot);
+      if (note) note.lacksBase = true;
+    },
+    hasBegun(image, request) {
+      const note = notes.get(image);
+      return note !== undefined && note.request === request && note.stage !== 'planned';
+    },
+    isOpen(image) {
+      const note = notes.get(image);
+      return note?.slow !== undefined && note.stage !== 'ended';
+    },
+    explain(record) {
+      const note = notes.get(record.image);
+      // A failed download has its own error, and the client may repeat it.
+      if (!note || note.stage === 'ended' || !isSuccess(record)) return undefined;
+      if (!['unshelve', 'gateway', 'base'].includes(record.via)) return undefined;
+      note.stage = 'ended';
+      if (record.via === 'unshelve') {
+        if (note.lacksBase)
+          return slowBecause('seeder-down', 'no seeder was connected, so Nova had to download the base image');
+        const reason = explainPrepared(note, record);
+        return reason === undefined ? undefined : slowBecause('not-ready', reason);
+      }
+      const { slow, snapshot } = note;
+      const domain = snapshot.domain === publicDomain ? undefined : snapshot.domain;
+      return slow && { ...slow, reason: slow.reason.slice(0, MAX_REASON_LENGTH), domain };
+    },
+  };
+}

@@ -1,0 +1,92 @@
+import { readFileSync } from 'node:fs';
+import { imageRef } from '@quarry/content';
+import type { SlowUnshelve } from '@quarry/download/records';
+import { CodedError } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import type { NovaInstance } from '../src/nova-api.ts';
+import { LIMITED_DOWNLOADS, refused } from '../src/placer/placer.ts';
+import { asErrorOfBaseImage, REMEDIES, slowBecause } from '../src/slow/causes.ts';
+import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
+import { findLastingCauses } from '../src/doctor/lasting-causes.ts';
+
+const baseDirectory = '/instances/_base';
+const instance: NovaInstance = {
+  vmState: 'shelved_offloaded',
+  taskState: 'spawning',
+  image: 'snapshot',
+  flavorGiB: 1,
+  project: 'p',
+  hostId: undefined,
+};
+const usual = {
+  image: { ref: imageRef('snapshot') },
+  baseDirectory,
+  instance,
+  disks: { isSpawning: true, suspects: [] },
+  outlook: { stage: 'locked', baseDirectory, host: 'c1' },
+  status: { instancesPath: '/instances', baseDirectory, problems: [], lazyProblems: [] },
+  isDiskNew: true,
+} as const;
+const noDisk = { disks: { isSpawning: false, suspects: [] } };
+const unlocked = { outlook: { ...usual.outlook, stage: 'unlocked' } } as const;
+const elsewhere = { instance: { ...instance, hostId: 'other' } };
+const novaFails = (code: string, status?: number) => ({
+  instance: undefined,
+  novaError: new CodedError(code, 'failed', { details: { status } }),
+});
+const unsigned = (obstacle?: string) => new CodedError('SWARM_NOT_SIGNED', 'not signed', { details: { obstacle } });
+
+test.for<[string, Partial<CauseFacts>, string, string?]>([
+  ['a closed port', novaFails('ECONNREFUSED'), 'nova-url'],
+  ['an unknown authority', novaFails('UNABLE_TO_VERIFY_LEAF_SIGNATURE'), 'nova-certificate'],
+  ['a certificate for another name', novaFails('ERR_TLS_CERT_ALTNAME_INVALID'), 'nova-certificate'],
+  ['a wrong directory of the daemon', { baseDirectory: '/other/_base' }, 'instances-path'],
+  ['a wrong directory of the daemon and the placer', { ...noDisk, ...unlocked }, 'instances-path', 'at-once'],
+  ['a lock that the placer cannot see', unlocked, 'placer', 'at-once'],
+  ['a wrong host name', elsewhere, 'host-name', 'at-once'],
+  ['a weak account of the seeder', { error: unsigned('account') }, 'seeder-account', 'at-once'],
+  ['a stopped seeder', { error: unsigned('silent') }, 'seeder-down'],
+  ['a refusal of another version', { error: unsigned('new') }, 'seeder-refused', 'if-repeated'],
+  ['a limit on downloads', { error: asErrorOfBaseImage(refused(LIMITED_DOWNLOADS)) }, 'nova-settings'],
+])('%s is named as such', ([, changes, cause, warns]) => {
+  expect(decideCause({ ...usual, ...changes })).toMatchObject({ cause, warns });
+});
+
+test.for<[string, Partial<CauseFacts>]>([
+  ['a rebuild', { instance: { ...instance, vmState: 'active' } }],
+  ['a boot from an earlier snapshot', { instance: { ...instance, image: 'later' } }],
+  ['a boot during an unshelve on another host', { ...elsewhere, ...noDisk }],
+])('%s is no slow unshelve', ([, changes]) => {
+  expect(decideCause({ ...usual, ...changes })).toBeUndefined();
+});
+
+const ended = (slow: SlowUnshelve | undefined, domain = 'a') =>
+  ({ via: 'gateway', result: 'ok', beganAtMs: 0, slowUnshelve: slow && { ...slow, domain } }) as const;
+
+test.for<[string, Partial<CauseFacts>]>([
+  ['revokes her token', novaFails('NOVA_API_REFUSED', 401)],
+  ['names an instance that she may not see', { ...novaFails('NOVA_API_REFUSED', 403), ...noDisk }],
+  ['names the starting instance of another project', { instance: undefined }],
+  ['has left a directory here, and unshelves elsewhere', { ...elsewhere, isDiskNew: false }],
+  ['keeps the seeder busy', { error: unsigned('busy') }],
+  ['has a snapshot that the seeder skips', { error: unsigned() }],
+  ['deletes the base image', { error: asErrorOfBaseImage(unsigned('unknown-image')) }],
+  ['has a huge disk', { error: new CodedError('IMAGE_NO_SPACE', 'no space') }],
+])('a user raises no warning, however often she %s', ([, changes]) => {
+  const record = ended(decideCause({ ...usual, ...changes }));
+  expect(findLastingCauses([record, record, record], 0)).toEqual([]);
+});
+
+test('a cause that hits two projects warns until a disk is prepared, and for a day at most', () => {
+  const slow = slowBecause('nova-access', 'rejected', 'if-repeated');
+  const records = [ended(slow, 'a'), ended(slow, 'b'), ended(undefined)];
+  const prepared = { ...ended(undefined), via: 'unshelve' } as const;
+  expect(findLastingCauses([prepared, ...records, { ...prepared, result: 'failed' }], 0)).toMatchObject([slow]);
+  expect(findLastingCauses([...records, prepared], 0)).toEqual([]);
+  expect(findLastingCauses(records, 24 * 3_600_000)).toEqual([]);
+});
+
+test('the manual lists each cause', () => {
+  const page = readFileSync(new URL('../../../docs/unshelve.md', import.meta.url), 'utf8');
+  expect(Object.keys(REMEDIES).filter((cause) => !page.includes(`\`${cause}\``))).toEqual([]);
+});
