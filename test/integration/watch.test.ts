@@ -51,7 +51,8 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     await upload(id, name);
     return id;
   };
-  const startSeeder = (every = '1h'): Promise<Member> =>
+  // With rarer lists, the seeder asks Glance about each snapshot whose lease it renews.
+  const startSeeder = (every = '10m'): Promise<Member> =>
     cluster.startSeeder(
       [],
       ['--origin', 'glance', '--origin-url', glance.url, '--watch', every, '--watch-reads', String(READS)],
