@@ -71,8 +71,9 @@ function findInstanceCause(facts: CauseFacts, instance: NovaInstance): SlowUnshe
   if (!disks || !outlook) return slowByError(error);
   const isLocked = outlook.stage === 'locked';
   if (isElsewhere(instance, outlook.host)) {
+    if (!disks.isSpawning) return undefined;
     const reason = `Nova unshelves the instance on a host whose name is not "${outlook.host}"`;
-    return disks.isSpawning ? slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined) : undefined;
+    return slowBecause('host-name', reason, isDiskNew ? 'at-once' : undefined);
   }
   if (!disks.isSpawning && isLocked) return slowByError(disks.obstacle);
   if (!disks.isSpawning) {
