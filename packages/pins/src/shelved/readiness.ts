@@ -8,6 +8,7 @@ import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { findUncopied } from '../cluster/find-uncopied.ts';
 import type { Holdings } from '../cluster/find-uncopied.ts';
 import { totalBytesOf, unionOf } from '../host/decide-space.ts';
+import type { SnapshotForecast, UnaskedReads } from './forecast.ts';
 import { findSigned } from './snapshots.ts';
 
 export interface Readiness {
@@ -18,6 +19,8 @@ export interface Readiness {
   readonly storeBytes: number;
   /** Sentences for operators: why these numbers may be wrong. Undefined: they are exact. */
   readonly caveat: string | undefined;
+  readonly forecasts: readonly SnapshotForecast[];
+  readonly unaskedReads: UnaskedReads;
 }
 
 /** What a host reads in an unshelve: the file in Glance, or its guest view if the host prepares disks. */
@@ -91,7 +94,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
       workMs += Math.min(WAIT_MS, clock.now() - beganMs); // a longer time is a wait for a silent host
       beganMs = clock.now();
     }
-    last = { snapshots: snapshots.length, ...sums, caveat: caveatOf(isListed, unreadSnapshots) };
+    last = { snapshots: snapshots.length, ...sums, caveat: caveatOf(isListed, unreadSnapshots), forecasts: [], unaskedReads: { bytes: 0, bytesPerSecond: 0 } };
     validUntilMs = clock.now() + REST_FACTOR * workMs;
   };
 
