@@ -3,6 +3,7 @@ export { provideBaseDirectory } from './base-directory.ts';
 export { baseFileFindings, type BaseFileVerdict } from './doctor/base-file-findings.ts';
 export { createNovaApi, findNovaUrl } from './nova-api.ts';
 export { findNovaProcesses, type NovaProcess } from './nova-process.ts';
+export { openBaseFile } from './open-base-file.ts';
 export { parseNovaConfig } from './placer/nova-config.ts';
 export { isDirectoryOfNova } from './placer/running-nova.ts';
 export { parseNovaSettings, readFilesOfProcess, readNovaFiles, type NovaFiles } from './nova-settings.ts';

@@ -22,4 +22,10 @@ export { isOnHosts } from './shelved/is-on-hosts.ts';
 export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
 export { ShelvedCopies } from './shelved/shelved-copies.ts';
 export { isShelvedName } from './shelved/snapshots.ts';
-export { unreadyReasons, type SnapshotForecast, type UnaskedReads, type Unready, type UnreadyReason } from './shelved/forecast.ts';
+export {
+  unreadyReasons,
+  type SnapshotForecast,
+  type UnaskedReads,
+  type Unready,
+  type UnreadyReason,
+} from './shelved/forecast.ts';

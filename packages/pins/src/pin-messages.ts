@@ -27,6 +27,7 @@ const wantedPin = pb.message<WantedPin>('WantedPin', {
   record: [2, record],
   lifeMs: [3, pb.limit],
   shelvedOn: [4, shelvedOn],
+  baseImage: [5, pb.optional(image)],
 });
 
 const pinName = pb.message<PinName>('PinName', { owner: [1, owner], image: [2, image], manifest: [3, pb.id()] });
@@ -57,4 +58,5 @@ export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', 
   peerBytes: [2, pb.uint()],
   seederBytes: [3, pb.uint()],
   roomBytes: [4, pb.optional(pb.uint())],
+  roomWithBasesBytes: [5, pb.optional(pb.uint())],
 });

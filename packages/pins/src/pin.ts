@@ -43,6 +43,7 @@ export interface PinName {
 
 /** Where an instance was shelved. The pins of its snapshot carry this, because the seeder saves nothing. */
 export interface ShelvedOn {
+  /** Empty: the host is unknown, and the copy has begun at the store. */
   readonly host: string;
   /** The group of that host when the pin was made. Empty: the host waited for approval. */
   readonly group: string;
@@ -56,6 +57,8 @@ export interface WantedPin {
   readonly lifeMs: number;
   /** Only for the owner `shelve`. For a renewal, see `renewedHome`. */
   readonly shelvedOn?: ShelvedOn | undefined;
+  /** Only for the owner `shelve`: the base image that the snapshot names. Users set it, so it only says where to look. */
+  readonly baseImage?: ImageRef | undefined;
 }
 
 /**
@@ -105,6 +108,13 @@ export interface PinAnswer {
   readonly seederBytes: number;
   /** In a listing for a seeder: the size that all copies of shelved snapshots may have. 0 while the host drains. */
   readonly roomBytes?: number | undefined;
+  /** Like `roomBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
+  readonly roomWithBasesBytes?: number | undefined;
+}
+
+/** A host with a small cache keeps only the changes of a snapshot. They spare the store most. */
+export function keepsBase(baseBytes: number, roomWithBasesBytes: number): boolean {
+  return baseBytes <= roomWithBasesBytes / 2;
 }
 
 export function nameOfPin({ owner, record }: Pick<WantedPin, 'owner' | 'record'>): PinName {

@@ -1,7 +1,8 @@
 // Room goes to the newest snapshots, and is fair between projects.
-import type { PeerId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { sumOf } from '../src/host/decide-space.ts';
 import type { Copy, HostRoom, Snapshot } from '../src/shelved/copy-facts.ts';
 import { decideCopies } from '../src/shelved/decide-copies.ts';
 
@@ -14,6 +15,7 @@ function hostsOf(rooms: readonly number[]): HostRoom[] {
     zone: `z${n % 3}`,
     group: 'g',
     roomBytes,
+    roomWithBasesBytes: roomBytes,
     isAvailable: true,
   }));
 }
@@ -21,7 +23,9 @@ function hostsOf(rooms: readonly number[]): HostRoom[] {
 function snapshotOf(secret: string, hosts: readonly number[], facts: Partial<Snapshot> = {}): Snapshot {
   const copies = hosts.map((n): Copy => ({ host: `h${n}` as PeerId, state: 'complete' }));
   const usual = { project: 'p', bytes: 1, ageMs: HOUR_MS, group: 'g', mayAdd: true, unable: new Set<string>() };
-  return { secret, copies, firstHost: copies[0]?.host, offer: 'none', ...usual, ...facts };
+  const { ageMs = HOUR_MS, basePacks = new Map<PackId, number>() } = facts;
+  const derived = { isRecent: ageMs <= 30 * DAY_MS, basePacks, baseBytes: sumOf(basePacks.values()) };
+  return { secret, copies, firstHost: copies[0]?.host, offer: 'none', ...usual, ...derived, ...facts };
 }
 
 /** Applies decisions until nothing moves. A new copy is complete after one round. */
@@ -50,6 +54,7 @@ test('from any state, the copies come to rest within the room of each host', () 
     project: fc.constantFrom('a', 'b', 'c'),
     bytes: fc.integer({ min: 0, max: 9 }),
     ageMs: fc.constantFrom(HOUR_MS, 2 * HOUR_MS, 3 * DAY_MS, 40 * DAY_MS),
+    basePacks: fc.subarray([1, 2, 3, 4]).map((sizes) => new Map(sizes.map((size) => [`${size}` as PackId, size]))),
   });
   const drawn = fc.array(fc.tuple(fc.uniqueArray(fc.nat(4), { minLength: 1, maxLength: 3 }), facts), {
     maxLength: 25,
@@ -67,7 +72,9 @@ test('from any state, the copies come to rest within the room of each host', () 
       expect(Math.max(0, ...countsOf(settled))).toBeLessThanOrEqual(wantedCopies);
       for (const { peer, roomBytes } of hosts) {
         const own = settled.filter(({ copies }) => copies.some(({ host }) => host === peer));
-        expect(own.reduce((sum, { bytes }) => sum + bytes, 0)).toBeLessThanOrEqual(roomBytes);
+        const bases = own.flatMap(({ basePacks, baseBytes }) => (2 * baseBytes <= roomBytes ? [...basePacks] : []));
+        const used = [...own.map(({ bytes }) => bytes), ...new Map(bases).values()];
+        expect(sumOf(used)).toBeLessThanOrEqual(roomBytes);
       }
     }),
     { numRuns: 300 },
@@ -109,6 +116,27 @@ test('however many snapshots one project makes, and whenever, a modest one keeps
   );
 });
 
+test('the copies on a host pay once for their base image, and pins.maxBytes does not count it', () => {
+  const basePacks = new Map([['debian' as PackId, 5]]);
+  const snapshots = [1, 2, 3, 4, 5, 6].map((n) => snapshotOf(`${n}`, [0], { basePacks, ageMs: n }));
+  const keptWith = (roomBytes: number, roomWithBasesBytes: number): number =>
+    sumOf(
+      countsOf(
+        settle(
+          snapshots,
+          hostsOf([roomBytes]).map((host) => ({ ...host, roomWithBasesBytes })),
+        ),
+      ),
+    );
+  expect([keptWith(10, 10), keptWith(3, 10), keptWith(4, 4)]).toEqual([5, 3, 4]);
+});
+
+test('a project cannot take the room of others with small snapshots of large base images', () => {
+  const greedy = [1, 2, 3].map((n) => snapshotOf(`${n}`, [0], { basePacks: new Map([[`${n}` as PackId, 9]]) }));
+  const modest = [4, 5].map((n) => snapshotOf(`${n}`, [0], { project: 'modest', bytes: 4 }));
+  expect(countsOf(settle([...greedy, ...modest], hostsOf([20])))).toEqual([1, 0, 0, 1, 1]);
+});
+
 test('a host that is alone in its zone gets copies of few snapshots', () => {
   const hosts = hostsOf(Array(201).fill(1000)).map((host, n) => ({ ...host, zone: n === 200 ? 'b' : 'a' }));
   const snapshots = Array.from({ length: 300 }, (_, n) => snapshotOf(`${n}`, [0]));
@@ -118,9 +146,11 @@ test('a host that is alone in its zone gets copies of few snapshots', () => {
 });
 
 test.for([4, 100])('3,000 snapshots on 1,000 hosts with room for %i take less than a CPU second', (room) => {
-  const hosts = hostsOf(Array(1000).fill(room));
+  const hosts = hostsOf(Array(1000).fill(room)).map((host) => ({ ...host, roomWithBasesBytes: room + 2.5 }));
+  const bases = Array.from({ length: 20 }, (_, base) => Array.from({ length: 16 }, (_, n) => `${base} ${n}` as PackId));
+  const packsOf = (n: number) => new Map(bases[n % 20]?.map((pack) => [pack, 1 / 16]));
   const snapshots = Array.from({ length: 3000 }, (_, n) =>
-    snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300 }),
+    snapshotOf(`${n}`, [n % 700], { project: `p${n % 50}`, ageMs: (n * DAY_MS) / 300, basePacks: packsOf(n) }),
   );
   const before = process.threadCpuUsage();
   const changes = decideCopies(snapshots, hosts, 2);

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, trust, wanted } from './pin-world.ts';
+import { createWorld, imageOf, WITHOUT_STORE, trust, wanted } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const HOSTS = 5;
@@ -91,6 +91,8 @@ test('a key reaches only approved hosts in the group of the host that has shelve
         hosts: world.copyHosts,
         isDeciding: () => true,
         wantedCopies: () => 2,
+        ...WITHOUT_STORE,
+        listedHosts: () => [...world.groups.keys()] as PeerId[],
       });
       void copies.run(lifecycle);
       return { copies, lifecycle };

@@ -84,12 +84,12 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
   await fc.assert(property, { numRuns: propertyRuns(30) });
 });
 
-test('the pin of a shelved snapshot copies only its private packs', async () => {
+test('the pin of a shelved snapshot counts only its private packs, and keeps those of its base image too', async () => {
   const { seeder, node } = await start();
   expect(await seeder.request(node, { add: [wanted('shelve', mail)] })).toMatchObject([
     { wantedBytes: 2 * PACK_BYTES },
   ]);
-  expect(Object.keys(node.content())).toEqual(['5', '6']);
+  expect(Object.keys(node.content())).toEqual(['0', '5', '6']);
 });
 
 test('a download goes on after a failure and after a restart, without another request', async () => {

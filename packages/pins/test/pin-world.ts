@@ -31,6 +31,7 @@ import { DEFAULT_GROUP, type HostGroups } from '../src/groups.ts';
 import { openPins } from '../src/open-pins.ts';
 import type { PinsDeps } from '../src/open-pins.ts';
 import type { PinOwner, WantedPin } from '../src/pin.ts';
+import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
 
 export const CHUNK = 65_536;
 export const PACK_CHUNKS = 4;
@@ -104,6 +105,21 @@ function isValid(record: ImageRecord): boolean {
   }
 }
 
+/** The parts of `ShelvedCopiesDeps` for a seeder that begins no copy at the store. */
+export const WITHOUT_STORE = {
+  snapshots: () => [],
+  swarm: { seedersFor: () => [], askSeeder: () => Promise.reject(new Error('there is no seeder')) },
+  reportRefusal() {},
+  isMakingView: () => false,
+  recentMs: 30 * DAY_MS,
+  pinnedPart: 0.8,
+};
+
+/** A signed snapshot as a seeder lists it. */
+export function listedOf({ record }: FoundManifest): GlanceSnapshot {
+  return { ...record, name: `${record.ref}-shelved`, stage: 'seeded', seeded: { atMs: -Infinity } };
+}
+
 export type World = ReturnType<typeof createWorld>;
 export type Host = Awaited<ReturnType<World['add']>>;
 
@@ -134,6 +150,7 @@ export function createWorld() {
     const catalog = createMemoryImageCatalog();
     const state = {
       maxPinnedBytes: Infinity,
+      maxWithBasesBytes: Infinity,
       freeBytes: Infinity,
       isDraining: false,
       /** What a download does before it stores chunks. */
@@ -200,6 +217,7 @@ export function createWorld() {
       hostList,
       isExpelled,
       deleteCopy: async (image) => void (await removeImage({ store, catalog }, image)),
+      openBaseFile: async () => undefined,
       recordKey: async () => {},
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),

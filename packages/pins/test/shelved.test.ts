@@ -9,7 +9,17 @@ import { pinAnswer } from '../src/pin-messages.ts';
 import { createReadiness } from '../src/shelved/readiness.ts';
 import type { ReadinessDeps, SnapshotForm } from '../src/shelved/readiness.ts';
 import { ShelvedCopies, type Offer, type ShelvedCopiesDeps } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, PACK_BYTES, trust, wanted } from './pin-world.ts';
+import {
+  createWorld,
+  DAY_MS,
+  packId,
+  imageOf,
+  listedOf,
+  PACK_BYTES,
+  trust,
+  wanted,
+  WITHOUT_STORE,
+} from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
@@ -32,6 +42,8 @@ async function start(zones: readonly string[]) {
     isDeciding: () => settings.isDeciding,
     reportOffer: (offer) => void reported.push(offer),
     wantedCopies: () => settings.copies,
+    ...WITHOUT_STORE,
+    listedHosts: () => nodes.map(({ peer }) => peer),
   };
   let running = createLifecycle();
   onTestFinished(() => running.close());
@@ -78,7 +90,7 @@ describe('the seeder', () => {
       ['n1', 'n3'],
       ['n1', 'n2'],
     ]);
-    expect(Object.keys(far.content())).toEqual(['4', '5', '6']);
+    expect(Object.keys(far.content())).toEqual(['0', '4', '5', '6']);
   });
 
   test('has two other hosts copy the snapshot of a host that takes no pin', async () => {
@@ -314,7 +326,12 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     trust,
     holdings,
     nodes: () => peersOf('node'),
-    snapshots: () => [web.record],
+    cachingSeeders: () => [],
+    hasRanges: true,
+    snapshots: () => [listedOf(web)],
+    explain: () => ({ reason: 'copying' }),
+    unaskedReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
+    recentMs: WITHOUT_STORE.recentMs,
     requestForms: async () => new Set(['file']),
     isMakingView: () => false,
     listedAtMs: () => clock.wallMs(),
@@ -322,7 +339,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
 }
 
 test('a snapshot is ready if connected compute hosts have all its packs, and each missing pack counts once', async () => {
-  const unsigned = { ref: 'new' as ImageRef, imageBytes: 1234 };
+  const unsigned = { ...listedOf(web), ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
   const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
     const world = createWorld();
@@ -337,10 +354,10 @@ test('a snapshot is ready if connected compute hosts have all its packs, and eac
       if (!isAlive) await node.stop();
       else for (const pack of content?.manifest.packs ?? []) reachable.add(pack);
     }
-    const listed = () => [unsigned, ...snapshots.map(({ record }) => record)];
+    const listed = () => [unsigned, ...snapshots.map(listedOf)];
     const deps = { ...readinessDeps(world, seeder), snapshots: listed };
     const missing = snapshots.map(({ manifest }) => manifest.packs.filter((pack) => !reachable.has(pack)));
-    expect(await run(createReadiness(deps, new AbortController())())).toEqual({
+    expect(await run(createReadiness(deps, new AbortController())())).toMatchObject({
       snapshots: 4,
       readySnapshots: missing.filter(({ length }) => length === 0).length,
       storeBytes: new Set(missing.flat()).size * PACK_BYTES + unsigned.imageBytes,
@@ -358,9 +375,14 @@ describe('the count', async () => {
     const seeder = await world.add('seeder');
     const node = await world.add('node');
     await Promise.all([seeder.download(web), node.download(web)]);
-    const count = (changes: Partial<ReadinessDeps>) =>
+    const forecast = (changes: Partial<ReadinessDeps>) =>
       world.run(createReadiness({ ...readinessDeps(world, seeder), ...changes }, new AbortController())());
-    return { ...world, seeder, node, count };
+    const count = async (changes: Partial<ReadinessDeps>) => ({
+      ...(await forecast(changes)),
+      forecasts: undefined,
+      unaskedReads: undefined,
+    });
+    return { ...world, seeder, node, count, forecast };
   }
   const reading = (...forms: SnapshotForm[]) => ({ requestForms: async () => new Set(forms) });
   const ready = { snapshots: 1, readySnapshots: 1, storeBytes: 0 };
@@ -370,8 +392,9 @@ describe('the count', async () => {
     const { seeder, node, count } = await startCounting();
     await seeder.download(compressedView);
     expect(await count(reading('file'))).toEqual(ready);
-    expect(await count(reading('view'))).toEqual(needing(3));
-    expect(await count(reading('file', 'view'))).toEqual(needing(3));
+    // Nova then gets the file from the host, and converts it.
+    expect(await count(reading('view'))).toEqual(needing(0));
+    expect(await count(reading('file', 'view'))).toEqual(needing(0));
     await node.store.evict(0);
     await node.download(compressedView);
     expect(await count(reading('file'))).toEqual(needing(2));
@@ -388,9 +411,28 @@ describe('the count', async () => {
   test('has no snapshot as ready whose prepared disk would wait for its view', async () => {
     const { count } = await startCounting();
     const isMakingView = (): boolean => true;
-    expect(await count({ ...reading('view'), isMakingView })).toEqual({ ...needing(2), caveat: expect.any(String) });
+    expect(await count({ ...reading('view'), isMakingView })).toEqual(needing(0));
     expect(await count({ ...reading('file'), isMakingView })).toEqual(ready);
     expect(await count(reading('view'))).toEqual(ready);
+  });
+
+  test('has the whole file for one missing chunk in a store without ranges, unless a seeder has it', async () => {
+    const { seeder, node, count } = await startCounting();
+    await node.store.evict(0, { only: new Set([packId(4)]) });
+    expect(await count({})).toEqual(needing(1));
+    expect(await count({ hasRanges: false })).toEqual(needing(2));
+    expect(await count({ hasRanges: false, cachingSeeders: () => [seeder.peer] })).toEqual(needing(0));
+  });
+
+  test('has a reason for each snapshot that is not ready, and its age is the first one', async () => {
+    const { node, forecast, clock } = await startCounting();
+    const reasonAt = async (days: number) => {
+      const snapshots = () => [{ ...listedOf(web), createdAtMs: clock.wallMs() - days * DAY_MS }];
+      return (await forecast({ snapshots, explain: () => ({ reason: 'no-room' }) }))?.forecasts[0]?.unready?.reason;
+    };
+    expect([await reasonAt(29), await reasonAt(31)]).toEqual([undefined, undefined]);
+    await node.store.evict(0);
+    expect([await reasonAt(29), await reasonAt(31)]).toEqual(['no-room', 'old']);
   });
 
   test('says that there may be more snapshots, unless the seeder has a recent list', async () => {

@@ -22,10 +22,9 @@ async function start() {
     signView: () => world.signing.views.push(view.record),
     expectWholeCopy: async (): Promise<void> => {
       expect(status()).toMatchObject({ state: 'complete', reason: '', presentBytes: 3 * PACK_BYTES });
-      expect(Object.keys(host.content())).toEqual(['4', '5', '6']);
-      expect([...(await host.store.pins()).values()]).toEqual([[4, 5, 6].map(packId)]);
+      expect(Object.keys(host.content())).toEqual(['0', '4', '5', '6']);
+      expect([...(await host.store.pins()).values()]).toEqual([[4, 5, 6, 0].map(packId)]);
       expect(await host.catalog.findRecords(view.record.ref)).toHaveLength(1);
-      expect(await host.store.findPack(packId(0))).toBeDefined();
     },
   };
 }
@@ -86,6 +85,18 @@ test.for([
   expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('lacks the raw image') });
   expect(host.state.noSourceReports).toBe(0);
   Object.assign(host.state, { maxPinnedBytes: Infinity, isSourceLost: false });
+  await clock.advance(60_000);
+  await expectWholeCopy();
+});
+
+test('a copy keeps only its changes while its base image would take most of the room, and says so', async () => {
+  const { clock, host, pin, status, signView, expectWholeCopy } = await start();
+  host.state.maxWithBasesBytes = 1.9 * PACK_BYTES;
+  signView();
+  await pin();
+  expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('Raise store.maxBytes') });
+  expect(Object.keys(host.content())).toEqual(['4', '5', '6']);
+  host.state.maxWithBasesBytes = Infinity;
   await clock.advance(60_000);
   await expectWholeCopy();
 });

@@ -85,7 +85,7 @@ export function evaluated(
   { policy, settling, wallMs, ...asked }: EvaluationFacts,
 ): WatchedImage {
   const isRequested = asked.isRequested || (known?.isRequested === true && known.content === listed.content);
-  const { isSelected, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
+  const { isSelected, isTaken, rule, priority, reason } = evaluateImage(policy, listed, wallMs, isRequested);
   const { ref, name, imageBytes = 0, content = '', hash, domain, visibility, owner, updatedAtMs } = listed;
   const facts = { ref, name, rule, priority, imageBytes, content, hash, domain, visibility, owner, updatedAtMs };
   const isSame = known?.content === content && known.domain === domain;
@@ -97,6 +97,8 @@ export function evaluated(
     stage: 'skipped',
     reason,
     isRequested,
+    isTaken,
+    unaskedBytes: known?.content === content ? known.unaskedBytes : undefined,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,
     attempts: known?.attempts ?? 0,
@@ -114,7 +116,7 @@ export function evaluated(
   const reasonToWait = settling.reasonToWait(listed, wallMs);
   if (reasonToWait !== undefined) return { ...base, reason: reasonToWait, attempts: 0 };
   if (isSame && (known.stage === 'queued' || (known.notBeforeMs > wallMs && !asked.isRequested)))
-    return { ...known, ...facts, isRequested };
+    return { ...known, ...facts, isRequested, isTaken };
   // the same data would fail again
   if (isSame && known.attempts >= MAX_ATTEMPTS) return { ...base, reason: known.reason };
   return queuedWith(base, reason, wallMs);

@@ -34,6 +34,8 @@ export interface WatchPolicy {
 
 export interface PolicyDecision {
   readonly isSelected: boolean;
+  /** Whether the rule selects it without a request. */
+  readonly isTaken: boolean;
   /** Name of the matching rule. */
   readonly rule: string | undefined;
   readonly priority: number;
@@ -54,22 +56,21 @@ export const anyImage: Omit<WatchRule, 'name'> = Object.freeze({
   maxAgeMs: Infinity,
 });
 
-/** Most older snapshots never return. */
-const RECENT_MS = 30 * 86_400_000;
-
 /**
  * Default rules: public images, recent snapshots, and community images, which any user can create.
  * Other private images are read when a host needs them.
  */
-export const defaultPolicy: WatchPolicy = Object.freeze<WatchPolicy>({
-  rules: [
-    { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
-    { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'], maxAgeMs: RECENT_MS },
-    { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' }, maxAgeMs: RECENT_MS },
-    { ...anyImage, name: 'community', visibility: ['community'] },
-    { ...anyImage, name: 'others', action: 'on-request' },
-  ],
-});
+export function defaultPolicy(recentMs: number): WatchPolicy {
+  return {
+    rules: [
+      { ...anyImage, name: 'public', priority: 10, visibility: ['public'] },
+      { ...anyImage, name: 'shelved', priority: 5, names: ['*-shelved'], maxAgeMs: recentMs },
+      { ...anyImage, name: 'snapshots', properties: { image_type: 'snapshot' }, maxAgeMs: recentMs },
+      { ...anyImage, name: 'community', visibility: ['community'] },
+      { ...anyImage, name: 'others', action: 'on-request' },
+    ],
+  };
+}
 
 /** For stores that know only names. A file is in such a directory because it should be seeded. */
 export const selectAll: WatchPolicy = Object.freeze({ rules: [{ ...anyImage, name: 'all' }] });
@@ -94,7 +95,7 @@ export function evaluateImage(
     if (misses.length === 0) {
       const isSelected = rule.action === 'take' || (rule.action === 'on-request' && isRequested);
       const reason = `rule "${rule.name}" ${EFFECTS[rule.action]}`;
-      return { isSelected, rule: rule.name, priority: rule.priority, reason };
+      return { isSelected, isTaken: rule.action === 'take', rule: rule.name, priority: rule.priority, reason };
     }
     const isNearer = nearest === undefined || misses.length < nearest.misses.length;
     if (rule.action === 'take' && isNearer) nearest = { rule, misses };
@@ -107,7 +108,7 @@ export function evaluateImage(
 }
 
 function skipped(reason: string): PolicyDecision {
-  return { isSelected: false, rule: undefined, priority: 0, reason };
+  return { isSelected: false, isTaken: false, rule: undefined, priority: 0, reason };
 }
 
 /** Explains why an image does not match a rule. */

@@ -78,6 +78,10 @@ export interface WatchedImage {
    * image is then no longer read unasked.
    */
   readonly isRequested?: boolean | undefined;
+  /** See `PolicyDecision`. */
+  readonly isTaken?: boolean | undefined;
+  /** Bytes of this content that seeders have read from the store while no download waited. Only for private images. */
+  readonly unaskedBytes?: number | undefined;
   /** Whether a download waits for the image. It ends when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued, or since a download began to wait for it. */
@@ -97,6 +101,11 @@ export interface WatchedImage {
 /** A seeder keeps all chunks of other images. Those of a private image are an ordinary cache. */
 export function isPrivate({ domain = publicDomain }: { readonly domain?: Domain | undefined }): boolean {
   return domain !== publicDomain;
+}
+
+/** A read that breaks off may be repeated, until the store has sent the size of the image. */
+export function wasReadUnasked({ unaskedBytes = 0, imageBytes }: WatchedImage): boolean {
+  return unaskedBytes > 0 && unaskedBytes >= imageBytes;
 }
 
 export interface SeededContent {
@@ -146,6 +155,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   owner: v.optional(v.string()),
   createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
+  unaskedBytes: v.optional(finite),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), domain: orNone(textAs<Domain>()), atMs: finite })),
 });

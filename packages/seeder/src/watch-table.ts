@@ -51,6 +51,10 @@ export interface WatchTable {
    * queue may have changed.
    */
   request(ref: ImageRef, demand: 'await' | 'offer'): boolean;
+  /** Queues a postponed image again, because a host has room for it. */
+  resume(ref: ImageRef, wallMs: number): void;
+  /** Adds to `WatchedImage.unaskedBytes`. */
+  readUnasked(ref: ImageRef, bytes: number): void;
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
   /** Reports that hosts have not sent the offered image. It is tried again after a pause. */
@@ -129,6 +133,14 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     show: (image, facts) => put(evaluated(image, images.get(image.ref), { policy, settling, ...facts })),
 
     request: (ref, demand) => request(index, ref, demand),
+    resume(ref, wallMs) {
+      const known = images.get(ref);
+      if (known?.stage === 'skipped' && known.notBeforeMs > 0) put(queuedWith(known, 'a host will keep it', wallMs));
+    },
+    readUnasked(ref, bytes) {
+      const known = images.get(ref);
+      if (known) put({ ...known, unaskedBytes: Math.min(known.imageBytes, (known.unaskedBytes ?? 0) + bytes) });
+    },
     late(ref, wallMs) {
       const known = queued.get(ref);
       if (known) put(afterLateOffer(known, wallMs));

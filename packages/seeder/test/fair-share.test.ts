@@ -10,7 +10,7 @@ const imagesOf = (owner: string, count: number, facts: Partial<ListedImage> = {}
     listedImage(`${owner}-${i}-shelved`, { owner, visibility: 'private', ...facts }),
   );
 
-function tableOf(images: readonly ListedImage[], policy = defaultPolicy): WatchTable {
+function tableOf(images: readonly ListedImage[], policy = defaultPolicy(30 * 86_400_000)): WatchTable {
   const table = createWatchTable(emptyState, policy);
   table.list(images, { isWhole: true, wallMs: 0 });
   return table;

@@ -12,15 +12,15 @@ describe('a policy', () => {
       listedImage('vm-7-shelved', { visibility: 'private' }),
       listedImage('backup', { visibility: 'private', properties: { image_type: 'snapshot' } }),
       listedImage('secret', { visibility: 'private' }),
-    ].map((image) => evaluateImage(defaultPolicy, image, 0).rule);
+    ].map((image) => evaluateImage(defaultPolicy(30 * 86_400_000), image, 0).rule);
     expect(evaluated).toEqual(['public', 'shelved', 'snapshots', 'others']);
   });
 
   test('other private images are selected only when a host needs them, and skipped ones never', () => {
     const image = listedImage('secret', { visibility: 'private' });
     const skipping = parsePolicy({ rule: [{ name: 'no', action: 'skip' }, { name: 'all' }] }, 'policy.toml');
-    expect(evaluateImage(defaultPolicy, image, 0).isSelected).toBe(false);
-    expect(evaluateImage(defaultPolicy, image, 0, true).isSelected).toBe(true);
+    expect(evaluateImage(defaultPolicy(30 * 86_400_000), image, 0).isSelected).toBe(false);
+    expect(evaluateImage(defaultPolicy(30 * 86_400_000), image, 0, true).isSelected).toBe(true);
     expect(evaluateImage(skipping, image, 0, true).isSelected).toBe(false);
   });
 
@@ -57,9 +57,13 @@ describe('a policy', () => {
   });
 
   test('what is deactivated, or has no data yet, is not taken by any rule', () => {
-    expect(evaluateImage(defaultPolicy, listedImage('a', { status: 'deactivated' }), 0).isSelected).toBe(false);
+    expect(
+      evaluateImage(defaultPolicy(30 * 86_400_000), listedImage('a', { status: 'deactivated' }), 0).isSelected,
+    ).toBe(false);
     const queued = listedImage('b', { status: 'queued', imageBytes: undefined, content: undefined });
-    expect(evaluateImage(defaultPolicy, queued, 0).reason).toBe('it has no data yet. Its status is queued');
+    expect(evaluateImage(defaultPolicy(30 * 86_400_000), queued, 0).reason).toBe(
+      'it has no data yet. Its status is queued',
+    );
   });
 
   test('a property is a condition, whatever its name', () => {

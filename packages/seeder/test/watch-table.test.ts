@@ -155,7 +155,7 @@ describe('a table of a watched store', () => {
   });
 
   test('higher priority is read first, then what came first, then what is small', () => {
-    const table = createWatchTable(emptyState, defaultPolicy);
+    const table = createWatchTable(emptyState, defaultPolicy(30 * 86_400_000));
     table.list([listedImage('late-public')], { isWhole: false, wallMs: 5 });
     table.list([listedImage('vm-shelved', { visibility: 'private' })], { isWhole: false, wallMs: 1 });
     table.list([listedImage('large', { imageBytes: 9 }), listedImage('small', { imageBytes: 1 })], {

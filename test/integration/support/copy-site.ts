@@ -1,6 +1,6 @@
 // Real Glance, Nova's own code, and any number of seeders and of hosts that prepare disks. It ends with the test.
 import { createHash, randomBytes, randomUUID } from 'node:crypto';
-import { mkdir, realpath, rm, writeFile } from 'node:fs/promises';
+import { mkdir, realpath, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { runToEnd, startProcess } from '@quarry/storm';
 import { expect, onTestFinished } from 'vitest';
@@ -33,6 +33,8 @@ export interface Snapshot {
   readonly id: string;
   readonly base: string;
   readonly instance: string;
+  /** Its size in Glance. */
+  readonly imageBytes: number;
   /** The raw disk that was shelved. */
   readonly path: string;
 }
@@ -47,8 +49,10 @@ export async function startCopySite() {
     startNovaApi((instance) => snapshots.get(instance)).then(stoppedLater),
   ]);
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
-  const novaOn = ({ node, instances }: CopyHost) =>
-    nova.at(node().url, identity, { DEFAULT: { instances_path: instances } });
+  const novaOn = (host: CopyHost | 'without Quarry') =>
+    host === 'without Quarry'
+      ? nova.at(glance.url, identity)
+      : nova.at(host.node().url, identity, { DEFAULT: { instances_path: host.instances } });
   const writeImage = async (bytes: Uint8Array, format: keyof typeof FORMATS) => {
     const rawPath = join(root, randomUUID());
     const path = `${rawPath}.image`;
@@ -70,13 +74,13 @@ export async function startCopySite() {
     },
     download: (host: CopyHost, { id }: BaseImage) => novaOn(host).download(id, join(root, randomUUID())),
     boot: (host: CopyHost, { id }: BaseImage) => novaOn(host).spawnDisk({ instance: randomUUID(), image: id }),
-    async shelve(host: CopyHost, base: BaseImage, format: keyof typeof FORMATS): Promise<Snapshot> {
+    async shelve(host: CopyHost | 'without Quarry', base: BaseImage, format: keyof typeof FORMATS): Promise<Snapshot> {
       const instance = randomUUID();
       const { rawPath, path } = await writeImage(Buffer.concat([base.bytes, compressibleBytes(CHANGED_BYTES)]), format);
       const upload = { path, base: base.id, instance, name: 'web-shelved' };
       const id = await novaOn(host).shelve({ ...upload, format: format === 'raw' ? 'raw' : 'qcow2' });
       snapshots.set(instance, id);
-      return { id, base: base.id, instance, path: rawPath };
+      return { id, base: base.id, instance, path: rawPath, imageBytes: (await stat(path)).size };
     },
     /** Unshelves the instance, compares its disk, and deletes it. The snapshot stays in Glance. */
     async expectPrepared(host: CopyHost, { id, base, instance, path }: Snapshot): Promise<void> {

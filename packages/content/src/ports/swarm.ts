@@ -114,6 +114,10 @@ export type SeederObstacle =
   | 'unknown-image'
   /** Guest views are turned off, or qemu-img is missing. */
   | 'no-views'
+  /** No download waits, and the seeder has tried in vain to make room for the image. */
+  | 'no-room'
+  /** No download waits, and the seeder has already read the image unasked. */
+  | 'read-before'
   /** The state or the content of this image is the reason. */
   | 'image';
 

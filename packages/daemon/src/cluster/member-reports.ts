@@ -18,6 +18,7 @@ type MemberReportName =
   | 'link'
   | 'names'
   | 'offer'
+  | 'refusal'
   | 'public'
   | 'prepares-disks'
   | 'view';

@@ -4,6 +4,7 @@ import type { Config } from './config.ts';
 export interface PinLimits {
   readonly maxBytes: number;
   readonly shelvedCopies: number;
+  readonly recentMs: number;
 }
 
 /** The part of the store that pins may fill. The rest is for new images. */

@@ -3,8 +3,10 @@ import { imageOfGuestView, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
+import { openBaseFile } from '@quarry/nova/host';
 import { createEvacuation, createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
+import { novaSectionOf } from '../config/nova-section.ts';
 import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
 import type { RecordKey } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
@@ -42,8 +44,10 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       async readSpace() {
         const freeBytes = await parts.freeBytes();
         const allowedBytes = store.usage().storedBytes + freeBytes;
-        return { freeBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, MAX_PINNED_PART * allowedBytes) };
+        const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
+        return { freeBytes, maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
+      openBaseFile: (image) => openBaseFile(novaSectionOf(parts.config).instancesPath, image),
       received() {
         const { peer, seeder } = swarm.figures().fetcher.receivedBySource;
         return { peerBytes: peer, seederBytes: seeder };

@@ -10,7 +10,7 @@ import type { ViewMaker } from '@quarry/seeder/views';
 import type { Watcher } from '@quarry/seeder/watch';
 import * as v from 'valibot';
 import { requestFromEach } from '../common/timeouts.ts';
-import type { PinLimits } from '../config/pins-section.ts';
+import { MAX_PINNED_PART, type PinLimits } from '../config/pins-section.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
@@ -26,7 +26,7 @@ interface ShelvedParts extends Base, Disk, Cluster {
 
 export interface Shelved {
   /** Begins the work. The watcher knows the images of the origin. */
-  start(watcher: Pick<Watcher, 'table' | 'summary'>): void;
+  start(watcher: Pick<Watcher, 'table' | 'summary' | 'unaskedReads'>): void;
   /** See `ShelvedCopies.pinOffered`. */
   pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void>;
   /** See `findGroupObstacle`. Each host may have a public image. */
@@ -44,10 +44,21 @@ const offerSchema = v.object({
   isPinned: v.boolean(),
 });
 
+const refusalSchema = v.object({
+  image: textAs<ImageRef>(),
+  reason: v.picklist(['read-before', 'seeder-refused']),
+  detail: v.optional(v.string()),
+});
+
 export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
   const { self, swarm, glance, hostList, metrics } = parts;
   const nodes = () => swarm.members().filter(({ role }) => role === 'node');
   const nodeIds = (): PeerId[] => nodes().map(({ peer }) => peer);
+  const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
+  const logFailure = (error: unknown): void => parts.logger.debug('a seeder did not take a report', { error });
+  const report = (seeder: PeerId, name: string, content: object): void =>
+    void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
+  const { origin } = parts.config;
   let isStarted = false;
   let copies: ShelvedCopies | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
@@ -63,14 +74,23 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
     start(watcher) {
       const { table: watched } = watcher;
       isStarted = true;
+      const facts = {
+        ...parts,
+        // Nova's snapshots of disks in Ceph have no hash, and no host downloads them.
+        snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
+        isMakingView: (image: ImageRef) => parts.viewMaker?.isMaking(image) === true,
+        recentMs: parts.pinLimits.recentMs,
+      };
       readiness = createReadiness(
         {
-          ...parts,
+          ...facts,
           holdings: swarm.holdings,
-          snapshots: () => watched.images().filter(({ name, content }) => isShelvedName(name) && content !== ''),
           nodes: nodeIds,
+          cachingSeeders: () => (origin.inPlace ? [] : [self.peer, ...otherSeeders()]),
+          hasRanges: origin.kind !== 'glance',
           requestForms: (options) => requestForms(parts, nodeIds(), options),
-          isMakingView: (image) => parts.viewMaker?.isMaking(image) === true,
+          explain: (image) => copies?.explain(image) ?? { reason: 'copies-off' },
+          unaskedReads: watcher.unaskedReads,
           listedAtMs() {
             const { lastPass } = watcher.summary();
             return lastPass?.error === undefined ? lastPass?.atMs : undefined;
@@ -80,21 +100,28 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       );
       if (!glance) return;
       copies = new ShelvedCopies({
-        ...parts,
+        ...facts,
         hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
+        listedHosts: () =>
+          hostList.all().flatMap(({ role, state, peer }) => (role === 'node' && state === 'approved' ? peer : [])),
         isExpelled: parts.operator.isExpelled,
         describe: (image) => watched.find(image),
         isDeciding: () => swarm.tracker()?.peer === self.peer,
         reportOffer(offer) {
           const tracker = swarm.tracker();
           // Otherwise the seeder that decides finds the pin in its next list of that host.
-          const logFailure = (error: unknown): void => parts.logger.debug('a seeder did not take a report', { error });
-          if (tracker?.isTrusted) swarm.requestReport(tracker.peer, 'offer', offer, lifecycle).catch(logFailure);
+          if (tracker?.isTrusted) report(tracker.peer, 'offer', offer);
         },
+        reportRefusal: (refusal) => otherSeeders().forEach((seeder) => report(seeder, 'refusal', refusal)),
         wantedCopies: () => parts.pinLimits.shelvedCopies,
+        pinnedPart: MAX_PINNED_PART,
       });
       parts.memberReports.provide('offer', (offer) => {
         copies?.noteOffer(v.parse(offerSchema, offer));
+        return true;
+      });
+      parts.memberReports.provide('refusal', (refusal) => {
+        copies?.noteRefusal(v.parse(refusalSchema, refusal));
         return true;
       });
       const running = copies.run(lifecycle);

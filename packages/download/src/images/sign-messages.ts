@@ -19,13 +19,16 @@ export interface SignRequest {
    * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
    * `refill`: like `await`, but the host also needs the chunks that no peer has.
    * `adopt`: another seeder has signed the image.
+   * `copy`: a host will keep this shelved snapshot. The seeder gets its chunks, and keeps them until a host has them.
    */
-  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt';
+  readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'copy';
   readonly key: ImageKey;
   /** The host's record of the image or of its guest view. With `follow`, it only selects the content of the proof. */
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;
+  /** With `adopt`: the sender has read the image unasked, so no seeder may do that again. */
+  readonly wasReadUnasked?: boolean | undefined;
 }
 
 export interface SignAnswer {
@@ -64,10 +67,11 @@ export interface SecretRequest {
 const key = pb.mapped<ImageKey, Uint8Array>(pb.bytes(512), { encode: encodeImageKey, decode: decodeImageKey });
 
 const signRequest = pb.message<SignRequest>('SignRequest', {
-  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt'])],
+  kind: [1, pb.oneOf(['await', 'offer', 'follow', 'deleted', 'leave', 'refill', 'adopt', 'copy'])],
   key: [2, key],
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
+  wasReadUnasked: [5, pb.optional(pb.bool)],
 });
 
 const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));

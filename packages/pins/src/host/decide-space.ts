@@ -21,6 +21,8 @@ export interface Reservation {
 export interface Space {
   /** Maximum size of all lasting pins. */
   readonly maxPinnedBytes: number;
+  /** Maximum size of these pins together with the base images of shelved snapshots. */
+  readonly maxWithBasesBytes: number;
   /** Bytes that the store can take without evicting anything. */
   readonly freeBytes: number;
 }
@@ -53,11 +55,32 @@ export function findLackOfSpace(
   return undefined;
 }
 
-/** See `PinAnswer.roomBytes`. `localBytes`: the size of the pins of the operator and of rules, which reserve nothing. */
-export function roomForCopies(all: readonly Reservation[], localBytes: number, { maxPinnedBytes }: Space): number {
+/** See `PinAnswer`. */
+export interface CopyRoom {
+  readonly roomBytes: number;
+  readonly roomWithBasesBytes: number;
+}
+
+/** `localBytes`: the size of the pins of the operator and of rules, which reserve nothing. */
+export function roomForCopies(all: readonly Reservation[], localBytes: number, space: Space): CopyRoom {
   const lasting = all.filter(({ isLasting }) => isLasting);
   const otherBytes = totalBytesOf(unionOf(lasting)) - totalBytesOf(unionOf(lasting.filter(({ isCopy }) => isCopy)));
-  return Math.floor(Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, maxPinnedBytes - otherBytes - localBytes)));
+  const leftOf = (maxBytes: number): number =>
+    Math.floor(Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, maxBytes - otherBytes - localBytes)));
+  return { roomBytes: leftOf(space.maxPinnedBytes), roomWithBasesBytes: leftOf(space.maxWithBasesBytes) };
+}
+
+/** The size of each whole pack. A pin keeps whole packs, however few of their chunks it needs. */
+export function packSizesOf({ chunks, meanChunkBytes }: PinNeeds): ReadonlyMap<PackId, number> {
+  return new Map(
+    Array.from(chunks, ([pack, { chunkCount }]) => [pack, Math.round(chunkCount * (meanChunkBytes.get(pack) ?? 0))]),
+  );
+}
+
+export function sumOf(sizes: Iterable<number>): number {
+  let bytes = 0;
+  for (const size of sizes) bytes += size;
+  return bytes;
 }
 
 export function progressOf(needs: PinNeeds, present: PresentChunks): PinProgress {
@@ -92,13 +115,25 @@ export function totalBytesOf({ chunks, meanChunkBytes }: PinNeeds): number {
 
 /** Counts whole segments, because the tracker may assign them. */
 function arrivingBytesOf(needs: PinNeeds, present: PresentChunks): number {
-  const missing = missingChunksOf(needs.chunks, present);
-  for (const set of missing.values()) {
-    const perSegment = chunksPerSegment(set.chunkCount);
-    for (const segment of new Set(chunksOf(set).map((chunk) => Math.floor(chunk / perSegment)))) {
-      const { first, count } = segmentChunks(set.chunkCount, segment);
-      addRun(set, first, count);
-    }
-  }
-  return totalBytesOf({ ...needs, chunks: missingChunksOf(missing, present) });
+  const segments = wholeSegmentsOf(missingChunksOf(needs.chunks, present));
+  return totalBytesOf({ ...needs, chunks: missingChunksOf(segments, present) });
+}
+
+/** All chunks of the segments in which these chunks lie. */
+export function wholeSegmentsOf(chunks: PinNeeds['chunks']): PinNeeds['chunks'] {
+  const whole = new Map<PackId, ChunkSet>();
+  for (const [pack, set] of chunks)
+    for (const segment of segmentsOf(set)) addPackSets(whole, new Map([[pack, segment]]));
+  return whole;
+}
+
+/** One set for each segment in which these chunks lie, with all its chunks. */
+export function segmentsOf(set: ChunkSet): ChunkSet[] {
+  const perSegment = chunksPerSegment(set.chunkCount);
+  return Array.from(new Set(chunksOf(set).map((chunk) => Math.floor(chunk / perSegment))), (segment) => {
+    const { first, count } = segmentChunks(set.chunkCount, segment);
+    const chunks = createChunkSet(set.chunkCount);
+    addRun(chunks, first, count);
+    return chunks;
+  });
 }

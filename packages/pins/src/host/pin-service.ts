@@ -10,7 +10,7 @@ import { refusal } from '../pin-error.ts';
 import { findObstacle } from './decide-request.ts';
 import type { HostFacts } from './decide-request.ts';
 import { findLackOfSpace, roomForCopies, totalBytesOf, unionOf } from './decide-space.ts';
-import type { PinNeeds, Reservation, Space } from './decide-space.ts';
+import type { CopyRoom, PinNeeds, Reservation, Space } from './decide-space.ts';
 import { createPinTable, keyOfPin } from './pin-table.ts';
 import type { Pin, PinTable } from './pin-table.ts';
 import type { PinWork } from './pin-work.ts';
@@ -104,14 +104,14 @@ export class PinService {
       if (decided instanceof RunningPin) added.push(decided);
       else refused.push(decided);
     await this.#awaitSettled([...added, ...removed], request.waitMs, { signal });
-    const roomBytes = request.isListing && from.isTrusted ? await this.#readRoom() : undefined;
+    const room = request.isListing && from.isTrusted ? await this.#readRoom() : undefined;
 
     const isVisible = ({ pin }: RunningPin): boolean => from.isTrusted || pin.requester === from.peer;
     const listed = request.isListing ? this.#live().filter(isVisible) : [];
     const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
     const statuses = Array.from(reported, (running) => running.status());
     for (const running of added) running.isReported = true;
-    return { ...received, roomBytes, pins: [...refused, ...statuses] };
+    return { ...received, ...room, pins: [...refused, ...statuses] };
   }
 
   /** Pins what this host has of an image, for an operator or a rule. @throws PinError PIN_REFUSED */
@@ -167,7 +167,8 @@ export class PinService {
     const { clock, isDraining } = this.#deps;
     const maxLifeMs = ownerRules[wanted.owner].requester === 'member' ? MAX_MEMBER_LIFE_MS : Infinity;
     const untilMs = clock.wallMs() + Math.min(wanted.lifeMs, maxLifeMs);
-    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs, shelvedOn: wanted.shelvedOn };
+    const { shelvedOn, baseImage } = wanted;
+    const pin = { ...ownedBy(nameOfPin(wanted), from), untilMs, shelvedOn, baseImage };
     const known = mayChange(pin, from) ? this.#pins.get(keyOfPin(pin)) : undefined;
     if (known && !known.hasEnded) {
       if (known.state === 'failed' && known.isReported) known.start();
@@ -208,7 +209,12 @@ export class PinService {
   #create(pin: Pin, record: ImageRecord | undefined): RunningPin {
     const { works, clock, logger } = this.#deps;
     const reserve = (running: RunningPin, needs: PinNeeds): Promise<void> => this.#reserve(running, needs);
-    const running = new RunningPin({ table: this.#table, work: works[pin.owner], reserve, clock, logger }, pin, record);
+    const space = { reserve, readRoom: () => this.#readRoom() };
+    const running = new RunningPin(
+      { table: this.#table, work: works[pin.owner], ...space, clock, logger },
+      pin,
+      record,
+    );
     this.#pins.set(running.key, running);
     return running;
   }
@@ -225,14 +231,14 @@ export class PinService {
     running.reservation = added;
   }
 
-  async #readRoom(): Promise<number> {
+  async #readRoom(): Promise<CopyRoom> {
     const { isDraining, readSpace } = this.#deps;
     // A host whose cache disk fails has no room, and its status reports the fault.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
     const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
     const byImage = new Map(local.map(({ image, presentBytes }) => [image, presentBytes]));
     const localBytes = byImage.values().reduce((sum, bytes) => sum + bytes, 0);
-    return space ? roomForCopies(this.#reservations(), localBytes, space) : 0;
+    return space ? roomForCopies(this.#reservations(), localBytes, space) : { roomBytes: 0, roomWithBasesBytes: 0 };
   }
 
   async #awaitSettled(pins: readonly RunningPin[], waitMs: number, { signal }: Abortable): Promise<void> {

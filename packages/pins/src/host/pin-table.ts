@@ -6,7 +6,7 @@ import * as v from 'valibot';
 import { ownerRules, pinOwners } from '../pin.ts';
 import type { PinName, WantedPin } from '../pin.ts';
 
-export interface Pin extends PinName, Pick<WantedPin, 'shelvedOn'> {
+export interface Pin extends PinName, Pick<WantedPin, 'shelvedOn' | 'baseImage'> {
   /** Peer id of the requester. Empty for a shared pin. */
   readonly requester: string;
   /** Unix time of its end. Infinity: it has none. */
@@ -39,6 +39,7 @@ const pinSchema = v.object({
   requester: v.string(),
   untilMs: v.nullable(v.number(), Infinity),
   shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
+  baseImage: v.optional(textAs<ImageRef>()),
 });
 
 export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<Pin, 'requester'>): string {

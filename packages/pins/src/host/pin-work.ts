@@ -6,7 +6,7 @@ import { rangeNeeds } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { PinName, PinProgress } from '../pin.ts';
-import type { PinNeeds } from './decide-space.ts';
+import type { CopyRoom, PinNeeds } from './decide-space.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 
 /** One attempt to complete a pin. */
@@ -16,12 +16,13 @@ export interface PinJob extends Abortable {
   readonly record: ImageRecord | undefined;
   /** Whether the pin stays `complete` during this attempt. See `repeatLater`. */
   readonly isComplete: boolean;
-  /** The packs that earlier attempts have pinned. */
-  readonly savedPacks: readonly PackId[];
+  /** The packs that this attempt and earlier ones have pinned. */
+  savedPacks(): readonly PackId[];
   /** The saved pins of this host, with this one as soon as it is saved. */
   savedPins(): Iterable<SavedPin>;
   /** Reserves space in the store. @throws PinError PIN_REFUSED */
   reserve(needs: PinNeeds): Promise<void>;
+  readonly readRoom: () => Promise<CopyRoom>;
   /** Pins these packs. Afterwards the pin survives a restart. */
   save(packs: readonly PackId[]): Promise<void>;
   showProgress(read: () => PinProgress): void;

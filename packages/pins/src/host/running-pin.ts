@@ -14,6 +14,7 @@ export interface RunningPinDeps {
   readonly work: PinWork;
   /** Sets `reservation` of the pin, or rejects with PIN_REFUSED. */
   readonly reserve: (pin: RunningPin, needs: PinNeeds) => Promise<void>;
+  readonly readRoom: PinJob['readRoom'];
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -166,15 +167,16 @@ export class RunningPin {
   }
 
   #jobOf(signal: AbortSignal): PinJob {
-    const { table, reserve } = this.#deps;
+    const { table, reserve, readRoom } = this.#deps;
     return {
       pin: this.pin,
       record: this.record,
       signal,
       isComplete: this.state === 'complete',
-      savedPacks: this.packs,
+      savedPacks: () => this.packs,
       savedPins: () => table.all(),
       reserve: (needs) => reserve(this, needs),
+      readRoom,
       save: (packs) => table.save(this.pin, packs),
       showProgress: (read) => void (this.#readProgress = read),
       repeatLater: () => this.#planRetry(),

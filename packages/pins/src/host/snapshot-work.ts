@@ -1,20 +1,23 @@
 /**
  * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder: Glance's
- * file and its guest view, each with its record, its private chunks and the descriptors of its public packs. The public
- * chunks belong to base images, which many hosts have.
+ * file and its guest view, each with its record and its chunks. The public chunks belong to base images. All copies on a
+ * host share them, and they stay when Glance deletes the base image.
  */
+import { imageKeyOf } from '@quarry/content';
 import type { Manifest, PackId, PackReference } from '@quarry/content';
 import { addPublicPacks, listImage, type FoundManifest } from '@quarry/download';
 import { createSemaphore, createTokenBucket, messageOf } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
-import { progressOf, unionOf } from './decide-space.ts';
+import { keepsBase } from '../pin.ts';
+import { packSizesOf, progressOf, sumOf, unionOf } from './decide-space.ts';
 import { findNeeds, findPinned, type NeededImage } from './describe-pinned.ts';
-import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillDeps, type FillPolicy } from './fill-work.ts';
+import { fillBase, type BaseDeps, type BasePolicy } from './fill-base.ts';
+import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 import { createViewSearch, type ViewSearch, type ViewSearchDeps } from './view-search.ts';
 
-export type SnapshotDeps = FillDeps & ViewSearchDeps;
+export type SnapshotDeps = BaseDeps & ViewSearchDeps;
 
 /** The speed at which a host copies shelved snapshots. That is an eighth of a link of 1 Gbit/s. */
 const SLOW_BYTES_PER_SECOND = 16 * 2 ** 20;
@@ -25,12 +28,14 @@ const VIEW_WAIT_MS = 30_000;
 
 /**
  * Laws:
- * - The file alone spares the store. So a pin that cannot get the view is complete with a remark, and tries again later.
+ * - The private chunks of the file alone spare the store. So a pin that cannot get the view or the base image is complete with a remark, and
+ *   tries again later.
  * - The records and the chunks of a complete pin survive a power failure.
  */
 export class SnapshotWork implements PinWork {
   readonly #deps: SnapshotDeps;
   readonly #policy: FillPolicy;
+  readonly #basePolicy: BasePolicy;
   readonly #findView: ViewSearch;
   readonly #describing = createSemaphore(MAX_DESCRIBED);
   /** Keeps the descriptors of public packs in a full cache. By the key of the pin, then by the manifest's id. */
@@ -38,7 +43,10 @@ export class SnapshotWork implements PinWork {
 
   constructor(deps: SnapshotDeps) {
     this.#deps = deps;
-    this.#policy = createSlowPolicy(deps.clock);
+    const pace = createPace(deps.clock);
+    this.#policy = createSlowPolicy(pace);
+    // The pin of a new snapshot must not wait behind the long copy of another one.
+    this.#basePolicy = { downloading: createSemaphore(1), pace };
     this.#findView = createViewSearch(deps);
   }
 
@@ -48,13 +56,13 @@ export class SnapshotWork implements PinWork {
     if (!job.isComplete) await this.#pin(job, file, []);
     await fetchMissing(this.#deps, file, this.#policy, { signal });
     let remark: string | undefined;
-    try {
-      await this.#copyView(job, file);
-    } catch (error) {
+    const noteLack = (lack: string) => (error: unknown) => {
       signal.throwIfAborted();
-      job.repeatLater();
-      remark = `this copy lacks the raw image, so a fast unshelve needs a seeder: ${messageOf(error)}`;
-    }
+      if (remark === undefined) job.repeatLater();
+      remark ??= `this copy lacks ${lack}: ${messageOf(error)}`;
+    };
+    const view = await this.#copyView(job, file).catch(noteLack('the raw image, so a fast unshelve needs a seeder'));
+    await this.#copyBase(job, view ? [file, view] : [file]).catch(noteLack('blocks of its base image'));
     await this.#deps.store.sync();
     return remark;
   }
@@ -66,7 +74,7 @@ export class SnapshotWork implements PinWork {
   }
 
   /** Rejects with the reason why this host cannot have the whole view now. */
-  async #copyView(job: PinJob, file: NeededImage): Promise<void> {
+  async #copyView(job: PinJob, file: NeededImage): Promise<NeededImage> {
     const { signal } = job;
     const waitMs = job.isComplete ? Infinity : VIEW_WAIT_MS;
     const found = await this.#findView(file.found.record, { waitMs, signal });
@@ -77,9 +85,37 @@ export class SnapshotWork implements PinWork {
     const lost = new AbortController();
     const reportNoSource = (): void => lost.abort(new Error('no host or seeder has its chunks'));
     const impatient = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
-    await fetchMissing(impatient, view, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
-    if (!publicPacksOf(found.manifest).every((pack) => this.#deps.store.present(pack)))
-      throw new Error('no host has sent the digests of its base image');
+    try {
+      await fetchMissing(impatient, view, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
+    } finally {
+      if (lost.signal.aborted) await this.#requestView(file, { signal });
+    }
+    return view;
+  }
+
+  /** The seeder takes the file from this host, and converts it again. */
+  async #requestView({ found: { record } }: NeededImage, options: Abortable): Promise<void> {
+    const { swarm } = this.#deps;
+    const key = imageKeyOf(record);
+    const [seeder] = swarm.seedersFor(record.ref);
+    if (key && seeder) await swarm.askSeeder(seeder, { kind: 'copy', key }, options);
+  }
+
+  /** Rejects with the reason why this host cannot have all public chunks of these forms now. */
+  async #copyBase(job: PinJob, forms: readonly NeededImage[]): Promise<void> {
+    const { pin, signal } = job;
+    const { store } = this.#deps;
+    const packs = [...new Set(forms.flatMap(({ found }) => publicPacksOf(found.manifest)))];
+    if (!packs.every((pack) => store.present(pack))) throw new Error('no host has sent their digests');
+    const describe = ({ found }: NeededImage): Promise<NeededImage> =>
+      this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
+    const needs = unionOf(await Promise.all(forms.map(describe)));
+    if (!keepsBase(sumOf(packSizesOf(needs).values()), (await job.readRoom()).roomWithBasesBytes))
+      throw new Error('they would take more than half of the room for copies. Raise store.maxBytes');
+    await job.save([...new Set([...job.savedPacks(), ...packs])]);
+    await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });
+    // A full cache evicts pinned packs by their last use, and each pin ends with its packs. So the shared ones go last.
+    store.reference(packs).release();
   }
 
   #describe(find: () => Promise<FoundManifest>, options: Abortable): Promise<NeededImage> {
@@ -99,7 +135,7 @@ export class SnapshotWork implements PinWork {
     job.showProgress(() => progressOf(needs, (pack) => store.present(pack)));
     await listImage(this.#deps, added.found, { isDurable: true, signal });
     // An earlier attempt may have pinned the view, which must stay while this attempt checks the file.
-    await job.save([...new Set([...job.savedPacks, ...needs.chunks.keys()])]);
+    await job.save([...new Set([...job.savedPacks(), ...needs.chunks.keys()])]);
 
     const key = keyOfPin(job.pin);
     const references = this.#references.get(key) ?? new Map<string, PackReference>();
@@ -110,14 +146,18 @@ export class SnapshotWork implements PinWork {
   }
 }
 
-function createSlowPolicy(clock: Clock): FillPolicy {
-  const pace = createTokenBucket({ tokensPerSecond: SLOW_BYTES_PER_SECOND, burst: SLICE_BYTES, nowMs: clock.now() });
+function createPace(clock: Clock): BasePolicy['pace'] {
+  const bucket = createTokenBucket({ tokensPerSecond: SLOW_BYTES_PER_SECOND, burst: SLICE_BYTES, nowMs: clock.now() });
+  return (bytes, options) => clock.sleep(bucket.take(clock.now(), bytes), options);
+}
+
+function createSlowPolicy(pace: BasePolicy['pace']): FillPolicy {
   return {
     downloading: createSemaphore(1),
     async fill(file, ranges, options) {
       for (const slice of sliceRanges(ranges, SLICE_BYTES)) {
         const { wantedBytes, presentBytes } = await file.fill(slice, { isBackground: true, ...options });
-        await clock.sleep(pace.take(clock.now(), wantedBytes - presentBytes), options);
+        await pace(wantedBytes - presentBytes, options);
       }
     },
   };

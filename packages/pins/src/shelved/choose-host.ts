@@ -1,27 +1,8 @@
 /** Chooses the host of a new copy: one with free room, or else the one on which it evicts the least. Pure. */
 import { digestHex } from '@quarry/content';
-import type { HostRoom, Snapshot } from './copy-facts.ts';
+import type { Bin, Resident } from './bin.ts';
+import type { Snapshot } from './copy-facts.ts';
 import { tiers } from './rank-copies.ts';
-
-/** A host while the copies are decided, the most valuable one first. */
-export interface Bin {
-  readonly host: HostRoom;
-  readonly seed: number;
-  /** The size of the copies that stay or arrive, as far as they are decided. */
-  usedBytes: number;
-  /** The existing copies in the order of their ranks, and the size of those that are not decided yet. */
-  readonly residents: Resident[];
-  undecidedBytes: number;
-}
-
-/** A copy that a host has already. */
-export interface Resident {
-  /** The place in the list of `rankCopies`. */
-  readonly rank: number;
-  readonly tier: number;
-  /** 0 as soon as the copy is decided. */
-  bytes: number;
-}
 
 interface NewCopy {
   readonly snapshot: Snapshot;
@@ -35,12 +16,12 @@ const ZONE_CANDIDATES = 8;
 
 /** `bins` are the available hosts of the snapshot's group. Undefined if the copy is not worth the room on any of them. */
 export function chooseHost({ snapshot, tier, taken }: NewCopy, bins: readonly Bin[]): Bin | undefined {
-  const { bytes, copies, unable } = snapshot;
+  const { copies, unable } = snapshot;
   const seed = seedOf(snapshot.secret);
   let best: { readonly bin: Bin; readonly harm: number; readonly score: number } | undefined;
   for (const bin of bins) {
-    if (!hasRoom(bin, bytes)) continue;
-    const victim = findVictim(bin, bytes);
+    if (!bin.hasRoom(snapshot)) continue;
+    const victim = bin.findVictim(snapshot);
     // Spare copies would otherwise chase each other from host to host.
     if (victim && tier >= tiers.recentSpare && victim.tier <= tier) continue;
     const harm = harmOf(victim);
@@ -54,22 +35,6 @@ export function chooseHost({ snapshot, tier, taken }: NewCopy, bins: readonly Bi
       best = { bin, harm, score };
   }
   return best?.bin;
-}
-
-/** Whether the copy fits beside all that are worth more. */
-export function hasRoom({ host, usedBytes }: Bin, bytes: number): boolean {
-  return host.roomBytes > 0 && usedBytes + bytes <= host.roomBytes;
-}
-
-/** The most valuable copy that loses its room to the new one. Undefined: the host has free room. */
-function findVictim({ host, usedBytes, residents, undecidedBytes }: Bin, bytes: number): Resident | undefined {
-  let missingBytes = usedBytes + undecidedBytes + bytes - host.roomBytes;
-  let victim: Resident | undefined;
-  for (let at = residents.length - 1; at >= 0 && missingBytes > 0; at -= 1) {
-    victim = residents[at];
-    missingBytes -= victim?.bytes ?? 0;
-  }
-  return victim;
 }
 
 /** Lower is better. All spare copies count alike, and so do all old ones. That leaves a choice of zones in a full cluster. */

@@ -1,5 +1,5 @@
 /** The input of the decision about the copies of shelved snapshots. Sizes are bytes in a host's cache. */
-import type { PeerId } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
 
 export interface CopyHost {
   readonly peer: PeerId;
@@ -11,6 +11,8 @@ export interface CopyHost {
 export interface HostRoom extends CopyHost {
   /** The size that all its copies may have together. 0: the host is being drained. */
   readonly roomBytes: number;
+  /** The size that its copies may have together with their base packs. */
+  readonly roomWithBasesBytes: number;
   /** False for a host that has left a short time ago, and may come back. Its copies still count. */
   readonly isAvailable: boolean;
 }
@@ -24,14 +26,24 @@ export interface Snapshot {
   /** Only the readers of the snapshot know it, so no other host can predict the choice of hosts. */
   readonly secret: string;
   readonly project: string;
+  /** The size of its private chunks. */
   readonly bytes: number;
+  /** The size of each public pack that it uses. The copies on one host share these. */
+  readonly basePacks: ReadonlyMap<PackId, number>;
+  /** The sum of these sizes. */
+  readonly baseBytes: number;
   readonly ageMs: number;
+  /** Most snapshots that are no longer recent never return. */
+  readonly isRecent: boolean;
   /** The group in which the copies belong. Undefined: unknown, so no host gets a new copy. */
   readonly group: string | undefined;
   /** The host that has shelved it, if that is known. */
   readonly firstHost: string | undefined;
   readonly copies: readonly Copy[];
-  /** Whether a host has offered it a short time ago. `unpinned`: that host has refused the pin, but can send it. */
+  /**
+   * Whether it was offered a short time ago. `unpinned`: its sender has no pin. That is a host that has refused the pin,
+   * or a seeder that has read the snapshot for a copy.
+   */
   readonly offer: 'none' | 'pinned' | 'unpinned';
   /** False if the seeder lacks its record, or if hosts with a copy may exist that the seeder has not seen yet. */
   readonly mayAdd: boolean;

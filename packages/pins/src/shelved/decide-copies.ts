@@ -2,14 +2,14 @@
  * Decides which host keeps which shelved snapshot. Pure. It goes through all wanted copies, the most valuable first. Each
  * stays where it is if it still fits there, and else looks for another host. Laws:
  * - The copies that stay or arrive fit into the room of their host.
- * - A copy begins only if a compute host can send it, and only in the snapshot's group.
+ * - A copy begins only if a compute host can send it or a seeder has read it for that, and only in the snapshot's group.
  * - The last source of a snapshot that moves stays until the new copy is complete.
  */
 import type { PeerId } from '@quarry/content';
-import { chooseHost, hasRoom, seedOf } from './choose-host.ts';
-import type { Bin, Resident } from './choose-host.ts';
+import { Bin, type Resident } from './bin.ts';
+import { chooseHost, seedOf } from './choose-host.ts';
 import type { Copy, HostRoom, Snapshot } from './copy-facts.ts';
-import { isOld, rankCopies } from './rank-copies.ts';
+import { rankCopies } from './rank-copies.ts';
 
 export interface CopyChange<T extends Snapshot> {
   readonly snapshot: T;
@@ -40,12 +40,7 @@ export function decideCopies<T extends Snapshot>(
   hosts: readonly HostRoom[],
   wantedCopies: number,
 ): CopyChange<T>[] {
-  const bins = new Map(
-    hosts.map((host): [PeerId, Bin] => [
-      host.peer,
-      { host, seed: seedOf(host.peer), usedBytes: 0, residents: [], undecidedBytes: 0 },
-    ]),
-  );
+  const bins = new Map(hosts.map((host) => [host.peer, new Bin(host, seedOf(host.peer))]));
   const groups = Map.groupBy(
     bins.values().filter(({ host }) => host.isAvailable),
     ({ host }) => host.group,
@@ -53,25 +48,21 @@ export function decideCopies<T extends Snapshot>(
   const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedCopies));
   const ranked = rankCopies(plans);
   for (const [rank, { wish: plan, index, tier }] of ranked.entries())
-    for (const copy of copiesAtRank(plan, index)) {
-      copy.resident = { rank, tier, bytes: plan.snapshot.bytes };
-      copy.bin.residents.push(copy.resident);
-      copy.bin.undecidedBytes += copy.resident.bytes;
-    }
+    for (const copy of copiesAtRank(plan, index)) copy.resident = copy.bin.addResident(plan.snapshot, { rank, tier });
 
   for (const { wish: plan, index, tier } of ranked) {
     const { snapshot, candidates, kept, added } = plan;
     copiesAtRank(plan, index).forEach(markDecided);
-    const staying = candidates.find((copy) => !kept.includes(copy) && hasRoom(copy.bin, snapshot.bytes));
+    const staying = candidates.find((copy) => !kept.includes(copy) && copy.bin.hasRoom(snapshot));
     if (staying) {
       markDecided(staying);
-      staying.bin.usedBytes += snapshot.bytes;
+      staying.bin.take(snapshot);
       kept.push(staying);
     } else if (plan.canCopy) {
       const taken = [...kept.map(({ bin }) => bin), ...added];
       const chosen = chooseHost({ snapshot, tier, taken }, groups.get(snapshot.group) ?? []);
       if (!chosen) continue;
-      chosen.usedBytes += snapshot.bytes;
+      chosen.take(snapshot);
       added.push(chosen);
     }
   }
@@ -94,7 +85,7 @@ function beginPlan<T extends Snapshot>(snapshot: T, bins: ReadonlyMap<PeerId, Bi
     snapshot,
   );
   // An old snapshot may move, but it does not take back the room that each morning frees.
-  const mayGrow = canCopy && (!isOld(snapshot) || offer !== 'none');
+  const mayGrow = canCopy && (snapshot.isRecent || offer !== 'none');
   const count = Math.min(wantedCopies, mayGrow ? bins.size : copies.length);
   return { snapshot, count, canCopy, copies, candidates, kept: [], added: [] };
 }
@@ -123,9 +114,7 @@ function copiesAtRank({ candidates, count }: Plan, index: number): readonly Plac
 }
 
 function markDecided({ bin, resident }: Placed): void {
-  if (!resident) return;
-  bin.undecidedBytes -= resident.bytes;
-  resident.bytes = 0;
+  if (resident) bin.markDecided(resident);
 }
 
 function findSurplus({ snapshot, copies, kept, added }: Plan, wantedCopies: number): readonly Placed[] {

@@ -1,7 +1,8 @@
 import type { ImageRef } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied } from '../cluster/find-uncopied.ts';
-import { readNeeds, type ReadinessDeps } from './readiness.ts';
+import type { ReadinessDeps } from './readiness.ts';
+import { readNeeds } from './snapshots.ts';
 
 /** Whether connected compute hosts have all private chunks of a signed image. Rejects like `Fetcher.holdings`. */
 export async function isOnHosts(

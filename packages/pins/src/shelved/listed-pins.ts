@@ -1,4 +1,5 @@
 /** Translates the lists of the hosts into the facts of the decision. Pure. */
+import type { ImageRef } from '@quarry/content';
 import { renewedHome } from '../groups.ts';
 import type { Holder } from '../groups.ts';
 import type { PinStatus, ShelvedOn, WantedPin } from '../pin.ts';
@@ -11,13 +12,14 @@ export interface ListedPin {
 }
 
 export interface KnownSnapshot extends Snapshot {
+  readonly image: ImageRef;
   readonly pins: readonly ListedPin[];
   /** Undefined if this seeder lacks the record. */
   readonly wanted: WantedPin | undefined;
 }
 
-export function roomOf({ host, roomBytes, isConnected, isAnswering }: Listing): HostRoom {
-  return { ...host, roomBytes, isAvailable: isConnected && isAnswering };
+export function roomOf({ host, roomBytes, roomWithBasesBytes, isConnected, isAnswering }: Listing): HostRoom {
+  return { ...host, roomBytes, roomWithBasesBytes, isAvailable: isConnected && isAnswering };
 }
 
 export function copyOf({ listing, pin: { state } }: ListedPin): Copy {
@@ -25,13 +27,16 @@ export function copyOf({ listing, pin: { state } }: ListedPin): Copy {
 }
 
 /** A pin that this seeder cannot check. It counts for its host and not for a project, and can only be evicted. */
-export function unprovenSnapshotOf(listed: ListedPin, ageMs: number): KnownSnapshot {
+export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs' | 'isRecent'>): KnownSnapshot {
   const { listing, pin } = listed;
   return {
+    image: pin.image,
     secret: pin.manifest,
     project: listing.host.peer,
     bytes: pin.wantedBytes,
-    ageMs,
+    basePacks: new Map(),
+    baseBytes: 0,
+    ...age,
     group: undefined,
     firstHost: undefined,
     copies: [copyOf(listed)],

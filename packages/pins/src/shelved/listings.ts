@@ -12,6 +12,7 @@ export interface Listing {
   pins: ReadonlyMap<ImageRef, PinStatus>;
   /** See `PinAnswer.roomBytes`. Pins of images that the seeder does not know are subtracted. */
   roomBytes: number;
+  roomWithBasesBytes: number;
   /** Whether the host has answered the last request. */
   isAnswering: boolean;
   /** Times of `Clock.now`. */
@@ -46,14 +47,14 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
   const listings = new Map<PeerId, Listing>();
   const slots = createSemaphore(MAX_HOSTS_AT_ONCE);
 
-  const take = (listing: Listing, { pins: all, roomBytes = Infinity }: PinAnswer): void => {
+  const take = (listing: Listing, answer: PinAnswer): void => {
+    const { pins: all, roomBytes = Infinity, roomWithBasesBytes = roomBytes } = answer;
     const pins = all.filter(({ owner, state }) => owner === 'shelve' && state !== 'refused' && state !== 'ending');
     const { known = [], unknown = [] } = Object.groupBy(pins, ({ image }) => (isKnown(image) ? 'known' : 'unknown'));
     listing.pins = new Map(known.map((status) => [status.image, status]));
-    listing.roomBytes = Math.max(
-      0,
-      unknown.reduce((left, { wantedBytes }) => left - wantedBytes, roomBytes),
-    );
+    const unknownBytes = unknown.reduce((sum, { wantedBytes }) => sum + wantedBytes, 0);
+    listing.roomBytes = Math.max(0, roomBytes - unknownBytes);
+    listing.roomWithBasesBytes = Math.max(0, roomWithBasesBytes - unknownBytes);
     listing.answeredAtMs = clock.now();
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
@@ -100,6 +101,7 @@ function newListing(peer: PeerId): Listing {
     isConnected: false,
     pins: new Map(),
     roomBytes: 0,
+    roomWithBasesBytes: 0,
     isAnswering: true,
     answeredAtMs: -Infinity,
     dueAtMs: -Infinity,

@@ -1,21 +1,18 @@
 /** Finds out what a mass unshelve would read from the store now. */
-import { addPackSets, intersect, isEmpty, minusPackSets, possibleViewRef, usedChunks } from '@quarry/content';
-import type { ChunkSet, ImageCatalog, ImageRef, PackId, UsedChunks } from '@quarry/content';
-import type { PackStore, PeerId } from '@quarry/content';
-import type { Trust } from '@quarry/download';
+import { possibleViewRef } from '@quarry/content';
+import type { ChunkSet, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { findUncopied } from '../cluster/find-uncopied.ts';
-import type { Holdings } from '../cluster/find-uncopied.ts';
-import { totalBytesOf, unionOf } from '../host/decide-space.ts';
-import type { SnapshotForecast, UnaskedReads } from './forecast.ts';
-import { findSigned } from './snapshots.ts';
+import { unionOf } from '../host/decide-space.ts';
+import { findGaps, type Gap, type GapDeps } from './find-gaps.ts';
+import type { SnapshotForecast, UnaskedReads, Unready } from './forecast.ts';
+import { ageOf, readNeeds, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
 
 export interface Readiness {
   /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
   readonly snapshots: number;
   readonly readySnapshots: number;
-  /** Uncompressed bytes that would leave the store if all were unshelved now. Chunks that they share count once. */
+  /** Bytes that would leave the store if all were unshelved now. With ranges, chunks that they share count once. */
   readonly storeBytes: number;
   /** Sentences for operators: why these numbers may be wrong. Undefined: they are exact. */
   readonly caveat: string | undefined;
@@ -26,26 +23,24 @@ export interface Readiness {
 /** What a host reads in an unshelve: the file in Glance, or its guest view if the host prepares disks. */
 export type SnapshotForm = 'file' | 'view';
 
-export interface ReadinessDeps {
-  readonly store: Pick<PackStore, 'present' | 'access'>;
-  readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>;
-  readonly trust: Trust;
-  readonly holdings: Holdings;
-  /** The connected compute hosts. */
-  readonly nodes: () => readonly PeerId[];
+export interface ReadinessDeps extends SnapshotStore, GapDeps {
   /** The forms that these hosts read. It asks each of them. */
   readonly requestForms: (options: Abortable) => Promise<ReadonlySet<SnapshotForm>>;
   readonly isMakingView: (image: ImageRef) => boolean;
   /** Unix time at which this seeder has last listed its origin. Undefined: never, or that list has failed. */
   readonly listedAtMs: () => number | undefined;
   /** The shelved snapshots that this seeder knows, signed or not. */
-  readonly snapshots: () => readonly { readonly ref: ImageRef; readonly imageBytes: number }[];
+  readonly snapshots: () => readonly GlanceSnapshot[];
+  /** See `ShelvedCopies.explain`. */
+  readonly explain: (image: ImageRef) => Unready;
+  readonly unaskedReads: () => UnaskedReads;
+  readonly recentMs: number;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 interface KnownSnapshot {
-  readonly imageBytes: number;
+  readonly snapshot: GlanceSnapshot;
   /** Each is undefined if this seeder lacks its signed manifest. Without a view, all hosts read the file. */
   readonly file: UsedChunks | undefined;
   readonly view: UsedChunks | undefined;
@@ -73,28 +68,34 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const listedAtMs = deps.listedAtMs();
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
-    const sums = { readySnapshots: 0, storeBytes: 0 };
+    const forecasts: SnapshotForecast[] = [];
     const counted = new Map<PackId, ChunkSet>();
     let forms: ReadonlySet<SnapshotForm> | undefined;
     let unreadSnapshots = 0;
+    let storeBytes = 0;
     let workMs = 0;
     let beganMs = clock.now();
     for await (const group of readGroups(deps, snapshots, options)) {
       if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
-      const read: UsedChunks[] = [];
-      for (const snapshot of group) {
-        const needs = needsIn(forms ?? new Set(), snapshot);
-        if (needs) read.push(needs);
-        else sums.storeBytes += snapshot.imageBytes;
+      const read = group.map((known) => ({ ...known, needs: needsIn(forms ?? new Set(), known) }));
+      for (const { snapshot, sharedBytes, ...gap } of await findGaps(deps, read, counted, options)) {
+        forecasts.push(forecastOf(deps, snapshot, gap));
+        storeBytes += gap.storeBytes - sharedBytes;
       }
-      const { readySnapshots, storeBytes } = await countReady(deps, read, counted, options);
-      sums.readySnapshots += readySnapshots;
-      sums.storeBytes += storeBytes;
-      unreadSnapshots += group.length - read.length;
+      unreadSnapshots += group.filter(({ file }) => !file).length;
       workMs += Math.min(WAIT_MS, clock.now() - beganMs); // a longer time is a wait for a silent host
       beganMs = clock.now();
     }
-    last = { snapshots: snapshots.length, ...sums, caveat: caveatOf(isListed, unreadSnapshots), forecasts: [], unaskedReads: { bytes: 0, bytesPerSecond: 0 } };
+    const readySnapshots = forecasts.filter(({ unready }) => !unready).length;
+    const caveat = caveatOf(isListed, deps.hasRanges ? unreadSnapshots : 0);
+    last = {
+      snapshots: snapshots.length,
+      readySnapshots,
+      storeBytes,
+      caveat,
+      forecasts,
+      unaskedReads: deps.unaskedReads(),
+    };
     validUntilMs = clock.now() + REST_FACTOR * workMs;
   };
 
@@ -136,22 +137,15 @@ function caveatOf(isListed: boolean, unreadSnapshots: number): string | undefine
   return sentences.length > 0 ? sentences.join('. ') : undefined;
 }
 
-/** `counted` has the missing public chunks of earlier groups, and gets those of this one. Private ones are not shared. */
-async function countReady(
-  deps: ReadinessDeps,
-  snapshots: readonly UsedChunks[],
-  counted: Map<PackId, ChunkSet>,
-  options: Abortable,
-) {
-  const { chunks, meanChunkBytes } = unionOf(snapshots.map((needs) => ({ needs })));
-  const uncopied = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
-  const isCopied = ([pack, needed]: readonly [PackId, ChunkSet]): boolean => {
-    const missing = uncopied.get(pack);
-    return !missing || isEmpty(intersect(needed, missing));
-  };
-  const storeBytes = totalBytesOf({ chunks: minusPackSets(uncopied, counted), meanChunkBytes });
-  addPackSets(counted, new Map(uncopied.entries().filter(([pack]) => deps.store.access(pack)?.kind === 'open')));
-  return { readySnapshots: snapshots.filter((needs) => needs.chunks.entries().every(isCopied)).length, storeBytes };
+function forecastOf(
+  { explain, recentMs, clock }: ReadinessDeps,
+  snapshot: GlanceSnapshot,
+  { isReady, storeBytes }: Pick<Gap, 'isReady' | 'storeBytes'>,
+): SnapshotForecast {
+  const { ref: image, name } = snapshot;
+  const age = ageOf(snapshot, clock.wallMs(), recentMs);
+  const unready: Unready = age.isRecent ? explain(image) : { reason: 'old' };
+  return { image, name, ...age, storeBytes, unready: isReady ? undefined : unready };
 }
 
 async function* readGroups(
@@ -161,13 +155,14 @@ async function* readGroups(
 ): AsyncGenerator<readonly KnownSnapshot[]> {
   let group: KnownSnapshot[] = [];
   let packs = 0;
-  for (const { ref, imageBytes } of snapshots) {
+  for (const snapshot of snapshots) {
+    const { ref } = snapshot;
     signal.throwIfAborted();
     const viewRef = possibleViewRef(ref);
     const isMakingView = deps.isMakingView(ref);
     const file = await readNeeds(deps, ref);
     const view = file && viewRef && (await readNeeds(deps, viewRef));
-    group.push({ imageBytes, isMakingView, file, view });
+    group.push({ snapshot, isMakingView, file, view });
     packs += (file?.chunks.size ?? 0) + (view?.chunks.size ?? 0);
     if (packs < GROUP_PACKS) continue;
     yield group;
@@ -175,14 +170,4 @@ async function* readGroups(
     packs = 0;
   }
   yield group;
-}
-
-/** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
-export async function readNeeds(
-  deps: Pick<ReadinessDeps, 'store' | 'catalog' | 'trust'>,
-  ref: ImageRef,
-): Promise<UsedChunks | undefined> {
-  const [record] = await findSigned(deps, ref);
-  const manifest = record && (await deps.catalog.findManifest(record.manifest));
-  return manifest && usedChunks(manifest, (pack) => deps.store.present(pack)?.chunkCount);
 }

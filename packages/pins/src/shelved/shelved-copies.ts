@@ -8,34 +8,33 @@ import { createExpiringMap } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { findHome } from '../groups.ts';
 import type { Holder, HostGroups } from '../groups.ts';
-import type { PinName, PinRequest, ShelvedOn, WantedPin } from '../pin.ts';
+import type { PinRequest, ShelvedOn, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import type { CopyHost } from './copy-facts.ts';
 import { decideCopies } from './decide-copies.ts';
-import { unprovenSnapshotOf, copyOf, hasOldHome, holdersIn, roomOf } from './listed-pins.ts';
+import type { Unready } from './forecast.ts';
+import { unprovenSnapshotOf, copyOf, holdersIn, roomOf } from './listed-pins.ts';
 import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
 import { ABSENCE_MS, createListings } from './listings.ts';
 import type { Listing, Listings, ListingsDeps } from './listings.ts';
-import { createSnapshotTable, type SizedRecord, type SnapshotTable, type SnapshotTableDeps } from './snapshot-table.ts';
-import { findSigned, isShelvedName } from './snapshots.ts';
+import { requestsFor } from './pin-requests.ts';
+import type { Refusal } from './seeder-reads.ts';
+import { createSnapshotTable, type SizedRecord, type SnapshotTable } from './snapshot-table.ts';
+import { ageOf, findSigned, isShelvedName, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
+import { StoreCopies, type StoreCopiesDeps } from './store-copies.ts';
 
-/** An image as Glance describes it. Its user cannot change the time. */
-interface GlanceFacts {
-  readonly name: string;
-  readonly createdAtMs?: number | undefined;
-}
-
-export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'isKnown'>, SnapshotTableDeps {
-  readonly hostList: Pick<HostGroups, 'lastGroupOf'>;
+export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'isKnown'>, SnapshotStore, StoreCopiesDeps {
+  readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
+  /** The compute hosts in the list of hosts that may return, connected or not. */
+  readonly listedHosts: () => readonly PeerId[];
   /** The connected compute hosts. */
   readonly hosts: () => readonly CopyHost[];
   /** Undefined: this seeder does not know the image. */
-  readonly describe: (image: ImageRef) => GlanceFacts | undefined;
+  readonly describe: (image: ImageRef) => Pick<GlanceSnapshot, 'name' | 'createdAtMs' | 'baseImage'> | undefined;
   /** Whether this seeder decides. Two at once would evict different copies. */
   readonly isDeciding: () => boolean;
   /** Has the seeder that decides call `noteOffer`. */
   readonly reportOffer: (offer: Offer) => void;
-  readonly wantedCopies: () => number;
 }
 
 export interface Offer {
@@ -49,8 +48,8 @@ export interface Offer {
 const ROUND_MS = 2000;
 /** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
 const REST = { factor: 100, maxMs: 10_000 };
-/** Maximum age of the lists on which a change is based. A round can wait five seconds for a silent host. */
-const FRESH_MS = 10_000;
+/** Time in which running hosts connect to a seeder that has started, and repeat their offers. */
+const RECONNECT_MS = 15_000;
 /** How long the seeder remembers an offer, and its requests for a snapshot. */
 const MEMORY = { keepMs: 600_000, maxWeight: 65_536 };
 /** Maximum time for which the answer to an offer waits until the host has saved its pin. */
@@ -60,11 +59,13 @@ export class ShelvedCopies {
   readonly #deps: ShelvedCopiesDeps;
   readonly #listings: Listings;
   readonly #table: SnapshotTable;
+  readonly #fromStore: StoreCopies;
   /** By image. A host that was asked for a pin, and has none now, is not asked again at once. */
   readonly #requested;
   readonly #offers;
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
+  #hasSeenAll = false;
 
   constructor(deps: ShelvedCopiesDeps) {
     this.#deps = deps;
@@ -72,6 +73,10 @@ export class ShelvedCopies {
     this.#offers = createExpiringMap<ImageRef, Offer>(deps.clock, MEMORY);
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
+    this.#fromStore = new StoreCopies(deps, this.#table, (delivered) => {
+      this.#table.retain((image) => image !== delivered); // its guest view may be new
+      this.#restUntilMs = -Infinity;
+    });
     const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
     this.#listings = createListings({ ...deps, isKnown });
   }
@@ -89,7 +94,7 @@ export class ShelvedCopies {
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
     const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
-    await this.#send(listing, { add: [wantedPinOf(record, shelvedOn)], waitMs: SAVE_MS }, options);
+    await this.#send(listing, { add: [this.#wantedPinOf(record, shelvedOn)], waitMs: SAVE_MS }, options);
     const offer = { image, host, shelvedOn, isPinned: listing.pins.has(image) };
     this.#offers.set(image, offer);
     if (!isDeciding()) reportOffer(offer);
@@ -110,13 +115,25 @@ export class ShelvedCopies {
     return holdersIn(pins, this.#offers.get(ref));
   }
 
+  /** Takes a refusal that the seeder that decides has got. */
+  noteRefusal(refusal: Refusal): void {
+    this.#fromStore.reads.noteRefusal(refusal);
+  }
+
+  /** Why hosts lack chunks of a recent snapshot, if they do. The answer can be some seconds old. */
+  explain(image: ImageRef): Unready {
+    return this.#fromStore.explain(image);
+  }
+
   /** Resolves when the signal aborts. */
   async run({ signal }: Abortable): Promise<void> {
     const { clock, logger } = this.#deps;
+    const reading = this.#fromStore.reads.run({ signal });
     while (await sleepUnlessAborted(clock, ROUND_MS, { signal }))
       await this.#round({ signal }).catch((error: unknown) => {
         if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
       });
+    await reading;
     for (const memory of [this.#requested, this.#offers]) memory.clear();
   }
 
@@ -125,55 +142,50 @@ export class ShelvedCopies {
     const listings = this.#listings.update(hosts());
     const due = listings.filter(({ isConnected, dueAtMs }) => isConnected && dueAtMs <= clock.now());
     await Promise.all(due.map((listing) => this.#listings.exchange(listing, {}, options)));
-    if (!isDeciding() || clock.now() < this.#restUntilMs) return;
+    if (clock.now() < this.#restUntilMs) return;
 
     const rooms = listings.map(roomOf);
-    const stale = new Set(
-      listings.filter((listing) => roomOf(listing).isAvailable && clock.now() - listing.answeredAtMs > FRESH_MS),
-    );
-    const snapshots = await this.#findSnapshots(listings);
-    const requests = new Map(
-      listings.map(({ host }) => [host.peer, { add: [] as WantedPin[], remove: [] as PinName[] }]),
-    );
+    const hasSeenHosts = this.#hasSeenHosts();
+    const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, hasSeenHosts));
     const beganAtMs = clock.now();
-    const changes = new Map(decideCopies(snapshots, rooms, wantedCopies()).map((change) => [change.snapshot, change]));
-    if (changes.size === 0)
+    const changes = isDeciding() ? decideCopies(known, rooms, wantedCopies()) : [];
+    const findUnable = (image: ImageRef): ReadonlySet<string> => this.#requested.get(image) ?? new Set();
+    await this.#fromStore.plan({ known, hosts: rooms, hasSeenHosts, findUnable }, { mayRead: isDeciding() });
+    if (changes.length === 0)
       this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
-    for (const snapshot of snapshots) {
-      const { pins, wanted } = snapshot;
-      const { add = [], remove = [] } = changes.get(snapshot) ?? {};
-      if (changes.has(snapshot) && pins.some(({ listing }) => stale.has(listing))) {
-        // An old list may name a copy that is gone. So the seeder first asks these hosts again.
-        for (const { listing } of pins) if (listing.isAnswering) listing.dueAtMs = -Infinity;
-        continue;
-      }
-      for (const listed of pins) {
-        const { peer } = listed.listing.host;
-        if (remove.includes(peer)) requests.get(peer)?.remove.push(listed.pin);
-        else if (wanted && hasOldHome(listed, wanted.shelvedOn)) requests.get(peer)?.add.push(wanted);
-      }
-      if (wanted) for (const host of add) requests.get(host)?.add.push(wanted);
-    }
+    if (!isDeciding()) return;
+
+    const { requests, outdated } = requestsFor(known, changes, clock.now());
+    for (const listing of outdated) listing.dueAtMs = -Infinity;
     const sending = listings.map(async (listing) => {
-      const { add = [], remove = [] } = requests.get(listing.host.peer) ?? {};
-      if (roomOf(listing).isAvailable && add.length + remove.length > 0)
-        await this.#send(listing, { add, remove }, options);
+      const request = requests.get(listing.host.peer);
+      if (request && roomOf(listing).isAvailable) await this.#send(listing, request, options);
     });
     await Promise.all(sending);
   }
 
-  async #findSnapshots(listings: readonly Listing[]): Promise<KnownSnapshot[]> {
+  /** After a power failure, the hosts come back over minutes. */
+  #hasSeenHosts(): boolean {
+    const { listedHosts, clock } = this.#deps;
+    const ranMs = clock.now() - this.#startedAtMs;
+    const hasAnswered = (peer: PeerId): boolean => Number.isFinite(this.#listings.find(peer)?.answeredAtMs);
+    this.#hasSeenAll ||= ranMs >= ABSENCE_MS || (ranMs >= RECONNECT_MS && listedHosts().every(hasAnswered));
+    return this.#hasSeenAll;
+  }
+
+  async #findSnapshots(listings: readonly Listing[], hasSeenHosts: boolean): Promise<KnownSnapshot[]> {
+    const { describe, recentMs, clock } = this.#deps;
     const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
     const byImage = Map.groupBy(all, ({ pin }) => pin.image);
-    for (const { image, isPinned } of this.#offers.values())
-      if (!isPinned && !byImage.has(image)) byImage.set(image, []);
-    this.#table.retain(byImage);
-    const wallMs = this.#deps.clock.wallMs();
+    const unpinned = this.#offers.values().flatMap(({ image, isPinned }) => (isPinned ? [] : image));
+    for (const image of [...unpinned, ...this.#fromStore.reads.delivered.keys()])
+      if (!byImage.has(image)) byImage.set(image, []);
+    this.#table.retain((image) => describe(image) !== undefined);
     const snapshots: KnownSnapshot[] = [];
     for (const [image, pins] of byImage) {
-      const facts = this.#deps.describe(image);
+      const facts = describe(image);
       if (!facts) continue;
-      const ageMs = wallMs - (facts.createdAtMs ?? wallMs);
+      const age = ageOf(facts, clock.wallMs(), recentMs);
       const found = await this.#table.find(
         image,
         pins.map(({ pin }) => pin),
@@ -182,33 +194,43 @@ export class ShelvedCopies {
       const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
         pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
       );
-      if (found) snapshots.push(this.#snapshotOf(found, ageMs, proven));
-      snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, ageMs)));
+      if (found) snapshots.push({ ...this.#snapshotOf(found, proven, hasSeenHosts), ...age });
+      snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, age)));
     }
     return snapshots;
   }
 
-  #snapshotOf({ record, bytes }: SizedRecord, ageMs: number, pins: readonly ListedPin[]): KnownSnapshot {
-    const { clock, hostList } = this.#deps;
-    const offer = this.#offers.get(record.ref);
-    const home = findHome(holdersIn(pins, offer), hostList);
+  #snapshotOf({ record, size }: SizedRecord, pins: readonly ListedPin[], hasSeenHosts: boolean) {
+    const image = record.ref;
+    const offer = this.#offers.get(image);
+    const holders = holdersIn(pins, offer);
+    const home = holders.length > 0 ? findHome(holders, this.#deps.hostList) : this.#findStoreHome();
     const canSend = offer?.isPinned === false && this.#listings.find(offer.host)?.isConnected === true;
     const offerState = canSend ? 'unpinned' : 'pinned';
     return {
+      ...size,
+      image,
       secret: record.manifest,
       project: record.domain,
-      bytes,
-      ageMs,
       group: home?.group,
       firstHost: home?.host,
       copies: pins.map(copyOf),
       offer: offer ? offerState : 'none',
-      // After a power failure, the hosts come back over minutes.
-      mayAdd: offer !== undefined || clock.now() - this.#startedAtMs >= ABSENCE_MS,
-      unable: this.#requested.get(record.ref) ?? new Set(),
+      mayAdd: offer !== undefined || hasSeenHosts,
+      unable: this.#requested.get(image) ?? new Set<string>(),
       pins,
-      wanted: wantedPinOf(record, home),
-    };
+      wanted: this.#wantedPinOf(record, home),
+    } as const;
+  }
+
+  #findStoreHome(): ShelvedOn | undefined {
+    const group = this.#fromStore.findGroup();
+    return group === undefined ? undefined : { host: '', group };
+  }
+
+  #wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {
+    const baseImage = this.#deps.describe(record.ref)?.baseImage;
+    return { owner: 'shelve', record, lifeMs: Infinity, shelvedOn, baseImage };
   }
 
   async #send(listing: Listing, request: Partial<PinRequest>, options: Abortable): Promise<void> {
@@ -217,8 +239,4 @@ export class ShelvedCopies {
     for (const { record } of request.add ?? [])
       this.#requested.set(record.ref, new Set(this.#requested.get(record.ref)).add(listing.host.peer));
   }
-}
-
-function wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {
-  return { owner: 'shelve', record, lifeMs: Infinity, shelvedOn };
 }

@@ -1,16 +1,56 @@
-import type { ImageCatalog, ImageRecord, ImageRef } from '@quarry/content';
+import { usedChunks } from '@quarry/content';
+import type { Domain, ImageCatalog, ImageHash, ImageRecord, ImageRef, PackStore, UsedChunks } from '@quarry/content';
 import { usableRecords } from '@quarry/download';
 import type { Trust } from '@quarry/download';
+import type { Snapshot } from './copy-facts.ts';
+
+/** An image as Glance describes it, with its state on this seeder. */
+export interface GlanceSnapshot {
+  readonly ref: ImageRef;
+  readonly name: string;
+  readonly imageBytes: number;
+  readonly hash?: ImageHash | undefined;
+  readonly domain: Domain | undefined;
+  readonly baseImage?: ImageRef | undefined;
+  /** Unix time from Glance. Users cannot change it. */
+  readonly createdAtMs?: number | undefined;
+  /** `queued`: the seeder is about to sign it, or waits for its offer. */
+  readonly stage: 'queued' | 'seeded' | 'skipped';
+  /** The Unix time at which this seeder has signed it. */
+  readonly seeded: { readonly atMs: number } | undefined;
+}
+
+export interface SnapshotStore {
+  readonly store: Pick<PackStore, 'present' | 'access'>;
+  readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>;
+  readonly trust: Trust;
+}
 
 /** Nova gives this name to the snapshot of a shelved instance (`nova/compute/api.py`, `API.shelve`). */
 export function isShelvedName(name: string): boolean {
   return name.endsWith('-shelved');
 }
 
+export function ageOf(
+  { createdAtMs }: Pick<GlanceSnapshot, 'createdAtMs'>,
+  wallMs: number,
+  recentMs: number,
+): Pick<Snapshot, 'ageMs' | 'isRecent'> {
+  const ageMs = wallMs - (createdAtMs ?? wallMs);
+  return { ageMs, isRecent: ageMs <= recentMs };
+}
+
 /** The records of an image that this host has from seeders. */
 export async function findSigned(
-  { catalog, trust }: { readonly catalog: Pick<ImageCatalog, 'findRecords'>; readonly trust: Trust },
+  { catalog, trust }: Pick<SnapshotStore, 'catalog' | 'trust'>,
   ref: ImageRef,
 ): Promise<readonly ImageRecord[]> {
   return usableRecords(await catalog.findRecords(ref), trust, { ref });
+}
+
+/** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
+export async function readNeeds(deps: SnapshotStore, ref: ImageRef): Promise<UsedChunks | undefined> {
+  const [record] = await findSigned(deps, ref);
+  const manifest = record && (await deps.catalog.findManifest(record.manifest));
+  return manifest && usedChunks(manifest, (pack) => deps.store.present(pack)?.chunkCount);
 }

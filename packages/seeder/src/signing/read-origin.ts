@@ -42,7 +42,7 @@ export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manif
 }
 
 function checkDemand({ demand }: Pick<Job, 'demand'>): void {
-  if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host waits for it');
+  if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host needs it');
 }
 
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */

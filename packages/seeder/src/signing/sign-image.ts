@@ -89,9 +89,9 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   return await cutFromOrigin(deps, forDelivery(job));
 }
 
-/** In place, the store would be read a second time to send a private image to the host that waits for it. */
+/** In place, the store would be read a second time to send a private image to the host that needs it. */
 function forDelivery(job: Job): Job {
-  return isPrivate(job.image) && job.isAwaited?.() ? { ...job, file: undefined } : job;
+  return isPrivate(job.image) && (job.isAwaited?.() || job.isForCopy?.()) ? { ...job, file: undefined } : job;
 }
 
 /** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */

@@ -70,6 +70,8 @@ export interface SignOptions extends AbortOptions {
   readonly mayRetryOffers?: boolean | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
+  /** Whether a host will copy the image as soon as it is signed. */
+  readonly isForCopy?: (() => boolean) | undefined;
   /** The demand can change while the image is signed. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
   /** Default: there is room for any image. */

@@ -1,5 +1,5 @@
 /**
- * A private image that the seeder has read for a waiting host stays in the cache until a host has it. Otherwise it would
+ * A private image that the seeder has read for a host stays in the cache until a host has it. Otherwise it would
  * leave the store twice.
  */
 import { possibleViewRef } from '@quarry/content';
@@ -7,15 +7,15 @@ import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/con
 import { within, type Abortable } from '@quarry/runtime';
 import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 
-export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger'> {
+export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'viewMaker'> {
   readonly signing: Signing;
   /** Whether compute hosts have all private chunks of this signed image or guest view. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
 }
 
 export interface Deliveries {
-  /** Keeps the image and its guest view from eviction. */
-  begin(image: OriginImage, manifest: Manifest): void;
+  /** Keeps the image and its guest view from eviction. A download needs one of the two, and a copy needs both. */
+  begin(image: OriginImage, manifest: Manifest, options: { readonly isCopy: boolean }): void;
   end(ref: ImageRef): void;
   /** Asks the tracker which images have arrived, and lets these go. Never rejects. */
   endFinished(): Promise<void>;
@@ -28,20 +28,21 @@ export interface Deliveries {
 const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;
 
-export function createDeliveries({ signing, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
-  const running = new Map<ImageRef, PackReference & { readonly imageBytes: number }>();
+export function createDeliveries({ signing, viewMaker, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
+  const running = new Map<ImageRef, PackReference & { readonly imageBytes: number; readonly isCopy: boolean }>();
   const end = (ref: ImageRef): void => {
     running.get(ref)?.release();
     running.delete(ref);
   };
   const endFinished = async (options: Abortable): Promise<void> => {
-    for (const ref of running.keys()) {
-      const view = possibleViewRef(ref);
-      if ((view && (await isOnHosts(view, options))) || (await isOnHosts(ref, options))) end(ref);
+    for (const [ref, { isCopy }] of running) {
+      const view = viewMaker && !viewMaker.findObstacle(ref) ? possibleViewRef(ref) : undefined;
+      const arrived = await Promise.all([ref, view ?? []].flat().map((form) => isOnHosts(form, options)));
+      if (isCopy ? !arrived.includes(false) : arrived.includes(true)) end(ref);
     }
   };
   return {
-    begin(image, manifest) {
+    begin(image, manifest, { isCopy }) {
       const { ref, imageBytes } = image;
       const reference = signing.retain(ref, manifest, image);
       end(ref);
@@ -50,7 +51,7 @@ export function createDeliveries({ signing, isOnHosts, clock, logger }: Deliveri
         cancel();
         reference.release();
       };
-      running.set(ref, { imageBytes, release });
+      running.set(ref, { imageBytes, isCopy, release });
     },
     end,
     endFinished: () =>

@@ -1,6 +1,6 @@
 /** Seeders divide the signing by the ids of the images. Each adopts what the others have signed. */
 import type { ImageKey, PeerId } from '@quarry/content';
-import type { SeederCalls } from '@quarry/download';
+import type { SeederCalls, SignRequest } from '@quarry/download';
 import type { Abortable, Logger } from '@quarry/runtime';
 
 export interface SeedersDeps {
@@ -28,11 +28,12 @@ export async function isSignedEarlier(
 /** Asks the other seeders to adopt a private image, and not to read it unasked. Never rejects. */
 export async function requestAdoption(
   { swarm, self, logger }: SeedersDeps,
-  key: ImageKey,
+  { key, wasReadUnasked }: Pick<SignRequest, 'key' | 'wasReadUnasked'>,
   options: Abortable,
 ): Promise<void> {
   const logFailure = (error: unknown): void =>
     logger.debug('a seeder did not take a report', { image: key.ref, error });
   const others = swarm.seedersFor(key.ref).filter((seeder) => seeder !== self.peer);
-  await Promise.all(others.map((seeder) => swarm.askSeeder(seeder, { kind: 'adopt', key }, options).catch(logFailure)));
+  const request = { kind: 'adopt', key, wasReadUnasked } as const;
+  await Promise.all(others.map((seeder) => swarm.askSeeder(seeder, request, options).catch(logFailure)));
 }

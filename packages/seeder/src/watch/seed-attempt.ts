@@ -28,6 +28,9 @@ export interface SeedAttempt extends Omit<SeedOptions, 'minRoomBytes' | 'mayRetr
   readonly image: WatchedImage;
   /** Whether hosts wait, and the store has sent nothing yet. */
   readonly awaitsStore: () => boolean;
+  /** Whether this attempt has read the store while no download waited. */
+  readonly hasReadUnasked: () => boolean;
+  readonly isForCopy: () => boolean;
 }
 
 /** Errors of the store, of this host or of the cluster, not of a single image. */
@@ -80,19 +83,24 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
 }
 
 /** Resolves to false if the image waits for another seeder. */
-async function seed(deps: AttemptDeps, { image, signal, demand, offers, onRead }: SeedAttempt): Promise<boolean> {
+async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
+  const { image, signal, demand, offers, onRead, isForCopy } = attempt;
   const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
   const { ref, name, reason, imageBytes, minRoomBytes } = image;
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
   if (!(await seedService.keepSame(described, demand() === 'kept' ? 'chunks' : 'descriptors'))) {
     const key = imageKeyOf(described);
-    if (key && !image.isRequested && (await isComing(key, { signal, isAwaited: image.isAwaited === true }))) {
+    const mayDefer = !image.isRequested && !isForCopy();
+    if (key && mayDefer && (await isComing(key, { signal, isAwaited: image.isAwaited === true }))) {
       table.deferred(ref, clock.wallMs());
       return false;
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
     const earlier = { minRoomBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
-    const way = await seedService.seed(described, { signal, onRead, isAwaited, demand, offers, ...earlier });
+    const reading = { onRead, isAwaited, isForCopy, demand };
+    const way = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
+    // The holes of a file are not read, so a whole read can have fewer bytes than the image.
+    if (attempt.hasReadUnasked()) table.readUnasked(ref, imageBytes);
     metrics.count('quarry_watch_signed_images_total', 1, { way });
     logger.info('image seeded', { image: ref, name, reason, way, bytes: imageBytes });
     if (key && isPrivate(image) && way !== 'adopted') onHandled(key);

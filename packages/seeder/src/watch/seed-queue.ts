@@ -1,7 +1,7 @@
 import type { ImageRef } from '@quarry/content';
 import { mayReadAt, minutesToNextEdge, type HourSpan } from '../reading-hours.ts';
 import type { Demand, Signing } from '../signing/signing-port.ts';
-import type { WatchedImage } from '../watch-state.ts';
+import { isPrivate, wasReadUnasked, type WatchedImage } from '../watch-state.ts';
 import { decideDemand } from './decide-demand.ts';
 import { createOfferTable, type OfferTable } from './offer-table.ts';
 import { createSeedAttempts, type AttemptDeps } from './seed-attempt.ts';
@@ -11,12 +11,16 @@ import type { WatchSummary } from './watch-summary.ts';
 interface SeedQueueDeps extends AttemptDeps {
   readonly save: () => Promise<void>;
   readonly signing: Pick<Signing, 'running'>;
+  /** See `DemandFacts`. */
+  readonly needsPlace: (image: WatchedImage) => boolean;
 }
 
 interface Read {
   readonly image: WatchedImage;
   readonly begunMs: number;
   doneBytes: number;
+  /** The part of `doneBytes` that was read for a copy or on speculation. */
+  unaskedBytes: number;
 }
 
 /** A large table is not saved after each read. After a crash, the seeder finds such images in its store. */
@@ -34,6 +38,8 @@ export interface SeedQueue {
   reads(): WatchSummary['reads'];
   /** Bytes read from the origin since the start. */
   readBytes(): number;
+  /** The part of these bytes that belongs to private images for which no download has waited, and its speed now. */
+  unaskedReads(): { readonly bytes: number; readonly bytesPerSecond: number };
   /** Resolves when no image is being read. The signal must be aborted before. */
   close(): Promise<void>;
 }
@@ -51,6 +57,7 @@ export function createSeedQueue(
   const waiters = createWaiters(clock);
   const attempt = createSeedAttempts(deps);
   let readBytes = 0;
+  let unaskedBytes = 0;
   let unsaved = 0;
   let cancelWake = (): void => {};
   const minuteOfDay = (): number => {
@@ -68,18 +75,26 @@ export function createSeedQueue(
         image: table.find(ref) ?? image,
         wait: waiters.find(ref),
         hasBegun: (signing.running.get(ref)?.storeBytes ?? 0) > 0,
-        mayRead: mayRead(),
+        mayRead: mayRead() && !wasReadUnasked(image),
         triesAllOffers: tried.length > 0 && tried === offers.find(ref),
+        needsPlace: deps.needsPlace(image),
       });
     const onRead = (bytes: number): void => {
       read.doneBytes += bytes;
       readBytes += bytes;
       metrics.count('quarry_watch_read_bytes_total', bytes);
+      const isUnasked = waiters.find(ref) === 'copy' || (demand() === 'speculative' && tried.length === 0);
+      if (!isUnasked || !isPrivate(image)) return;
+      read.unaskedBytes += bytes;
+      unaskedBytes += bytes;
+      table.readUnasked(ref, bytes);
     };
     const awaitsStore = (): boolean => read.doneBytes === 0 && waiters.find(ref) === 'signature';
-    if (!(await attempt({ image, offers: tried, demand, onRead, awaitsStore, signal }))) return;
-    unsaved += 1;
-    if (unsaved * IMAGES_PER_UNSAVED_READ < table.size()) return;
+    const isForCopy = (): boolean => waiters.find(ref) === 'copy';
+    const hasReadUnasked = (): boolean => read.unaskedBytes > 0;
+    const facts = { image, offers: tried, demand, awaitsStore, isForCopy, hasReadUnasked };
+    if (await attempt({ ...facts, onRead, signal })) unsaved += 1;
+    if (!hasReadUnasked() && (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_READ < table.size())) return;
     unsaved = 0;
     await save();
   };
@@ -92,7 +107,7 @@ export function createSeedQueue(
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);
-      const read: Read = { image, begunMs: clock.now(), doneBytes: 0 };
+      const read: Read = { image, begunMs: clock.now(), doneBytes: 0, unaskedBytes: 0 };
       const done = readOne(read)
         .catch((error: unknown) => logger.error('cannot save what was read from the origin', { error }))
         .finally(() => {
@@ -123,6 +138,10 @@ export function createSeedQueue(
         tookMs: clock.now() - begunMs,
       })),
     readBytes: (): number => readBytes,
+    unaskedReads() {
+      const speedOf = (read: Read): number => (1000 * read.unaskedBytes) / Math.max(1, clock.now() - read.begunMs);
+      return { bytes: unaskedBytes, bytesPerSecond: reads.values().reduce((sum, read) => sum + speedOf(read), 0) };
+    },
     async close(): Promise<void> {
       cancelWake();
       await Promise.all([...reads.values()].map(({ done }) => done));

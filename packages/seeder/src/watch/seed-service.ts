@@ -24,7 +24,7 @@ export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps, P
   readonly rate: RateLimit;
 }
 
-export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers'> {
+export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers' | 'isForCopy'> {
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;

@@ -19,8 +19,9 @@ export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'sig
  * - `descriptors`: also the manifest. A missing guest view is adopted, or made from the cache.
  * - `view`: a missing guest view is also made from the chunks of hosts.
  * - `chunks`: they stay for a delivery.
+ * - `copy`: they stay until hosts have both the file and its guest view.
  */
-export type Need = 'record' | 'descriptors' | 'view' | 'chunks';
+export type Need = 'record' | 'descriptors' | 'view' | 'chunks' | 'copy';
 
 export interface ServedImages {
   ownRecord(ref: ImageRef): Promise<ImageRecord | undefined>;
@@ -45,6 +46,10 @@ interface ServedPublic extends Served {
   readonly packs: readonly PackId[];
   isWhole: boolean;
   release(): void;
+}
+
+function needsChunks(need: Need): boolean {
+  return need === 'chunks' || need === 'copy';
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
@@ -75,11 +80,11 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   const addPrivate = async (ref: ImageRef, manifest: ManifestId, image: OriginImage | undefined, need: Need) => {
     remove(ref);
     ofPrivate.set(ref, { manifest, isDescribed: !!image });
-    if (image) await viewMaker?.make(image, { mayFetch: need === 'view' || need === 'chunks' });
+    if (image) await viewMaker?.make(image, { mayFetch: need === 'view' || needsChunks(need) });
   };
   const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {
     if (!isPrivate(manifest)) return addPublic(ref, manifest, image);
-    if (image && need === 'chunks') deliveries.begin(image, manifest);
+    if (image && needsChunks(need)) deliveries.begin(image, manifest, { isCopy: need === 'copy' });
     await addPrivate(ref, manifest.id, image, need);
   };
   const ownRecord: ServedImages['ownRecord'] = async (ref) =>
@@ -89,7 +94,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
     return need === 'record' ? ofPrivate.get(ref) : undefined;
   };
   const hasParts = (manifest: Manifest, need: Need): boolean =>
-    isPrivate(manifest) && need !== 'chunks'
+    isPrivate(manifest) && !needsChunks(need)
       ? manifest.packs.every((pack) => store.access(pack) !== undefined)
       : isComplete(deps, manifest);
 

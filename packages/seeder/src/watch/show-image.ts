@@ -93,7 +93,7 @@ async function showOnce(
     if (!isOfImage(key)(entry.listed)) return NOT_IN_GLANCE;
     await showBase(deps, listing.record.baseImage, { signal });
     deps.onShown(entry);
-    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: kind !== 'follow' && kind !== 'deleted' });
+    table.show(entry.listed, { wallMs: clock.wallMs(), isRequested: !['follow', 'deleted', 'copy'].includes(kind) });
     return undefined;
   }
   if ((await glance.presenceOf(key.ref, { signal })).kind === 'hidden') {

@@ -12,6 +12,7 @@ import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
 import type { ViewMaker, ViewObstacle } from '../views/view-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
+import { createCopyRequests } from './copy-requests.ts';
 import { describeWait } from './describe-wait.ts';
 import type { AttemptDeps } from './seed-attempt.ts';
 import type { SeedQueue } from './seed-queue.ts';
@@ -32,7 +33,7 @@ const VIEWS_OFF: ViewObstacle = { obstacle: 'no-views', reason: 'seeder.guestVie
 /** The seeder waits for an offer, a guest view or another seeder. None of these counts bytes. */
 const UNMEASURED: Verdict = { ...WORKING };
 
-const NEEDS: Readonly<Record<SignRequest['kind'], Need>> = {
+const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'copy'>, Need>> = {
   follow: 'record',
   deleted: 'record',
   leave: 'record',
@@ -48,12 +49,13 @@ const REFILLS = { keepMs: 600_000, maxWeight: 65_536 };
 export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable): AnswerRequest {
   const { table, queue, seedService, listed, clock } = deps;
   const ask = createImageQuestions(deps, { signal });
+  const answerCopy = createCopyRequests(deps, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
   signal.addEventListener('abort', refilled.clear);
   /** Hosts wait only while `workedBytes` grows. */
   let unmeasuredAnswers = 0;
 
-  const checkSeeded = async ({ kind, key: { ref } }: SignRequest): Promise<void> => {
+  const checkSeeded = async (kind: keyof typeof NEEDS, ref: ImageRef): Promise<void> => {
     const need = kind === 'refill' && refilled.get(ref) ? 'record' : NEEDS[kind];
     if (await seedService.keep(ref, listed.get(ref), need)) return;
     if (need === 'chunks') refilled.set(ref, true);
@@ -71,7 +73,9 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
-    if (table.find(ref)?.stage === 'seeded') await checkSeeded(request);
+    if (kind === 'copy') return await answerCopy(key);
+    if (kind === 'adopt' && request.wasReadUnasked) table.readUnasked(ref, key.imageBytes);
+    if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
@@ -118,7 +122,7 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   if (kind === 'offer' && offer && asImage(offer).ref === ref)
     return offers.add({ peer, record: offer }) && table.request(ref, 'offer');
   if (kind === 'adopt') return isPrivate(image) && image.attempts === 0 && table.request(ref, 'offer');
-  if (kind !== 'leave' || ['never', 'ended'].includes(waiters.find(ref))) return false;
+  if (kind !== 'leave' || ['never', 'copy', 'ended'].includes(waiters.find(ref))) return false;
   waiters.leave(ref, peer);
   // Other hosts will need a public image.
   if (waiters.find(ref) !== 'ended' || !isPrivate(image)) return false;

@@ -1,14 +1,19 @@
 import type { ImageRef, PeerId } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 
-/** `never`: no host has waited. `ended`: all that did have left, were refused, or have stopped polling. */
-export type Wait = 'never' | 'ended' | 'signature' | 'chunks';
+/**
+ * `never`: no host has waited. `copy`: none has, but one will keep the image.
+ * `ended`: all that did have left, were refused, or have stopped polling.
+ */
+export type Wait = 'never' | 'copy' | 'ended' | 'signature' | 'chunks';
 
 /** The hosts that wait for queued images. */
 export interface Waiters {
   /** Notes a poll. `needsChunks`: see the request `refill`. */
   poll(ref: ImageRef, peer: PeerId, needsChunks: boolean): void;
   leave(ref: ImageRef, peer: PeerId): void;
+  /** Notes the request `copy`. It needs no polls, so a read goes on when another seeder begins to decide. */
+  noteCopy(ref: ImageRef): void;
   find(ref: ImageRef): Wait;
   /** Forgets the images that `which` selects. */
   remove(which: (ref: ImageRef) => boolean): void;
@@ -19,7 +24,9 @@ const POLL_LASTS_MS = 30_000;
 
 export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
   const images = new Map<ImageRef, { readonly polledAtMs: Map<PeerId, number>; needsChunks: boolean }>();
+  const copies = new Set<ImageRef>();
   return {
+    noteCopy: (ref) => void copies.add(ref),
     poll(ref, peer, needsChunks) {
       const image = images.get(ref) ?? { polledAtMs: new Map<PeerId, number>(), needsChunks };
       image.polledAtMs.set(peer, clock.now());
@@ -29,12 +36,13 @@ export function createWaiters(clock: Pick<Clock, 'now'>): Waiters {
     leave: (ref, peer) => void images.get(ref)?.polledAtMs.delete(peer),
     find(ref) {
       const image = images.get(ref);
-      if (!image) return 'never';
+      if (!image) return copies.has(ref) ? 'copy' : 'never';
       if (image.polledAtMs.values().every((atMs) => clock.now() - atMs >= POLL_LASTS_MS)) return 'ended';
       return image.needsChunks ? 'chunks' : 'signature';
     },
     remove(which) {
       for (const ref of images.keys()) if (which(ref)) images.delete(ref);
+      for (const ref of copies) if (which(ref)) copies.delete(ref);
     },
   };
 }

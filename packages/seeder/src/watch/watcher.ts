@@ -7,13 +7,13 @@ import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { unlessAborted } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { HourSpan } from '../reading-hours.ts';
-import type { WatchStage } from '../watch-state.ts';
+import { wasReadUnasked, type WatchedImage, type WatchStage } from '../watch-state.ts';
 import type { WatchTable } from '../watch-table.ts';
 import type { ListedEntry } from './image-lister.ts';
 import { createLeaseAnswers, type AnswerLease } from './lease-answers.ts';
 import { isSignedEarlier, requestAdoption, type SeedersDeps } from './other-seeders.ts';
 import type { PresenceDeps } from './presence-cache.ts';
-import { createSeedQueue } from './seed-queue.ts';
+import { createSeedQueue, type SeedQueue } from './seed-queue.ts';
 import { createSignRequests, type AnswerRequest, type SignRequestsDeps } from './sign-requests.ts';
 import { background, noteListed, pass, retainSelected, type PassDeps, type Watch } from './watch-pass.ts';
 import type { WatchSummary } from './watch-summary.ts';
@@ -28,6 +28,8 @@ export interface WatcherDeps
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
   /** Whether `quarry pause` is in force. */
   readonly isPaused: () => boolean;
+  /** See `DemandFacts`. */
+  readonly needsPlace: (image: WatchedImage) => boolean;
 }
 
 interface WatcherOptions {
@@ -49,6 +51,7 @@ export interface Watcher {
   readonly answerLease: AnswerLease | undefined;
   /** A host is cutting this image. The seeder waits for its offer: see `mayAwaitOffer`. */
   readonly noteUpload: (ref: ImageRef) => void;
+  readonly unaskedReads: SeedQueue['unaskedReads'];
   /** All images of the last list, and those that hosts have named since. */
   readonly table: Pick<WatchTable, 'images' | 'find'>;
   summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
@@ -71,7 +74,8 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     (await deps.hasPeers(abortOptions)) && isSignedEarlier(deps, key, abortOptions);
   const handOver = async (key: ImageKey): Promise<void> => {
     if (viewMaker) await unlessAborted(viewMaker.attempted(key.ref), { signal });
-    await requestAdoption(deps, key, { signal });
+    const image = table.find(key.ref);
+    await requestAdoption(deps, { key, wasReadUnasked: image && wasReadUnasked(image) }, { signal });
   };
   const onHandled = (key: ImageKey): void => background(watch, handOver(key));
   const queue = createSeedQueue({ ...deps, save, findListed, isComing, onHandled }, { ...options, signal });
@@ -124,6 +128,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
     answer: answer && ((request, from) => unlessAborted(retained.promise, from).then(() => answer(request, from))),
     answerLease: glance && createLeaseAnswers(watch, { glance, onHidden: deps.onHidden }),
     noteUpload: queue.offers.noteUpload,
+    unaskedReads: () => queue.unaskedReads(),
     table,
     summary: (what) => ({ store: options.store, isPaused: deps.isPaused(), ...summaryOf(watch, what) }),
     async close() {

@@ -20,6 +20,7 @@ interface WatchSettings {
   readonly saved?: WatchState;
   readonly storeMaxBytes?: number;
   readonly everyMs?: number;
+  readonly needsPlace?: boolean;
 }
 
 export function seedServiceOf(
@@ -49,12 +50,19 @@ export function seedServiceOf(
 /** The only seeder of its cluster. It has one read, and by default lists its origin only on command. */
 export function watcherOf(
   deps: TestSeeder & Pick<WatcherDeps, 'lister' | 'seedService' | 'glance'> & Partial<Pick<WatcherDeps, 'onHidden'>>,
-  { policy = defaultPolicy, hours = [], saved = emptyState, everyMs = 0 }: WatchSettings,
+  {
+    policy = defaultPolicy(30 * 86_400_000),
+    hours = [],
+    saved = emptyState,
+    everyMs = 0,
+    needsPlace = false,
+  }: WatchSettings,
 ): Watcher {
   const peer = 'seeder' as PeerId;
   return createWatcher(
     {
       onHidden() {},
+      needsPlace: () => needsPlace,
       ...deps,
       table: createWatchTable(saved, policy),
       file: { async save() {} },

@@ -2,6 +2,7 @@ import { mkdir } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { dirname, join } from 'node:path';
 import type { GlanceOrigin } from '@quarry/origin';
+import { isShelvedName } from '@quarry/pins';
 import { createRateLimit, readSaved, replaceFile } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import {
@@ -20,6 +21,7 @@ import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch
 import { readToml } from '../../config/config-files.ts';
 import { ConfigError } from '../../config/config.ts';
 import type { Config } from '../../config/config.ts';
+import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
 
@@ -32,7 +34,8 @@ const MIN_READS = 2;
  */
 export async function openWatcher(
   deps: Omit<SeedServiceDeps, 'rate'> &
-    Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService'> & {
+    Omit<WatcherDeps, 'table' | 'file' | 'lister' | 'seedService' | 'needsPlace'> & {
+      readonly pinLimits: PinLimits;
       /** Undefined if the origin is not Glance. */
       readonly glance: GlanceOrigin | undefined;
       readonly skipped: SkippedItems;
@@ -40,8 +43,8 @@ export async function openWatcher(
     },
   { node, watch, origin: { kind } }: Config,
 ): Promise<Watcher> {
-  const { origin, glance, clock } = deps;
-  const { policy = glance ? defaultPolicy : selectAll, hours } = readWatchRules(watch);
+  const { origin, glance, pinLimits, clock } = deps;
+  const { policy = glance ? defaultPolicy(pinLimits.recentMs) : selectAll, hours } = readWatchRules(watch);
   const file = createWatchFile(deps, join(node.dataDirectory, 'watch', 'state.json'));
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
@@ -52,8 +55,10 @@ export async function openWatcher(
   const lister = glance
     ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
     : listOrigin(origin, deps.skipped);
+  // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
+  const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;
   const watcher = createWatcher(
-    { ...deps, table, file, lister, seedService },
+    { ...deps, table, file, lister, seedService, needsPlace },
     { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },
   );
   if (watcher.answerLease) serveLeases(deps, watcher.answerLease);

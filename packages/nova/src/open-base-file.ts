@@ -1,0 +1,17 @@
+import { constants } from 'node:fs';
+import { open, type FileHandle } from 'node:fs/promises';
+import { join } from 'node:path';
+import { baseFilesOf } from './placer/instance-files.ts';
+
+/**
+ * Opens Nova's base file of an image for reading. Undefined if there is none that this process may read. The link to a
+ * lazy file does not count, because reading that file would fetch its chunks.
+ */
+export async function openBaseFile(instancesPath: string, image: string): Promise<FileHandle | undefined> {
+  try {
+    const { base } = baseFilesOf({ baseDirectory: join(instancesPath, '_base') }, image);
+    return await open(base, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+  } catch {
+    return undefined; // the caller has other sources
+  }
+}

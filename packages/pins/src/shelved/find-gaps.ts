@@ -1,0 +1,73 @@
+/** Asks the tracker which chunks of some snapshots no host has, and counts what the store would send for them. */
+import { addPackSets, intersect, isEmpty, minusPackSets } from '@quarry/content';
+import type { ChunkSet, PackId, PeerId, UsedChunks } from '@quarry/content';
+import type { Abortable } from '@quarry/runtime';
+import { findUncopied, type ChunksByPack, type Holdings } from '../cluster/find-uncopied.ts';
+import { totalBytesOf, unionOf } from '../host/decide-space.ts';
+import type { GlanceSnapshot, SnapshotStore } from './snapshots.ts';
+
+export interface GapDeps extends Pick<SnapshotStore, 'store'> {
+  readonly holdings: Holdings;
+  /** The connected compute hosts. */
+  readonly nodes: () => readonly PeerId[];
+  /** The seeders that send from their caches, and not from the files of the store. */
+  readonly cachingSeeders: () => readonly PeerId[];
+  /** Whether the store is known to send parts of a file. Otherwise one missing chunk costs the whole file. */
+  readonly hasRanges: boolean;
+}
+
+interface NeededSnapshot {
+  readonly snapshot: GlanceSnapshot;
+  /** The chunks of Glance's file, and those that an unshelve reads. Undefined: this seeder does not know them yet. */
+  readonly file: UsedChunks | undefined;
+  readonly needs: UsedChunks | undefined;
+}
+
+export interface Gap {
+  readonly snapshot: GlanceSnapshot;
+  /** Whether compute hosts have all that an unshelve reads. */
+  readonly isReady: boolean;
+  readonly storeBytes: number;
+  /** The part of `storeBytes` that an earlier snapshot needs too. */
+  readonly sharedBytes: number;
+}
+
+/** `counted` has the missing public chunks of earlier snapshots, and gets those of these. Rejects like `holdings`. */
+export async function findGaps(
+  deps: GapDeps,
+  snapshots: readonly NeededSnapshot[],
+  counted: Map<PackId, ChunkSet>,
+  options: Abortable,
+): Promise<Gap[]> {
+  const forms = snapshots.flatMap(({ file, needs }) =>
+    [...new Set([file, needs])].filter((form) => form !== undefined),
+  );
+  const { chunks } = unionOf(forms.map((needs) => ({ needs })));
+  const notOnHosts = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
+  const seeders = notOnHosts.size > 0 ? deps.cachingSeeders() : [];
+  const onlyInStore = await findUncopied(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
+
+  return snapshots.map(({ snapshot, file, needs }): Gap => {
+    const isReady = needs !== undefined && partOf(needs, notOnHosts).size === 0;
+    const missing = file && partOf(file, onlyInStore);
+    // Without its guest view, a snapshot still arrives as Glance's file.
+    const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
+    if (isSpared) return { snapshot, isReady, storeBytes: 0, sharedBytes: 0 };
+    if (!file || !missing || !deps.hasRanges)
+      return { snapshot, isReady, storeBytes: snapshot.imageBytes, sharedBytes: 0 };
+    const storeBytes = totalBytesOf({ ...file, chunks: missing });
+    const newBytes = totalBytesOf({ ...file, chunks: minusPackSets(missing, counted) });
+    addPackSets(counted, new Map(missing.entries().filter(([pack]) => deps.store.access(pack)?.kind === 'open')));
+    return { snapshot, isReady, storeBytes, sharedBytes: storeBytes - newBytes };
+  });
+}
+
+function partOf({ chunks }: UsedChunks, missing: ChunksByPack): ChunksByPack {
+  const part = new Map<PackId, ChunkSet>();
+  for (const [pack, needed] of chunks) {
+    const absent = missing.get(pack);
+    const both = absent && intersect(needed, absent);
+    if (both && !isEmpty(both)) part.set(pack, both);
+  }
+  return part;
+}

@@ -1,0 +1,46 @@
+/** Turns a decision into one request for each host. Pure. */
+import type { PeerId } from '@quarry/content';
+import type { PinName, WantedPin } from '../pin.ts';
+import type { CopyChange } from './decide-copies.ts';
+import { hasOldHome, roomOf, type KnownSnapshot } from './listed-pins.ts';
+import type { Listing } from './listings.ts';
+
+interface HostRequest {
+  readonly add: WantedPin[];
+  readonly remove: PinName[];
+}
+
+/** Maximum age of the lists on which a change is based. A round can wait five seconds for a silent host. */
+const FRESH_MS = 10_000;
+
+/** An old list may name a copy that is gone. So a change waits until the hosts in `outdated` have listed again. */
+export function requestsFor(
+  snapshots: readonly KnownSnapshot[],
+  changes: readonly CopyChange<KnownSnapshot>[],
+  nowMs: number,
+): { readonly requests: ReadonlyMap<PeerId, HostRequest>; readonly outdated: ReadonlySet<Listing> } {
+  const changeOf = new Map(changes.map((change) => [change.snapshot, change]));
+  const isStale = (listing: Listing): boolean => roomOf(listing).isAvailable && nowMs - listing.answeredAtMs > FRESH_MS;
+  const requests = new Map<PeerId, HostRequest>();
+  const outdated = new Set<Listing>();
+  const requestOf = (host: PeerId): HostRequest => {
+    const request = requests.get(host) ?? { add: [], remove: [] };
+    requests.set(host, request);
+    return request;
+  };
+  for (const snapshot of snapshots) {
+    const { pins, wanted } = snapshot;
+    const { add = [], remove = [] } = changeOf.get(snapshot) ?? {};
+    if (changeOf.has(snapshot) && pins.some(({ listing }) => isStale(listing))) {
+      for (const { listing } of pins) if (listing.isAnswering) outdated.add(listing);
+      continue;
+    }
+    for (const listed of pins) {
+      const { peer } = listed.listing.host;
+      if (remove.includes(peer)) requestOf(peer).remove.push(listed.pin);
+      else if (wanted && hasOldHome(listed, wanted.shelvedOn)) requestOf(peer).add.push(wanted);
+    }
+    if (wanted) for (const host of add) requestOf(host).add.push(wanted);
+  }
+  return { requests, outdated };
+}

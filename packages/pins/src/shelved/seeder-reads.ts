@@ -1,0 +1,116 @@
+/** Asks the seeders for the chunks of one snapshot after another, so that hosts can copy them from there. */
+import type { ImageKey, ImageRef } from '@quarry/content';
+import type { SeederCalls } from '@quarry/download';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
+import type { Unready } from './forecast.ts';
+
+export interface Refusal extends Pick<Unready, 'detail'> {
+  readonly image: ImageRef;
+  readonly reason: 'read-before' | 'seeder-refused';
+}
+
+export interface SeederReadsDeps {
+  readonly swarm: Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
+  /** Has the other seeders call `noteRefusal`, so that their status has the same reasons. */
+  readonly reportRefusal: (refusal: Refusal) => void;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** A host copies at 16 MiB/s. So the store sends about 1 Gbit/s on average, a tenth of a usual link. */
+const MAX_DELIVERIES = 8;
+/** The pause between two polls doubles. */
+const FIRST_POLL_MS = 100;
+const MAX_POLL_MS = 2000;
+/** Time after which a seeder is asked again. Each request costs one to Glance. */
+const RETRY_MS = { 'seeder-refused': 600_000, 'read-before': 3_600_000 } as const;
+
+export class SeederReads {
+  /** The snapshot on which a seeder works. */
+  current: ImageRef | undefined;
+  /** The snapshots that a seeder holds for their hosts, with the time of its answer. The caller deletes them. */
+  readonly delivered: Map<ImageRef, number> = new Map();
+  readonly #deps: SeederReadsDeps;
+  readonly #onDelivered: (image: ImageRef) => void;
+  readonly #refusals = new Map<ImageRef, Refusal & { readonly retryAtMs: number }>();
+  #wanted: readonly ImageKey[] = [];
+  /** Whether the seeder has refused while others filled its cache. It is asked again when they have left. */
+  #isCrowded = false;
+
+  constructor(deps: SeederReadsDeps, onDelivered: (image: ImageRef) => void) {
+    this.#deps = deps;
+    this.#onDelivered = onDelivered;
+  }
+
+  /** Replaces the snapshots that should be read, the most valuable first. */
+  want(keys: readonly ImageKey[]): void {
+    this.#wanted = keys;
+  }
+
+  noteRefusal(refusal: Refusal): void {
+    this.#refusals.set(refusal.image, { ...refusal, retryAtMs: this.#deps.clock.now() + RETRY_MS[refusal.reason] });
+  }
+
+  /** The last refusal stays until `retain` ends it, also while the seeder is asked again. */
+  findRefusal(image: ImageRef): Unready | undefined {
+    const refusal = this.#refusals.get(image);
+    return refusal && { reason: refusal.reason, detail: refusal.detail };
+  }
+
+  /** False for some time after a refusal. */
+  mayRequest(image: ImageRef): boolean {
+    const refusal = this.#refusals.get(image);
+    return !refusal || refusal.retryAtMs <= this.#deps.clock.now();
+  }
+
+  /** Forgets the refusals of all other snapshots. */
+  retain(images: Pick<ReadonlySet<ImageRef>, 'has'>): void {
+    for (const image of this.#refusals.keys()) if (!images.has(image)) this.#refusals.delete(image);
+  }
+
+  /** Resolves when the signal aborts. */
+  async run({ signal }: Abortable): Promise<void> {
+    let pauseMs = MAX_POLL_MS;
+    while (await sleepUnlessAborted(this.#deps.clock, pauseMs, { signal })) {
+      const key = this.#next();
+      this.current = key?.ref;
+      const hasEnded = key !== undefined && (await this.#request(key, { signal }));
+      if (hasEnded) this.current = undefined;
+      pauseMs = hasEnded ? FIRST_POLL_MS : Math.min(MAX_POLL_MS, 2 * pauseMs);
+    }
+  }
+
+  #next(): ImageKey | undefined {
+    if (this.delivered.size === 0) this.#isCrowded = false;
+    if (this.#isCrowded || this.delivered.size >= MAX_DELIVERIES) return undefined;
+    const open = this.#wanted.filter(({ ref }) => !this.delivered.has(ref) && this.mayRequest(ref));
+    return open.find(({ ref }) => ref === this.current) ?? open[0];
+  }
+
+  /** Resolves to false while the seeder works. Only the first seeder is asked, so that only one reads the store. */
+  async #request(key: ImageKey, options: Abortable): Promise<boolean> {
+    const { swarm, reportRefusal, clock, logger } = this.#deps;
+    const image = key.ref;
+    const [seeder] = swarm.seedersFor(image);
+    if (!seeder) return false;
+    const answer = await swarm
+      .askSeeder(seeder, { kind: 'copy', key }, options)
+      .catch((error: unknown) => logger.debug('a seeder did not answer about a copy', { image, peer: seeder, error }));
+    if (!answer || answer.state === 'working') return false;
+    if (answer.state === 'signed') {
+      this.#refusals.delete(image);
+      this.delivered.set(image, clock.now());
+      this.#onDelivered(image);
+    } else if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
+    else {
+      const isReadBefore = answer.obstacle === 'read-before';
+      const refusal: Refusal = isReadBefore
+        ? { image, reason: 'read-before' }
+        : { image, reason: 'seeder-refused', detail: answer.reason };
+      this.noteRefusal(refusal);
+      reportRefusal(refusal);
+    }
+    return true;
+  }
+}

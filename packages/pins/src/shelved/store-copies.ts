@@ -1,0 +1,140 @@
+/** Begins the copies of the snapshots that no host has, and finds out why a snapshot is not ready. */
+import { imageKeyOf } from '@quarry/content';
+import type { ImageRef } from '@quarry/content';
+import type { HostGroups } from '../groups.ts';
+import type { HostRoom, Snapshot } from './copy-facts.ts';
+import { decideReads, lacksSource, sentBySeeder } from './decide-reads.ts';
+import type { Unready } from './forecast.ts';
+import { roomOf, type KnownSnapshot } from './listed-pins.ts';
+import { SeederReads, type SeederReadsDeps } from './seeder-reads.ts';
+import type { SnapshotTable } from './snapshot-table.ts';
+import { ageOf, type GlanceSnapshot } from './snapshots.ts';
+
+export interface StoreCopiesDeps extends SeederReadsDeps {
+  readonly hostList: Pick<HostGroups, 'allGroups'>;
+  /** The shelved snapshots that this seeder knows, signed or not. */
+  readonly snapshots: () => readonly GlanceSnapshot[];
+  readonly isMakingView: (image: ImageRef) => boolean;
+  readonly wantedCopies: () => number;
+  readonly recentMs: number;
+  /** See `decideReads`. */
+  readonly pinnedPart: number;
+}
+
+export interface ClusterFacts {
+  /** The snapshots that have a pin or an offer, or that a seeder holds for their hosts. */
+  readonly known: readonly KnownSnapshot[];
+  readonly hosts: readonly HostRoom[];
+  /** False while hosts with a copy may exist that this seeder has not seen since its start. */
+  readonly hasSeenHosts: boolean;
+  readonly findUnable: (image: ImageRef) => ReadonlySet<string>;
+}
+
+const COPYING: Unready = { reason: 'copying' };
+/** Time in which a host learns that its offer is signed, and gets its pin. A delivered snapshot gets one as quickly. */
+const PIN_WITHIN_MS = 60_000;
+/** Time for which a failed copy may try again, after a seeder has got its chunks. */
+const DELIVERY_MS = 600_000;
+
+export class StoreCopies {
+  readonly reads: SeederReads;
+  readonly #deps: StoreCopiesDeps;
+  readonly #table: SnapshotTable;
+  #reasons: ReadonlyMap<ImageRef, Unready> = new Map();
+
+  constructor(deps: StoreCopiesDeps, table: SnapshotTable, onDelivered: (image: ImageRef) => void) {
+    this.#deps = deps;
+    this.#table = table;
+    this.reads = new SeederReads(deps, onDelivered);
+  }
+
+  /** The reason as of the last `plan`, in case that hosts lack chunks of the snapshot. */
+  explain(image: ImageRef): Unready {
+    return this.#reasons.get(image) ?? COPYING;
+  }
+
+  /** Where a copy from the store belongs. The host that has shelved is unknown, so there must be only one group. */
+  findGroup(): string | undefined {
+    const [group, ...others] = this.#deps.hostList.allGroups();
+    return others.length === 0 ? group : undefined;
+  }
+
+  /** Ends the deliveries that are over. The result lets the others count as sent by a seeder. */
+  withDeliveries(snapshots: readonly KnownSnapshot[]): KnownSnapshot[] {
+    const { delivered } = this.reads;
+    const byImage = new Map(snapshots.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
+    for (const [image, atMs] of delivered) {
+      const states = byImage.get(image)?.copies.map(({ state }) => state) ?? [];
+      const maxMs = states.length === 0 ? PIN_WITHIN_MS : DELIVERY_MS;
+      const isLate = !states.includes('filling') && this.#deps.clock.now() - atMs > maxMs;
+      if (isLate || states.includes('complete')) delivered.delete(image);
+    }
+    return snapshots.map((one) => (one.wanted && delivered.has(one.image) ? sentBySeeder(one) : one));
+  }
+
+  /** Finds the reasons. If `mayRead`, it also has the seeders read the snapshots that have a place. */
+  async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
+    const { snapshots, wantedCopies, recentMs, pinnedPart, clock } = this.#deps;
+    const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
+    const group = this.findGroup();
+    const reasons = new Map<ImageRef, Unready>();
+    const uncopied = new Set<ImageRef>();
+    const candidates: (Snapshot & { readonly glance: GlanceSnapshot })[] = [];
+    for (const glance of snapshots()) {
+      const { ref } = glance;
+      const known = byImage.get(ref);
+      const age = ageOf(glance, clock.wallMs(), recentMs);
+      if (!age.isRecent) continue;
+      if (known && !lacksSource(known)) {
+        reasons.set(ref, explainCopies(known));
+        continue;
+      }
+      uncopied.add(ref);
+      const home = known?.group ?? group;
+      const obstacle = this.#findObstacle(glance, home, facts);
+      reasons.set(ref, obstacle ?? this.reads.findRefusal(ref) ?? (known ? explainCopies(known) : COPYING));
+      if (obstacle || !this.reads.mayRequest(ref)) continue;
+      const snapshot = known ?? { ...(await this.#describe(glance)), ...age, unable: facts.findUnable(ref) };
+      candidates.push({ ...snapshot, group: home, glance });
+    }
+    const replaced = new Set(candidates.map(({ glance }) => byImage.get(glance.ref)));
+    const others = facts.known.filter((one) => !replaced.has(one));
+    const settings = { wantedCopies: wantedCopies(), pinnedPart };
+    const { placed, unplaced } = decideReads({ candidates, others }, facts.hosts, settings);
+    for (const [{ glance }, unready] of unplaced)
+      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? unready);
+    this.#reasons = reasons;
+    this.reads.retain(uncopied);
+    this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
+  }
+
+  /** Why no copy of the snapshot may begin at the store now. */
+  #findObstacle(snapshot: GlanceSnapshot, group: string | undefined, facts: ClusterFacts): Unready | undefined {
+    const { hostList, isMakingView, wantedCopies, clock } = this.#deps;
+    const { ref, stage, seeded } = snapshot;
+    const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
+    const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingView(ref));
+    if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
+    if (wantedCopies() < 2) return { reason: 'copies-off' };
+    if (!facts.hasSeenHosts) return { reason: 'hosts-away' };
+    if (group === undefined && hostList.allGroups().size > 1) return { reason: 'no-group' };
+    const hasHost = facts.hosts.some((host) => host.isAvailable && group !== undefined && host.group === group);
+    return hasHost ? undefined : { reason: 'no-host' };
+  }
+
+  async #describe(snapshot: GlanceSnapshot): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'unable' | 'group'>> {
+    const { ref, domain = '', seeded } = snapshot;
+    const signed = seeded && (await this.#table.find(ref, []));
+    const size = signed?.size ?? (await this.#table.estimate(snapshot));
+    const secret = signed?.record.manifest ?? ref;
+    return { ...size, secret, project: domain, firstHost: undefined, copies: [], offer: 'none', mayAdd: true };
+  }
+}
+
+function explainCopies({ pins }: KnownSnapshot): Unready {
+  const reachable = pins.filter(({ listing }) => roomOf(listing).isAvailable).map(({ pin }) => pin);
+  if (pins.length > 0 && reachable.length === 0) return { reason: 'hosts-away' };
+  const [first] = reachable;
+  const haveAllFailed = first !== undefined && reachable.every(({ reason }) => reason !== '');
+  return haveAllFailed ? { reason: 'copy-failed', detail: first.reason } : COPYING;
+}

@@ -1,0 +1,139 @@
+// A recent snapshot that no host has gets its copies from the store, if it has a place. Otherwise it has a reason.
+import type { ImageRef, PeerId } from '@quarry/content';
+import type { FoundManifest, SignAnswer } from '@quarry/download';
+import { createLifecycle } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
+import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
+import { createWorld, DAY_MS, imageOf, listedOf, PACK_BYTES, trust, WITHOUT_STORE } from './pin-world.ts';
+
+const MINUTE_MS = 60_000;
+const images = await Promise.all([4, 5, 6, 7, 8, 9].map((pack) => imageOf(`vm${pack}`, [pack])));
+const [web] = images as [FoundManifest];
+
+/** Glance has a snapshot of each age, and no seeder has read it. `rooms` are in packs. */
+async function start(rooms: readonly number[], agesInDays: readonly number[]) {
+  const world = createWorld();
+  const { clock, groups } = world;
+  const seeder = await world.add('seeder');
+  const nodes = await Promise.all(rooms.map((_, n) => world.add(`n${n + 1}`)));
+  for (const [n, node] of nodes.entries()) {
+    node.state.maxPinnedBytes = (rooms[n] ?? 0) * PACK_BYTES;
+    groups.set(node.peer, 'default');
+  }
+  const glance = new Map<ImageRef, GlanceSnapshot>();
+  for (const [n, days] of agesInDays.entries()) {
+    const unread = { stage: 'skipped', seeded: undefined, createdAtMs: clock.wallMs() - days * DAY_MS } as const;
+    const listed = listedOf(images[n] as FoundManifest);
+    glance.set(listed.ref, { ...listed, ...unread });
+  }
+  const settings = { copies: 2, refusal: undefined as Partial<SignAnswer> | undefined };
+  const requests: ImageRef[] = [];
+  const reads: ImageRef[] = [];
+  const askSeeder = async (_: PeerId, { key: { ref } }: { key: { ref: ImageRef } }): Promise<SignAnswer> => {
+    const answer = { reason: '', workedBytes: 0 };
+    const listed = glance.get(ref) as GlanceSnapshot;
+    requests.push(ref);
+    if (settings.refusal) return { ...answer, state: 'refused', ...settings.refusal };
+    if (listed.seeded) return { ...answer, state: 'signed' };
+    reads.push(ref);
+    await seeder.download(images.find(({ record }) => record.ref === ref) as FoundManifest);
+    glance.set(ref, { ...listed, stage: 'seeded', seeded: { atMs: clock.wallMs() } });
+    return { ...answer, state: 'working' };
+  };
+  const copies = new ShelvedCopies({
+    ...seeder,
+    ...WITHOUT_STORE,
+    trust,
+    hosts: world.copyHosts,
+    listedHosts: () => nodes.map(({ peer }) => peer),
+    snapshots: () => [...glance.values()],
+    describe: (image) => glance.get(image),
+    swarm: { seedersFor: () => [seeder.peer], askSeeder },
+    isDeciding: () => true,
+    reportOffer() {},
+    wantedCopies: () => settings.copies,
+  });
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  void copies.run(lifecycle);
+  const hostsOf = (ref: ImageRef): string[] =>
+    nodes.flatMap((node) => (world.members.has(node.peer) && node.pins().imagesOf('shelve').has(ref) ? node.peer : []));
+  return { ...world, nodes, glance, settings, requests, reads, copies, hostsOf, stop: () => lifecycle.close() };
+}
+
+test('the store sends only the newest snapshots that fit, and more room of the named size brings the others', async () => {
+  const rooms = fc.array(fc.integer({ min: 1, max: 3 }), { minLength: 1, maxLength: 3 });
+  const ages = fc.uniqueArray(fc.constantFrom(2, 3, 9, 20, 29, 31, 200), { minLength: 1, maxLength: 6 });
+  const property = fc.asyncProperty(rooms, ages, async (sizes, days) => {
+    const { clock, nodes, glance, reads, copies, hostsOf, stop } = await start(sizes, days);
+    const recent = [...glance.values()]
+      .filter((_, n) => (days[n] ?? 0) < 30)
+      .sort((a, b) => (b.createdAtMs ?? 0) - (a.createdAtMs ?? 0))
+      .map(({ ref }) => ref);
+    const room = sizes.reduce((sum, size) => sum + size, 0);
+    await clock.advance(3 * MINUTE_MS);
+    expect(reads).toEqual(recent.slice(0, room));
+    expect(reads.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
+
+    const reasons = recent.slice(room).map((ref) => copies.explain(ref));
+    expect(reasons.filter(({ reason }) => reason !== 'no-room')).toEqual([]);
+    const missingBytes = reasons.reduce((sum, { missingCacheBytes = 0 }) => sum + missingCacheBytes, 0);
+    for (const { state } of nodes.slice(0, 1)) state.maxPinnedBytes += WITHOUT_STORE.pinnedPart * missingBytes;
+    await clock.advance(3 * MINUTE_MS);
+    expect(reads).toEqual(recent);
+    expect(recent.filter((ref) => hostsOf(ref).length === 0)).toEqual([]);
+    await stop();
+  });
+  await fc.assert(property, { numRuns: 15 });
+});
+
+test('only approved hosts get a copy from the store', async () => {
+  const { clock, groups, hostsOf } = await start([9, 9, 9], [1]);
+  groups.set('n2', undefined);
+  await clock.advance(MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toEqual(['n1', 'n3']);
+});
+
+type Cloud = Awaited<ReturnType<typeof start>>;
+
+test.for<[string, (cloud: Cloud) => unknown]>([
+  ['no-group', ({ groups }) => groups.set('n2', 'bank')],
+  ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined)],
+  ['copies-off', ({ settings }) => (settings.copies = 1)],
+  ['hosts-away', ({ nodes }) => nodes[1]?.stop()],
+  ['copying', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],
+])('the store is not read while the reason is %s', async ([reason, cause]) => {
+  const cloud = await start([9, 9], [1]);
+  await cause(cloud);
+  await cloud.clock.advance(9 * MINUTE_MS);
+  expect(cloud.requests).toEqual([]);
+  expect(cloud.copies.explain(web.record.ref)).toEqual({ reason });
+});
+
+test('a refusal of the seeder is the reason until it ends, and is rarely asked for again', async () => {
+  const { clock, settings, requests, copies, hostsOf } = await start([9, 9], [1]);
+  settings.refusal = { reason: 'rule "small" skips it' };
+  await clock.advance(MINUTE_MS);
+  for (let step = 0; step < 300; step += 1) {
+    expect(copies.explain(web.record.ref)).toEqual({ reason: 'seeder-refused', detail: 'rule "small" skips it' });
+    await clock.advance(5000);
+  }
+  expect(requests).toHaveLength(3);
+  settings.refusal = undefined;
+  await clock.advance(11 * MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toHaveLength(2);
+});
+
+test('a copy that fails for lack of a sender goes on when the seeder has the snapshot again', async () => {
+  const { clock, nodes, copies } = await start([9], [1]);
+  const [node] = nodes as [Cloud['nodes'][number]];
+  node.state.isSourceLost = true;
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(web.record.ref)).toMatchObject({ reason: 'copy-failed' });
+  await clock.advance(15 * MINUTE_MS);
+  node.state.isSourceLost = false;
+  await clock.advance(60 * MINUTE_MS);
+  expect(node.has(web)).toBe(true);
+});
