@@ -96,11 +96,22 @@ test('only approved hosts get a copy from the store', async () => {
   expect(hostsOf(web.record.ref)).toEqual(['n1', 'n3']);
 });
 
+test('a copy from the store ends when the cluster gets a second group, because its own group is unknown', async () => {
+  const { clock, groups, nodes, copies, hostsOf } = await start([9, 9], [1]);
+  await clock.advance(MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toHaveLength(2);
+  groups.set('n2', 'bank');
+  await clock.advance(2 * MINUTE_MS);
+  expect(nodes.map((node) => node.content())).toEqual([{}, {}]);
+  expect(copies.explain(web.record.ref)).toEqual({ reason: 'no-group' });
+});
+
 type Cloud = Awaited<ReturnType<typeof start>>;
 
 test.for<[string, (cloud: Cloud) => unknown]>([
   ['no-group', ({ groups }) => groups.set('n2', 'bank')],
   ['no-host', ({ groups }) => groups.set('n1', undefined).set('n2', undefined)],
+  ['no-host', ({ groups }) => groups.set('n1', 'bank').set('n2', undefined)],
   ['copies-off', ({ settings }) => (settings.copies = 1)],
   ['hosts-away', ({ nodes }) => nodes[1]?.stop()],
   ['copying', ({ glance }) => glance.set(web.record.ref, { ...listedOf(web), stage: 'queued' })],

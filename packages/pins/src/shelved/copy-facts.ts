@@ -39,6 +39,8 @@ export interface Snapshot {
   readonly group: string | undefined;
   /** The host that has shelved it, if that is known. */
   readonly firstHost: string | undefined;
+  /** True if its copies have begun at the store, and the cluster has got a second group since. They all end then. */
+  readonly isMisplaced?: boolean;
   readonly copies: readonly Copy[];
   /**
    * Whether it was offered a short time ago. `unpinned`: its sender has no pin. That is a host that has refused the pin,

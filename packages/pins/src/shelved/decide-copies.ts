@@ -45,7 +45,8 @@ export function decideCopies<T extends Snapshot>(
     bins.values().filter(({ host }) => host.isAvailable),
     ({ host }) => host.group,
   );
-  const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedCopies));
+  const wantedOf = ({ isMisplaced }: Snapshot): number => (isMisplaced ? 0 : wantedCopies);
+  const plans = snapshots.map((snapshot) => beginPlan(snapshot, bins, wantedOf(snapshot)));
   const ranked = rankCopies(plans);
   for (const [rank, { wish: plan, index, tier }] of ranked.entries())
     for (const copy of copiesAtRank(plan, index)) copy.resident = copy.bin.addResident(plan.snapshot, { rank, tier });
@@ -69,7 +70,7 @@ export function decideCopies<T extends Snapshot>(
 
   return plans.flatMap((plan) => {
     const add = plan.added.map(({ host }) => host.peer);
-    const remove = findSurplus(plan, wantedCopies).map(({ host }) => host);
+    const remove = findSurplus(plan, wantedOf(plan.snapshot)).map(({ host }) => host);
     return add.length + remove.length > 0 ? { snapshot: plan.snapshot, add, remove } : [];
   });
 }

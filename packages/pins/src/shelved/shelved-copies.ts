@@ -10,7 +10,6 @@ import { findHome } from '../groups.ts';
 import type { Holder, HostGroups } from '../groups.ts';
 import type { PinRequest, ShelvedOn, WantedPin } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
-import type { CopyHost } from './copy-facts.ts';
 import { decideCopies } from './decide-copies.ts';
 import type { Unready } from './forecast.ts';
 import { unprovenSnapshotOf, copyOf, holdersIn, roomOf } from './listed-pins.ts';
@@ -27,8 +26,6 @@ export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'isKnown'>, Snapsh
   readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
   /** The compute hosts in the list of hosts that may return, connected or not. */
   readonly listedHosts: () => readonly PeerId[];
-  /** The connected compute hosts. */
-  readonly hosts: () => readonly CopyHost[];
   /** Undefined: this seeder does not know the image. */
   readonly describe: (image: ImageRef) => Pick<GlanceSnapshot, 'name' | 'createdAtMs' | 'baseImage'> | undefined;
   /** Whether this seeder decides. Two at once would evict different copies. */
@@ -44,6 +41,8 @@ export interface Offer {
   /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
   readonly isPinned: boolean;
 }
+
+type Cluster = Readonly<Record<'hasSeenHosts' | 'hasSeveralGroups', boolean>>;
 
 const ROUND_MS = 2000;
 /** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
@@ -174,7 +173,8 @@ export class ShelvedCopies {
   }
 
   async #findSnapshots(listings: readonly Listing[], hasSeenHosts: boolean): Promise<KnownSnapshot[]> {
-    const { describe, recentMs, clock } = this.#deps;
+    const { describe, hostList, recentMs, clock } = this.#deps;
+    const cluster = { hasSeenHosts, hasSeveralGroups: hostList.allGroups().size > 1 };
     const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
     const byImage = Map.groupBy(all, ({ pin }) => pin.image);
     const unpinned = this.#offers.values().flatMap(({ image, isPinned }) => (isPinned ? [] : image));
@@ -194,13 +194,14 @@ export class ShelvedCopies {
       const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
         pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
       );
-      if (found) snapshots.push({ ...this.#snapshotOf(found, proven, hasSeenHosts), ...age });
+      if (found) snapshots.push({ ...this.#snapshotOf(found, proven, cluster), ...age });
       snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, age)));
     }
     return snapshots;
   }
 
-  #snapshotOf({ record, size }: SizedRecord, pins: readonly ListedPin[], hasSeenHosts: boolean) {
+  #snapshotOf({ record, size }: SizedRecord, pins: readonly ListedPin[], cluster: Cluster) {
+    const { hasSeenHosts, hasSeveralGroups } = cluster;
     const image = record.ref;
     const offer = this.#offers.get(image);
     const holders = holdersIn(pins, offer);
@@ -214,6 +215,7 @@ export class ShelvedCopies {
       project: record.domain,
       group: home?.group,
       firstHost: home?.host,
+      isMisplaced: hasSeveralGroups && holders.length > 0 && holders.every(({ shelvedOn }) => shelvedOn?.host === ''),
       copies: pins.map(copyOf),
       offer: offer ? offerState : 'none',
       mayAdd: offer !== undefined || hasSeenHosts,

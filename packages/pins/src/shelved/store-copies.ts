@@ -1,8 +1,8 @@
 /** Begins the copies of the snapshots that no host has, and finds out why a snapshot is not ready. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import type { HostGroups } from '../groups.ts';
-import type { HostRoom, Snapshot } from './copy-facts.ts';
+import { DEFAULT_GROUP, type HostGroups } from '../groups.ts';
+import type { CopyHost, HostRoom, Snapshot } from './copy-facts.ts';
 import { decideReads, lacksSource, sentBySeeder } from './decide-reads.ts';
 import type { Unready } from './forecast.ts';
 import { roomOf, type KnownSnapshot } from './listed-pins.ts';
@@ -12,6 +12,8 @@ import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
 export interface StoreCopiesDeps extends SeederReadsDeps {
   readonly hostList: Pick<HostGroups, 'allGroups'>;
+  /** The connected compute hosts. */
+  readonly hosts: () => readonly CopyHost[];
   /** The shelved snapshots that this seeder knows, signed or not. */
   readonly snapshots: () => readonly GlanceSnapshot[];
   readonly isMakingView: (image: ImageRef) => boolean;
@@ -56,7 +58,9 @@ export class StoreCopies {
   /** Where a copy from the store belongs. The host that has shelved is unknown, so there must be only one group. */
   findGroup(): string | undefined {
     const [group, ...others] = this.#deps.hostList.allGroups();
-    return others.length === 0 ? group : undefined;
+    // An operator approves dedicated hosts first, and the others some minutes later.
+    const mayGetOthers = group !== DEFAULT_GROUP && this.#deps.hosts().some((host) => host.group === undefined);
+    return others.length > 0 || mayGetOthers ? undefined : group;
   }
 
   /** Ends the deliveries that are over. The result lets the others count as sent by a seeder. */
@@ -77,6 +81,7 @@ export class StoreCopies {
     const { snapshots, wantedCopies, recentMs, pinnedPart, clock } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
     const group = this.findGroup();
+    const findObstacle = this.#createObstacleCheck(facts);
     const reasons = new Map<ImageRef, Unready>();
     const uncopied = new Set<ImageRef>();
     const candidates: (Snapshot & { readonly glance: GlanceSnapshot })[] = [];
@@ -91,7 +96,7 @@ export class StoreCopies {
       }
       uncopied.add(ref);
       const home = known?.group ?? group;
-      const obstacle = this.#findObstacle(glance, home, facts);
+      const obstacle = findObstacle(glance, home);
       reasons.set(ref, obstacle ?? this.reads.findRefusal(ref) ?? (known ? explainCopies(known) : COPYING));
       if (obstacle || !this.reads.mayRequest(ref)) continue;
       const snapshot = known ?? { ...(await this.#describe(glance)), ...age, unable: facts.findUnable(ref) };
@@ -108,18 +113,20 @@ export class StoreCopies {
     this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
   }
 
-  /** Why no copy of the snapshot may begin at the store now. */
-  #findObstacle(snapshot: GlanceSnapshot, group: string | undefined, facts: ClusterFacts): Unready | undefined {
+  /** The result says why no copy of a snapshot may begin at the store now. */
+  #createObstacleCheck({ hosts, hasSeenHosts }: ClusterFacts) {
     const { hostList, isMakingView, wantedCopies, clock } = this.#deps;
-    const { ref, stage, seeded } = snapshot;
-    const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
-    const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingView(ref));
-    if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
-    if (wantedCopies() < 2) return { reason: 'copies-off' };
-    if (!facts.hasSeenHosts) return { reason: 'hosts-away' };
-    if (group === undefined && hostList.allGroups().size > 1) return { reason: 'no-group' };
-    const hasHost = facts.hosts.some((host) => host.isAvailable && group !== undefined && host.group === group);
-    return hasHost ? undefined : { reason: 'no-host' };
+    const hasSeveralGroups = hostList.allGroups().size > 1;
+    const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
+    return ({ ref, stage, seeded }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
+      const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
+      const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingView(ref));
+      if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
+      if (wantedCopies() < 2) return { reason: 'copies-off' };
+      if (!hasSeenHosts) return { reason: 'hosts-away' };
+      if (group === undefined) return { reason: hasSeveralGroups ? 'no-group' : 'no-host' };
+      return groupsWithHosts.has(group) ? undefined : { reason: 'no-host' };
+    };
   }
 
   async #describe(snapshot: GlanceSnapshot): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'unable' | 'group'>> {

@@ -1,0 +1,40 @@
+# The cloud has shelved instances before Quarry runs, and Nova has made its base files itself.
+# These instances must become ready without a command, and so must one that was running during the installation.
+
+scenario shelved-before-install
+
+# The link also carries the requests to OpenStack, and the manifests.
+MAX_OLD_SNAPSHOTS_MIB=4
+
+# has_ready_snapshots COUNT
+has_ready_snapshots() { on controller quarry status --json | jq -e ".readiness.readySnapshots == $1" > /dev/null; }
+
+shelved_before_install() {
+  local image id since before sent_mib
+  use_mode off
+  on_each "${COMPUTES[*]}" stop_node
+  on controller systemctl stop quarry-seeder
+  image=$(data_image)
+  cache_image c2 "$image"
+  used_instances 3 "$image" c1
+  for id in "${IDS[@]:1}"; do shelve "$id"; done
+
+  on controller systemctl start quarry-seeder
+  on_each "${COMPUTES[*]}" start_node
+  use_mode prepared
+  POLL_SECONDS=3 wait_until 180 has_ready_snapshots 2
+  shelve "${IDS[0]}"
+  POLL_SECONDS=3 wait_until 180 has_ready_snapshots 3
+  on controller quarry status
+
+  before=$(link_bytes controller tx)
+  for id in "${IDS[@]}"; do
+    since=$(log_position)
+    unshelve "$id" c2
+    check_prepared "$id" c2 "$since"
+  done
+  sent_mib=$((($(link_bytes controller tx) - before) >> 20))
+  echo "TIMING Unshelved ${#IDS[@]} instances from before the installation: the controller sent $sent_mib MiB"
+  for id in "${IDS[@]}"; do check_disk "$id"; done
+  [ $sent_mib -le $MAX_OLD_SNAPSHOTS_MIB ] || fail "$sent_mib MiB left the store"
+}
