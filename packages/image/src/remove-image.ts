@@ -42,8 +42,9 @@ export async function removeImage(
   const images: ManifestId[] = [];
   for (const [id, naming] of Map.groupBy(going, ({ manifest }) => manifest))
     if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
-  const unused = await packsUsedOnlyBy(catalog, going, { signal });
-  const { removedPacks, referencedPacks, pinnedPacks, bytes } = await store.discard(unused, { images, signal });
+  const unused = new Set(await packsUsedOnlyBy(catalog, going, { signal }));
+  const isUsed = (pack: PackId): boolean => !unused.has(pack);
+  const { removedPacks, referencedPacks, pinnedPacks, bytes } = await store.discard(unused, { images, isUsed, signal });
   const records = await catalog.removeRecords(ref, { signal, where: which });
   return { records, packs: [...removedPacks, ...referencedPacks], bytes, pinnedPacks };
 }

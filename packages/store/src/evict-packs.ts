@@ -1,13 +1,13 @@
 import { rm } from 'node:fs/promises';
-import { dirname } from 'node:path';
-import type { EvictionReport, PackId, DiscardReport, PackStore } from '@quarry/content';
+import type { EvictionReport, PackId, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
-import { loseSource, moveToOwnFile } from './leave-source.ts';
+import { discardPacks } from './discard-packs.ts';
+import { vacateFile } from './leave-source.ts';
 import { stopWriters } from './known-pack.ts';
 import type { KnownPack } from './known-pack.ts';
-import { chunksInOwnFile, dropPresent, storedBytesOf } from './present-chunks.ts';
-import { imageFilePrefix, packFile } from './store-directory.ts';
+import { chunksInOwnFile, dropPresent } from './present-chunks.ts';
+import { packFile, prefixOfImageFile } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
 
 type SpaceCalls = Pick<PackStore, 'reference' | 'pin' | 'unpin' | 'pins' | 'evict' | 'evictable' | 'usage' | 'discard'>;
@@ -38,9 +38,12 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
     unpin: (reason) => calls.run(undefined, () => protections.unpin(reason)),
     pins: () => calls.run(undefined, async () => protections.pins()),
     evict: (maxBytes, { only, signal } = {}) =>
-      calls.run(signal, () =>
-        evicting.run(() => evictPacks(parts, { maxBytes, only }, () => calls.check(signal)), { signal }),
-      ),
+      calls.run(signal, async () => {
+        const check = (): void => calls.check(signal);
+        const report = await evicting.run(() => evictPacks(parts, { maxBytes, only }, check), { signal });
+        await vacateUnwantedFiles(parts, check);
+        return report;
+      }),
     evictable(maxBytes) {
       calls.check();
       return findVictims(parts, maxBytes).flatMap((pack) => (known.isLinked(pack) ? [] : [pack.id]));
@@ -56,9 +59,21 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
         pinnedPacks,
       };
     },
-    discard: (packs, { images = [], signal } = {}) =>
-      calls.run(signal, () => discardPacks(parts, { packs, names: [...images] }, () => calls.check(signal))),
+    discard: (packs, { images = [], isUsed = () => false, signal } = {}) =>
+      calls.run(signal, () => discardPacks(parts, { packs, names: [...images], isUsed }, () => calls.check(signal))),
   };
+}
+
+/** Runs outside of each eviction and sweep, because a copy takes long, and may have to evict other packs. */
+async function vacateUnwantedFiles(parts: PackStoreParts, check: () => void): Promise<void> {
+  const { sweeper, known } = parts;
+  for (const [path, needed] of sweeper.takeUnwanted()) {
+    await sweeper.lock(prefixOfImageFile(path), async () => {
+      if (known.linked.has(path)) return; // the file has got a new name meanwhile
+      await vacateFile(parts, path, { isNeeded: (id) => needed.has(id), check });
+      await sweeper.removeIfEmpty(path);
+    });
+  }
 }
 
 /**
@@ -186,53 +201,4 @@ export function planEviction<Id>(candidates: readonly EvictionCandidate<Id>[], m
     keptBytes -= candidate.bytes;
   }
   return { victims, evictedBytes: totalBytes - keptBytes, keptBytes };
-}
-
-/** Discards packs one after the other. Calls `check` in between, which throws to stop. */
-async function discardPacks(
-  parts: PackStoreParts,
-  { packs, names }: { readonly packs: Iterable<PackId>; readonly names: readonly string[] },
-  check: () => void,
-): Promise<DiscardReport> {
-  const { known, lifecycle, sweeper } = parts;
-  const removedPacks: PackId[] = [];
-  const referencedPacks: PackId[] = [];
-  const pinnedPacks: PackId[] = [];
-  const ids = new Set(packs);
-  const paths = imageFilesOf(parts, ids, names);
-  let bytes = 0;
-  for (const id of ids) {
-    check();
-    const pack = known.find(id);
-    if (!pack) continue;
-    const storedBytes = storedBytesOf(pack.presence);
-    const fate = await lifecycle.discard(pack);
-    if (fate === 'pinned') pinnedPacks.push(id);
-    if (fate === 'removed') removedPacks.push(id);
-    if (fate === 'referenced') referencedPacks.push(id);
-    if (fate === 'removed' || fate === 'referenced') bytes += storedBytes;
-  }
-  // The data is deleted with the file of its image. Other images can fetch their chunks again.
-  for (const path of paths) {
-    const others = known.inFile(path).filter(({ isHidden }) => !isHidden);
-    if (others.some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
-    for (const pack of others) {
-      if (await lifecycle.remove(pack)) continue;
-      await moveToOwnFile(parts, pack, path).catch(() => loseSource(parts, pack, path)); // the deletion matters more
-    }
-  }
-  await sweeper.sweep();
-  return { removedPacks, referencedPacks, pinnedPacks, bytes };
-}
-
-/** Returns the image files with these packs, and those of the images with these names. */
-function imageFilesOf(
-  { known, directories }: Pick<PackStoreParts, 'known' | 'directories'>,
-  packs: ReadonlySet<PackId>,
-  names: readonly string[],
-): string[] {
-  const withPacks = new Set(Array.from(packs, (id) => known.find(id)?.presence.source?.path));
-  const isNamed = (path: string): boolean =>
-    names.some((name) => path.startsWith(imageFilePrefix(dirname(path), name)));
-  return [...known.sourcePaths()].filter((path) => directories.hasFile(path) && (withPacks.has(path) || isNamed(path)));
 }

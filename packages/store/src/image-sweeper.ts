@@ -1,12 +1,15 @@
 import type { Stats } from 'node:fs';
 import { stat } from 'node:fs/promises';
+import type { ManifestId, PackId } from '@quarry/content';
 import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { createKeyedLock } from './calls.ts';
+import type { Database } from './database.ts';
 import { dropIfChanged, loseSource } from './leave-source.ts';
 import { isFilling, isFinished } from './pack-source.ts';
+import { findSharedPacks } from './pack-uses.ts';
 import type { KnownPack } from './known-pack.ts';
-import { BLOCK_BYTES, prefixOfImageFile, TAKEN } from './store-directory.ts';
+import { BLOCK_BYTES, nameOfImageFile, prefixOfImageFile, TAKEN } from './store-directory.ts';
 import type { ImageSweeper, PackStoreParts } from './store-parts.ts';
 
 /** Time in which a caller must rename the name that it got. */
@@ -29,12 +32,13 @@ type Parts = Pick<
   | 'onAbsent'
   | 'protections'
   | 'sources'
-> & { readonly clock: Clock };
+> & { readonly clock: Clock; readonly database: Database };
 
 export function createImageSweeper(parts: Parts): ImageSweeper {
   const { known, directories } = parts;
   const sweeping = createSemaphore(1);
   const locks = createKeyedLock<string>();
+  const unwanted = new Map<string, ReadonlySet<PackId>>();
   const isLocked = (path: string): boolean => locks.isBusy(prefixOfImageFile(path));
 
   /** Whether the caller may still be going to rename the file. */
@@ -53,11 +57,21 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
   return {
     lock: (prefix, work) => locks.run(prefix, work),
     removeIfEmpty,
+    takeUnwanted() {
+      const taken = new Map(unwanted);
+      unwanted.clear();
+      return taken;
+    },
     sweep: ({ mayEvict = true } = {}) =>
       sweeping.run(async () => {
+        unwanted.clear();
         for (const path of known.sourcePaths()) {
           if (!directories.hasFile(path) || isLocked(path)) continue;
-          await locks.run(prefixOfImageFile(path), () => checkFile(parts, path, mayEvict));
+          await locks.run(prefixOfImageFile(path), async () => {
+            if (!(await checkFile(parts, path)) || !mayEvict) return;
+            const needed = await evictFile(parts, path);
+            if (needed.size > 0) unwanted.set(path, needed);
+          });
         }
         for (const path of await directories.list()) {
           const isNeeded = path.endsWith(TAKEN) ? await isRecent(path) : isLocked(path);
@@ -68,26 +82,35 @@ export function createImageSweeper(parts: Parts): ImageSweeper {
   };
 }
 
-/** Drops the packs of a file that was changed or deleted. Evicts a file whose space the budget would not protect. */
-async function checkFile(parts: Parts, path: string, mayEvict: boolean): Promise<void> {
-  const { known, lifecycle, protections } = parts;
+/** Drops the packs of a file that was changed or deleted. Resolves to true if the budget would not protect its space. */
+async function checkFile(parts: Parts, path: string): Promise<boolean> {
+  const { known } = parts;
   for (const pack of known.inFile(path)) await dropIfChanged(parts, pack);
   const stats = await stat(path).catch(async (error: unknown) => {
     if (errorCode(error) === 'ENOENT') for (const pack of known.inFile(path)) await loseSource(parts, pack, path);
   });
-  if (!stats) return;
+  if (!stats) return false;
   if (stats.nlink > 1) {
     known.linked.add(path);
     // Only an outdated record, which the last process could not replace, describes a linked file as unfinished.
     const outdated = known.inFile(path).filter(({ presence }) => isFilling(presence.source));
     for (const pack of outdated) await loseSource(parts, pack, path);
-    return;
+    return false;
   }
   known.linked.delete(path);
+  return await escapesBudget(parts, stats, known.inFile(path));
+}
+
+/** Removes the packs of a file, unless one is in use. Keeps and returns those that a weak pin or another image needs. */
+async function evictFile(parts: Parts, path: string): Promise<ReadonlySet<PackId>> {
+  const { known, lifecycle, protections, database } = parts;
   const packs = known.inFile(path);
-  if (!mayEvict || !(await escapesBudget(parts, stats, packs))) return;
-  if (packs.some(({ id, users }) => users > 0 || protections.isProtected(id))) return;
-  for (const pack of packs) await lifecycle.remove(pack);
+  if (packs.some(({ id, users }) => users > 0 || protections.isProtected(id))) return new Set();
+  const ids = packs.map(({ id }) => id);
+  const shared = await findSharedPacks(database, nameOfImageFile(path) as ManifestId, ids);
+  const needed = new Set(ids.filter((id) => shared.has(id) || protections.isWeaklyPinned(id)));
+  for (const pack of packs) if (!needed.has(pack.id)) await lifecycle.remove(pack);
+  return needed;
 }
 
 /** The budget counts only the bytes of packs, and watches only the file system of the store. */

@@ -22,7 +22,7 @@
  *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads files of other programs
  *   chunk-files         gives file handles to the thread that sends and receives segments
  * Upkeep
- *   recover-packs (at the start), evict-packs, verify-packs, free-space, image-sweeper
+ *   recover-packs (at the start), evict-packs, discard-packs, verify-packs, free-space, image-sweeper
  *   leave-source        drops or copies a pack whose source file goes away
  * Tools
  *   store-directory (paths), database and database-keys (LevelDB), handle-pool (open files), calls (closing, locks)

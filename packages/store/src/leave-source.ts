@@ -1,6 +1,6 @@
 // Drops or copies a pack whose source file goes away.
 import { chunkOffset, createChunkSet, addChunk, fullChunkSet, limits, pieceChunks, pieceMask } from '@quarry/content';
-import type { ChunkSet, PackDescriptor } from '@quarry/content';
+import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
 import { allocateBlock } from '@quarry/runtime';
 import { ioError } from './errors.ts';
 import { writeFully } from './handle-pool.ts';
@@ -46,6 +46,25 @@ type MoveParts = Pick<
   PackStoreParts,
   'batcher' | 'directory' | 'files' | 'freeSpace' | 'lifecycle' | 'marks' | 'onAbsent' | 'reader'
 >;
+
+/**
+ * Empties an image file that must go. Packs that are needed, protected or in use move into their own files. The others
+ * are removed, and so is a pack for whose copy the disk has no room. Calls `check` in between, which throws to stop.
+ */
+export async function vacateFile(
+  parts: MoveParts & Pick<PackStoreParts, 'known'>,
+  path: string,
+  { isNeeded, check }: { readonly isNeeded: (pack: PackId) => boolean; readonly check: () => void },
+): Promise<void> {
+  const { known, lifecycle } = parts;
+  for (const pack of known.inFile(path).filter(({ isHidden }) => !isHidden)) {
+    check();
+    if (!isNeeded(pack.id) && (await lifecycle.remove(pack))) continue;
+    await moveToOwnFile(parts, pack, path).catch(async () => {
+      if (!(await lifecycle.remove(pack))) await loseSource(parts, pack, path);
+    });
+  }
+}
 
 /**
  * Copies the chunks of a pack from its source into its own file, because the source is going to be deleted. This is the

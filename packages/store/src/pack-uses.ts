@@ -5,7 +5,7 @@
  * were counted. If that does not fit the records, all manifests are counted again.
  */
 import type { ImageRecord, Manifest, ManifestId, PackId } from '@quarry/content';
-import { usesChecksumKey, usesKey, usesPrefix } from './database-keys.ts';
+import { namedByPrefix, usesChecksumKey, usesKey, usesPrefix } from './database-keys.ts';
 import type { Database, DatabaseWrite } from './database.ts';
 
 export interface UseChange {
@@ -21,6 +21,17 @@ const CHECKSUM_DIGITS = 7;
 /** Returns one count for each pack, in the same order. */
 export async function readUses(database: Database, packs: readonly PackId[]): Promise<number[]> {
   return (await database.findMany(packs.map(usesKey))).map(decodeNumber);
+}
+
+/** Returns the packs of a manifest that a record of another manifest uses too. */
+export async function findSharedPacks(
+  database: Database,
+  manifest: ManifestId,
+  packs: readonly PackId[],
+): Promise<ReadonlySet<PackId>> {
+  const uses = await readUses(database, packs);
+  const ownUses = (await Array.fromAsync(database.scan(namedByPrefix(manifest)))).length;
+  return new Set(packs.filter((_, i) => (uses[i] ?? 0) > ownUses));
 }
 
 /** Returns the writes that apply the changes. The caller makes no other change until it has written them. */

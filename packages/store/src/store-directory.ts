@@ -1,5 +1,5 @@
 import { chmod, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { errorCode, makeDirectory, syncDirectory } from '@quarry/runtime';
 import type { Logger } from '@quarry/runtime';
 import { packId } from '@quarry/content';
@@ -230,6 +230,11 @@ export function imageFile(prefix: string, uuid: string): string {
 
 export function prefixOfImageFile(path: string): string {
   return path.slice(0, -(UUID_LENGTH + IMAGE.length));
+}
+
+/** The `name` that `imageFilePrefix` has got. */
+export function nameOfImageFile(path: string): string {
+  return basename(prefixOfImageFile(path)).slice(0, -1);
 }
 
 export interface PackFileNames {

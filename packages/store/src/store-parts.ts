@@ -52,6 +52,8 @@ export interface PackStoreParts {
 export interface ImageSweeper {
   /** `mayEvict: false` keeps all packs whose files are intact. Default: true. */
   sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;
+  /** Returns the files that sweeps have kept only for some needed packs, each with these packs, and forgets them. */
+  takeUnwanted(): ReadonlyMap<string, ReadonlySet<PackId>>;
   /** Runs `work` while no other call of `lock` has this prefix, and no sweep removes a path that begins with it. */
   lock<T>(prefix: string, work: () => Promise<T>): Promise<T>;
   /** Removes the store's name of a file unless a pack has chunks in it. Never rejects. */

@@ -136,11 +136,12 @@ export interface PackStore {
    * last reference is released. Until then `findPack`, `readable` and `readChunks` still work for its holders.
    * The bytes of all other packs are removed before the call resolves.
    * Durable when resolved. `addPack` makes a pack known again, with the chunks that it still has.
-   * The store also gives up the image files with these packs, and those of the images with the names `images`.
+   * The store also gives up the image files with these packs, and those of the images with the names `images`. It
+   * keeps another pack of such a file if that is protected or weakly pinned, or if `isUsed` returns true.
    */
   discard(
     packs: Iterable<PackId>,
-    options?: AbortOptions & { readonly images?: Iterable<string> },
+    options?: AbortOptions & { readonly images?: Iterable<string>; readonly isUsed?: (pack: PackId) => boolean },
   ): Promise<DiscardReport>;
   /**
    * Marks chunks as absent that a reader found to be bad, so that they can be fetched again. Durable when resolved.
