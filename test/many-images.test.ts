@@ -73,7 +73,8 @@ async function openCountingStore() {
     await catalog.putManifest(manifest);
     await catalog.putRecord({ ...sampleRecord({ ref }), manifest: manifest.id });
   };
-  return { store: createSpaceCalls(parts, calls), catalog, counts, add };
+  const store = { ...createSpaceCalls(parts, calls), access: () => expect.unreachable() };
+  return { store, catalog, counts, add };
 }
 
 test('adding and deleting one image costs the same among 100 images and among 300', async () => {

@@ -14,6 +14,8 @@ export interface Tombstone {
   readonly author: Uint8Array;
   /** Unix milliseconds on the author's clock. */
   readonly deletedAtMs: number;
+  /** Whether an operator has purged the image. Hosts then keep no pack for the instances that use it. */
+  readonly isPurge: boolean;
   /** The encoded tombstone. */
   readonly signed: Uint8Array;
 }
@@ -22,17 +24,24 @@ export interface Tombstone {
 export const TOMBSTONE_MS: number = 24 * 3_600_000;
 
 const MAGIC = 'QTS2';
+const PURGE_MARK = 1;
 const CONTEXT = Buffer.from('quarry tombstone v2\0', 'latin1');
 
-export async function signTombstone(key: ImageKey, deletedAtMs: number, host: Signer): Promise<Tombstone> {
+export async function signTombstone(
+  key: ImageKey,
+  deletedAtMs: number,
+  host: Signer,
+  { isPurge }: Pick<Tombstone, 'isPurge'> = { isPurge: false },
+): Promise<Tombstone> {
   const signer = authorityOf(host);
   const writer = new ByteWriter();
   writer.magic(MAGIC);
   writer.varint(deletedAtMs);
   writer.raw(signer.publicKey);
+  if (isPurge) writer.varint(PURGE_MARK);
   const statement = writer.finish();
   const signature = await signer.sign(Buffer.concat([CONTEXT, encodeImageKey(key), statement]));
-  return { author: signer.publicKey, deletedAtMs, signed: Buffer.concat([statement, signature]) };
+  return { author: signer.publicKey, deletedAtMs, isPurge, signed: Buffer.concat([statement, signature]) };
 }
 
 /** Returns undefined unless the bytes are a tombstone of this image with a valid signature. Copies the bytes. */
@@ -42,10 +51,12 @@ export function openTombstone(bytes: Uint8Array, key: ImageKey): Tombstone | und
     reader.magic(MAGIC);
     const deletedAtMs = reader.varint();
     const author = reader.copy(PUBLIC_KEY_BYTES);
+    const isPurge = reader.remaining > SIGNATURE_BYTES && reader.varint() === PURGE_MARK;
     const signature = reader.view(SIGNATURE_BYTES);
     reader.end();
     const covered = Buffer.concat([CONTEXT, encodeImageKey(key), bytes.subarray(0, -SIGNATURE_BYTES)]);
-    return isSignedBy(author, covered, signature) ? { author, deletedAtMs, signed: new Uint8Array(bytes) } : undefined;
+    if (!isSignedBy(author, covered, signature)) return undefined;
+    return { author, deletedAtMs, isPurge, signed: new Uint8Array(bytes) };
   } catch (error) {
     if (error instanceof ContentError) return undefined;
     throw error;

@@ -180,6 +180,15 @@ describe('FORMAT.md', () => {
     expect(openTombstone(signed, { ...key, imageBytes: 1 })).toBeUndefined();
   });
 
+  test('the signature of a tombstone covers the mark of a purge', async () => {
+    const key = { ref: imageRef('a'), imageBytes: 1, hash: { algorithm: 'sha256', value: 'f'.repeat(64) } } as const;
+    const deleted = await signTombstone(key, 1, rfcSigner);
+    const purged = await signTombstone(key, 1, rfcSigner, { isPurge: true });
+    expect([deleted, purged].map(({ signed }) => openTombstone(signed, key)?.isPurge)).toEqual([false, true]);
+    const forged = Buffer.concat([purged.signed.subarray(0, -64), deleted.signed.subarray(-64)]);
+    expect(openTombstone(forged, key)).toBeUndefined();
+  });
+
   test('is right that digests, lengths and extents take 0.05 % of an image', () => {
     for (const [cutter, length] of [
       [fixed64k, 65536],

@@ -1,3 +1,4 @@
+import { publicDomain } from '@quarry/content';
 import type {
   EvictionReport,
   ImageCatalog,
@@ -27,49 +28,87 @@ export interface RemovedImage {
  * Deletes an image: its records, manifests that no other image has, and packs that nothing else uses. Packs are deleted
  * first: after a crash the records are still there, and the next run continues. `which` selects the records to delete;
  * default: all. An image that is being ingested at the same time and shares packs with this one keeps them.
+ *
+ * With `keepsPublic`, public packs are only evicted, because instances of a retired base image still have their bytes.
+ * So a host keeps those in a base file of Nova, and a seeder keeps their descriptors. `removeUnnamedPacks` ends both.
  */
 export async function removeImage(
-  deps: { readonly store: Pick<PackStore, 'discard'>; readonly catalog: ImageCatalog },
+  deps: { readonly store: Pick<PackStore, 'access' | 'discard' | 'evict'>; readonly catalog: ImageCatalog },
   ref: ImageRef,
   options: {
     readonly which?: ((record: ImageRecord) => boolean) | undefined;
+    readonly keepsPublic?: boolean | undefined;
     readonly signal?: AbortSignal | undefined;
   } = {},
 ): Promise<RemovedImage> {
   const { store, catalog } = deps;
-  const { signal, which = () => true } = options;
+  const { signal, keepsPublic = false, which = () => true } = options;
   const going = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
   const images: ManifestId[] = [];
-  for (const [id, naming] of Map.groupBy(going, ({ manifest }) => manifest))
+  const withFiles = keepsPublic ? going.filter(({ domain }) => domain !== publicDomain) : going;
+  for (const [id, naming] of Map.groupBy(withFiles, ({ manifest }) => manifest))
     if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
   const unused = new Set(await packsUsedOnlyBy(catalog, going, { signal }));
   const isUsed = (pack: PackId): boolean => !unused.has(pack);
-  const { removedPacks, referencedPacks, pinnedPacks, bytes } = await store.discard(unused, { images, isUsed, signal });
+  const only = new Set(keepsPublic ? publicPacksIn(store, unused) : []);
+  const discarded = await store.discard(unused.difference(only), { images, isUsed, signal });
   const records = await catalog.removeRecords(ref, { signal, where: which });
-  return { records, packs: [...removedPacks, ...referencedPacks], bytes, pinnedPacks };
+  const evicted = only.size > 0 ? await store.evict(0, { only, keepsPublicDescriptors: true, signal }) : undefined;
+  const evictedPacks = [...only].filter((pack) => !store.access(pack));
+  return {
+    records,
+    packs: [...discarded.removedPacks, ...discarded.referencedPacks, ...evictedPacks],
+    bytes: discarded.bytes + (evicted?.evictedBytes ?? 0),
+    pinnedPacks: discarded.pinnedPacks,
+  };
+}
+
+function publicPacksIn(store: Pick<PackStore, 'access'>, packs: Iterable<PackId>): PackId[] {
+  return [...packs].filter((pack) => store.access(pack)?.kind === 'open');
+}
+
+interface UnnamedOptions extends AbortOptions {
+  /** Also removes the packs in base files of Nova, and all public descriptors of a seeder. */
+  readonly isPurge?: boolean | undefined;
+  /** On a seeder: gets the public packs of no image, and selects those whose descriptors go too. Default: none. */
+  readonly findObsolete?: ((packs: readonly PackId[]) => Promise<readonly PackId[]>) | undefined;
 }
 
 /**
- * Removes packs that belong to no image: of an ingest that failed, or of a manifest that another one has replaced.
+ * Removes packs that belong to no image: of an ingest that failed, of a replaced manifest, or of a retired base image.
  * Packs in use stay, and with them those of an ingest under way. If an image is published or removed meanwhile, the
  * rest stays until the next call.
  */
 export async function removeUnnamedPacks(
-  { store, catalog }: { readonly store: Pick<PackStore, 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
-  options: AbortOptions = {},
+  {
+    store,
+    catalog,
+  }: { readonly store: Pick<PackStore, 'access' | 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
+  { isPurge = false, findObsolete, signal }: UnnamedOptions = {},
 ): Promise<EvictionReport> {
   const packs = Array.from(store.inventory(), ({ pack }) => pack);
   const unnamed = new Set<PackId>();
+  const obsolete = new Set<PackId>();
   let hasChanged = false;
   // A record that is written meanwhile may name these packs, and the ingest releases them right after it.
   const forget = catalog.onChange(() => {
     hasChanged = true;
     unnamed.clear();
+    obsolete.clear();
   });
   try {
-    const found = await withoutThoseInUse(catalog, packs, options);
+    const found = await withoutThoseInUse(catalog, packs, { signal });
     if (!hasChanged) for (const pack of found) unnamed.add(pack);
-    return await store.evict(0, { ...options, only: unnamed });
+    const report = await store.evict(0, {
+      only: unnamed,
+      keepsPublicDescriptors: !isPurge,
+      includesLinked: isPurge,
+      signal,
+    });
+    const selected = (await findObsolete?.(publicPacksIn(store, found))) ?? [];
+    if (!hasChanged) for (const pack of selected) obsolete.add(pack);
+    if (obsolete.size > 0) await store.evict(0, { only: obsolete, signal });
+    return report;
   } finally {
     forget();
   }

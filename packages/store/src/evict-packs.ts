@@ -1,9 +1,10 @@
 import { rm } from 'node:fs/promises';
-import type { EvictionReport, PackId, PackStore } from '@quarry/content';
+import { publicDomain } from '@quarry/content';
+import type { EvictionOptions, EvictionReport, PackId, PackStore } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import type { Calls } from './calls.ts';
 import { discardPacks } from './discard-packs.ts';
-import { vacateFile } from './leave-source.ts';
+import { loseSource, vacateFile } from './leave-source.ts';
 import { stopWriters } from './known-pack.ts';
 import type { KnownPack } from './known-pack.ts';
 import { chunksInOwnFile, dropPresent } from './present-chunks.ts';
@@ -17,6 +18,8 @@ type EvictionParts = Pick<
   'batcher' | 'directory' | 'files' | 'known' | 'lifecycle' | 'marks' | 'onAbsent' | 'protections' | 'sweeper'
 > &
   Pick<PackStoreParts, 'keepsDescriptors'>;
+
+type PlanParts = Pick<PackStoreParts, 'known' | 'protections' | 'keepsDescriptors'>;
 
 /** The methods of the pack store that decide which packs stay. */
 export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCalls {
@@ -37,10 +40,10 @@ export function createSpaceCalls(parts: PackStoreParts, calls: Calls): SpaceCall
       calls.run(undefined, () => protections.pin(packs, reason, options?.isWeak ?? false)),
     unpin: (reason) => calls.run(undefined, () => protections.unpin(reason)),
     pins: () => calls.run(undefined, async () => protections.pins()),
-    evict: (maxBytes, { only, signal } = {}) =>
+    evict: (maxBytes, { signal, ...options } = {}) =>
       calls.run(signal, async () => {
         const check = (): void => calls.check(signal);
-        const report = await evicting.run(() => evictPacks(parts, { maxBytes, only }, check), { signal });
+        const report = await evicting.run(() => evictPacks(parts, { ...options, maxBytes }, check), { signal });
         await vacateUnwantedFiles(parts, check);
         return report;
       }),
@@ -82,25 +85,23 @@ async function vacateUnwantedFiles(parts: PackStoreParts, check: () => void): Pr
  */
 export async function evictPacks(
   parts: EvictionParts,
-  { maxBytes, only }: { readonly maxBytes: number; readonly only?: ReadonlySet<PackId> | undefined },
+  { maxBytes, ...options }: EvictionOptions & { readonly maxBytes: number },
   check: () => void,
 ): Promise<EvictionReport> {
-  const { known, protections, lifecycle, sweeper } = parts;
+  const { known, protections, sweeper } = parts;
   let evictedPacks = 0;
   let evictedBytes = 0;
   if (known.linked.size > 0) await sweeper.sweep(); // a file may have lost its other name
   for (let hasProgress = true; hasProgress; ) {
     hasProgress = false;
-    for (const pack of findVictims(parts, maxBytes, only)) {
+    for (const pack of findVictims(parts, maxBytes, options)) {
       check();
-      if (only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
+      if (options.only?.has(pack.id) === false) continue; // it was removed from the list meanwhile
       const bytes = known.storedBytesOf(pack);
-      const isLinked = known.isLinked(pack);
-      const keepsDescriptor = parts.keepsDescriptors || protections.keepsDescriptor(pack.id);
-      const staysKnown = isLinked || (keepsDescriptor && !only && !pack.presence.source);
-      if (!(await (staysKnown ? removeOwnFile(parts, pack) : lifecycle.remove(pack)))) continue;
+      const remains = findRemains(parts, pack, options);
+      if (!(await evictPack(parts, pack, remains))) continue;
       hasProgress = true;
-      if (!isLinked) evictedPacks += 1;
+      if (remains !== 'linked chunks') evictedPacks += 1;
       evictedBytes += bytes;
     }
   }
@@ -108,6 +109,32 @@ export async function evictPacks(
   let protectedBytes = 0;
   for (const pack of known.stored()) if (protections.isProtected(pack.id)) protectedBytes += known.storedBytesOf(pack);
   return { evictedPacks, evictedBytes, keptBytes: known.storedBytes(), protectedBytes };
+}
+
+/** The part of a pack that its eviction leaves. */
+type Remains = 'linked chunks' | 'descriptor' | 'nothing';
+
+function findRemains(
+  { known, protections, keepsDescriptors }: PlanParts,
+  pack: KnownPack,
+  options: EvictionOptions,
+): Remains {
+  if (known.isLinked(pack) && !options.includesLinked) return 'linked chunks';
+  const staysKnown = options.only
+    ? keepsDescriptors && options.keepsPublicDescriptors && pack.domain === publicDomain
+    : (keepsDescriptors || protections.keepsDescriptor(pack.id)) && !pack.presence.source;
+  return staysKnown ? 'descriptor' : 'nothing';
+}
+
+/** Resolves to false if the pack is used or protected. */
+async function evictPack(parts: EvictionParts, pack: KnownPack, remains: Remains): Promise<boolean> {
+  if (remains === 'nothing') return await parts.lifecycle.remove(pack);
+  const isDropped = await removeOwnFile(parts, pack);
+  const { source } = pack.presence;
+  if (remains === 'linked chunks' || !source || pack.users > 0 || parts.protections.isProtected(pack.id))
+    return isDropped;
+  await loseSource(parts, pack, source.path);
+  return true;
 }
 
 /** Evicts the chunks in the pack's own file, and keeps its descriptor. False: the pack is used or protected. */
@@ -137,24 +164,26 @@ async function removeOwnFile(parts: EvictionParts, pack: KnownPack): Promise<boo
 }
 
 /** Returns the next packs to evict. Without `only`, these are the least recently used ones. */
-function findVictims(
-  { known, protections, keepsDescriptors }: Pick<PackStoreParts, 'known' | 'protections' | 'keepsDescriptors'>,
-  maxBytes: number,
-  only?: ReadonlySet<PackId>,
-): readonly KnownPack[] {
+function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOptions = {}): readonly KnownPack[] {
+  const { known, protections, keepsDescriptors } = parts;
+  const { only } = options;
   if (!only && known.storedBytes() <= maxBytes) return [];
   // Packs in the same file are evicted together, because only the last one frees its space.
   const groupOf = (pack: KnownPack): string =>
     only || known.isLinked(pack) ? pack.id : (pack.presence.source?.path ?? pack.id);
   const isExcluded = (id: PackId): boolean => only !== undefined && protections.isWeaklyPinned(id);
-  const staysKnown = (pack: KnownPack): boolean =>
-    known.isLinked(pack) || ((keepsDescriptors || protections.keepsDescriptor(pack.id)) && !only);
+  const isEvictable = (pack: KnownPack): boolean => {
+    if (known.storedBytesOf(pack) > 0) return true;
+    const remains = findRemains(parts, pack, options);
+    if (only) return remains === 'nothing' || (remains === 'descriptor' && pack.presence.source !== undefined);
+    return remains === 'nothing' && !keepsDescriptors && !protections.keepsDescriptor(pack.id);
+  };
   // A guest view can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
   const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
   const evictable = keepsDescriptors ? known.stored() : known.all();
   const named = only && [...only].flatMap((id) => known.find(id) ?? []);
-  const withCache = [...(named ?? evictable)].filter((pack) => !staysKnown(pack) || known.storedBytesOf(pack) > 0);
+  const withCache = [...(named ?? evictable)].filter(isEvictable);
   const candidates = Array.from(Map.groupBy(withCache, groupOf).values(), (packs) => ({
     id: packs,
     bytes: packs.reduce((sum, pack) => sum + known.storedBytesOf(pack), 0),

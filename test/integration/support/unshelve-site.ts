@@ -21,6 +21,8 @@ interface SiteOptions {
   readonly hasFuse?: boolean;
   /** Further flags of the host that prepares disks. */
   readonly hostFlags?: readonly string[];
+  /** Whether the seeder sends chunks from the files of Glance's store. */
+  readonly isInPlace?: boolean;
 }
 
 export interface Shelved {
@@ -31,7 +33,12 @@ export interface Shelved {
   readonly path: string;
 }
 
-export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [] }: SiteOptions) {
+export async function startUnshelveSite({
+  nodeFlags,
+  hasFuse = false,
+  hostFlags = [],
+  isInPlace = false,
+}: SiteOptions) {
   const lifecycle = createLifecycle();
   const { signal } = new AbortController();
   const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
@@ -53,37 +60,49 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
   const snapshots = new Map<string, string>();
   const api = started(await startNovaApi((instance) => snapshots.get(instance)));
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
+  const inPlace = isInPlace
+    ? ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--in-place', 'true']
+    : [];
   // The host that unshelves must not get a copy in advance.
-  const seeder = await startGlanceSeeder(cluster, glance.url, { token: identity.token, flags: ['--shelved-copies=1'] });
+  const seeder = await startGlanceSeeder(cluster, glance.url, {
+    token: identity.token,
+    flags: ['--shelved-copies=1', ...inPlace],
+  });
   const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
 
-  const instances = join(root, 'instances');
-  const socket = join(root, 'placer.sock');
-  await mkdir(join(instances, '_base'), { recursive: true });
-  const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
-  words.push('--unshelve-nova', api.url);
-  const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
-  const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
-  const node = await startGatewayNode(cluster, 'unshelving', glance.url, [...seeder.joining, ...flags, ...hostFlags]);
-  await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
-  const compute = nova.at(node.url, identity, { DEFAULT: { instances_path: instances } });
+  /** Starts a host that prepares disks. `directory` gets its instances. */
+  const startCompute = async (name: string, directory: string, moreFlags: readonly string[] = []) => {
+    const instances = join(directory, 'instances');
+    const socket = join(directory, 'placer.sock');
+    await mkdir(join(instances, '_base'), { recursive: true });
+    const words = ['placer', '--listen', socket, '--nova-set', `instances_path=${instances}`];
+    words.push('--unshelve-nova', api.url);
+    const placer = started(startProcess('the placer', [process.execPath, ...command, ...words], { prefix }));
+    const flags = ['--unshelve-nova', api.url, '--unshelve-instances', instances, '--unshelve-placer', socket];
+    const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, ...flags, ...moreFlags]);
+    await fuse?.startService('files', '--data', node.directory, '--unshelve-instances', instances);
+    return { node, placer, compute: nova.at(node.url, identity, { DEFAULT: { instances_path: instances } }) };
+  };
+  const { node, placer, compute } = await startCompute('unshelving', root, hostFlags);
   return {
     root,
+    glance,
     seeder,
     shelving,
     node,
     placer,
     compute,
+    startCompute,
     /** Uploads a qcow2 image. Resolves to its id when it has a guest view. */
     async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {
       const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path, more: { visibility } });
       await seeder.seed(id, { getsView: true });
       return id;
     },
-    async shelve(path: string, base: string): Promise<Shelved> {
+    async shelve(path: string, base: string, host = shelving): Promise<Shelved> {
       const instance = randomUUID();
       const upload = { path, base, instance, name: 'web-shelved', format: 'qcow2' } as const;
-      const snapshot = await nova.at(shelving.url, identity).shelve(upload);
+      const snapshot = await nova.at(host.url, identity).shelve(upload);
       snapshots.set(instance, snapshot);
       return { instance, snapshot, base, path };
     },

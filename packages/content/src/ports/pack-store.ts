@@ -118,13 +118,7 @@ export interface PackStore {
   unpin(reason: string): Promise<void>;
   pins(): Promise<ReadonlyMap<string, readonly PackId[]>>;
   /** Evicts the least recently used packs until at most `maxBytes` are stored. */
-  evict(
-    maxBytes: number,
-    options?: AbortOptions & {
-      /** Evicts exactly these packs, regardless of `maxBytes`. */
-      readonly only?: ReadonlySet<PackId> | undefined;
-    },
-  ): Promise<EvictionReport>;
+  evict(maxBytes: number, options?: AbortOptions & EvictionOptions): Promise<EvictionReport>;
   /** The packs that `evict` would remove now. */
   evictable(maxBytes: number): readonly PackId[];
   /** Checks the digest of every present chunk, and marks bad chunks as absent. */
@@ -238,6 +232,15 @@ export interface PackInventory {
 
 export interface PackReference {
   release(): void;
+}
+
+export interface EvictionOptions {
+  /** Evicts exactly these packs, regardless of `maxBytes`. */
+  readonly only?: ReadonlySet<PackId> | undefined;
+  /** With `only`: on a seeder's disk, public packs lose their chunks but stay known. */
+  readonly keepsPublicDescriptors?: boolean | undefined;
+  /** With `only`: also evicts the packs in an image file that has another name. */
+  readonly includesLinked?: boolean | undefined;
 }
 
 export interface EvictionReport {

@@ -118,7 +118,7 @@ export async function openSwarm(deps: SwarmDeps, lifecycle: Lifecycle): Promise<
     findManifest: (id, abortOptions) => images.findManifest(id, abortOptions),
     findDescriptor: (id, options) => images.findDescriptor(id, options),
     listRecords: (abortOptions) => images.listRecords(abortOptions),
-    publishTombstone: (key) => images.publishTombstone(key),
+    publishTombstone: (key, options) => images.publishTombstone(key, options),
     hasTombstone: (image) => images.hasTombstone(image),
     noteCaller: images.noteCaller,
     seedersFor: images.seedersFor,

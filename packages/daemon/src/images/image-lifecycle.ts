@@ -1,6 +1,6 @@
 /** Finds images, and deletes them. */
-import { asImage, imageKeyOf, imageRef, possibleViewRef } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackStore } from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackStore } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { PinService } from '@quarry/pins';
@@ -21,6 +21,8 @@ interface ImageLifecycleDeps {
   readonly pins: Pick<PinService, 'endWith'>;
   /** Glance with a token of this node's own. */
   readonly glance: Pick<Origin, 'describe'> | undefined;
+  /** Only on a seeder. See `createRetiredPacks`. */
+  readonly findObsolete?: ((packs: readonly PackId[], options: Abortable) => Promise<readonly PackId[]>) | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly metrics: Metrics;
@@ -32,7 +34,8 @@ type ForgetReason = 'deleted' | 'purged' | 'expired' | 'swept';
 export interface ImageLifecycle {
   /**
    * Deletes an image on this host with its guest view, and the packs that no other image uses. The reference of a view
-   * deletes only the view. Resolves to what this freed.
+   * deletes only the view. Only the purge of a public image also takes its packs out of Nova's base files. Resolves to
+   * what this freed.
    */
   forget(
     ref: ImageRef,
@@ -41,7 +44,7 @@ export interface ImageLifecycle {
     which?: (record: ImageRecord) => boolean,
   ): Promise<{ readonly packs: number; readonly bytes: number }>;
   /** Makes every member forget an image, if this host is a seeder. An image without a hash has no key, so no member can be asked. */
-  publishTombstone(image: Parameters<typeof imageKeyOf>[0]): Promise<void>;
+  publishTombstone(image: Parameters<typeof imageKeyOf>[0], options?: { readonly isPurge: boolean }): Promise<void>;
   /** Finds the signed manifest of an image on this node, otherwise on members. */
   find(
     image: string,
@@ -70,11 +73,12 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
     const isWholeImage = deleted.length === records.length;
     await pins.endWith(deleted, { isWholeImage });
+    const keepsPublic = why !== 'purged' || deleted.every(({ domain }) => domain !== publicDomain);
     let packs = 0;
     let bytes = 0;
     // A pin may have stored the view since the records were read.
     for (const one of viewRef ? [image, viewRef] : [image]) {
-      const removed = await removeImage({ store, catalog }, one, { which: goes });
+      const removed = await removeImage({ store, catalog }, one, { which: goes, keepsPublic });
       packs += removed.packs.length;
       bytes += removed.bytes;
     }
@@ -82,9 +86,9 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     logger.info('image forgotten', { image: ref, why, packs, bytes });
     return { packs, bytes };
   };
-  const publishTombstone: ImageLifecycle['publishTombstone'] = async (image) => {
+  const publishTombstone: ImageLifecycle['publishTombstone'] = async (image, options) => {
     const key = imageKeyOf(asImage(image));
-    if (key) await swarm.publishTombstone(key);
+    if (key) await swarm.publishTombstone(key, options);
   };
   const sweeps = createSweeps(deps, closing);
 
@@ -137,7 +141,8 @@ function createSweeps(deps: ImageLifecycleDeps, { signal }: Abortable) {
   const sweep = async (): Promise<void> => {
     try {
       if (awaitsLostRecords()) return;
-      const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { signal });
+      const findObsolete = async (packs: readonly PackId[]) => (await deps.findObsolete?.(packs, { signal })) ?? [];
+      const { evictedPacks: packs, evictedBytes: bytes } = await removeUnnamedPacks(deps, { findObsolete, signal });
       if (packs > 0) logger.info('deleted chunks that belong to no image', { packs, bytes });
     } catch (error) {
       if (!signal.aborted) logger.error('the regular check of images failed', { error });

@@ -80,7 +80,10 @@ function isSameRecord(record: ImageRecord, other: ImageRecord | undefined): bool
 async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): Promise<void> {
   const { record } = offer;
   await repeatOffer(deps, offer, { signal });
-  const { packs } = await removeImage(deps, record.ref, { which: (other) => isSameRecord(record, other) });
+  const { packs } = await removeImage(deps, record.ref, {
+    which: (other) => isSameRecord(record, other),
+    keepsPublic: true,
+  });
   deps.logger.debug('offer ended', { image: record.ref, packs: packs.length });
 }
 

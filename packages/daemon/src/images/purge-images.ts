@@ -46,7 +46,7 @@ export async function purgeImages(
     bytes += removed.bytes;
   }
   // Chunks of an earlier record, or of a read that failed, belong to no image that could be named.
-  const unnamed = await removeUnnamedPacks({ store, catalog }, { signal });
+  const unnamed = await removeUnnamedPacks({ store, catalog }, { isPurge: what === 'all', signal });
   packs += unnamed.evictedPacks;
   bytes += unnamed.evictedBytes;
   let notified = 0; // after it is gone here: what is tombstoned this node forgets as well

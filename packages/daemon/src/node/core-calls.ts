@@ -180,7 +180,7 @@ function imageRoutes(deps: Core): readonly ControlRoute[] {
         {
           ...deps,
           forget: (ref) => images.forget(ref, 'purged'),
-          publishTombstone: (record) => images.publishTombstone(record),
+          publishTombstone: (record) => images.publishTombstone(record, { isPurge: true }),
         },
         { what: await findPurged(args), isClusterWide: args.isClusterWide === true },
         { signal },

@@ -5,6 +5,7 @@
  *   image-lifecycle   finds and deletes images
  *   leases            deletes the private images that no seeder renews
  *   offers            offers the images that this node has cut to the seeders
+ *   retired-packs     decides how long a seeder knows the packs of a deleted public image
  *   store-budget      evicts images when the store is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
@@ -21,6 +22,7 @@ import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
+import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
 import type { DiskRoom } from '../images/store-budget.ts';
@@ -68,7 +70,8 @@ export async function openImages(
   const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey, forget }, lifecycle);
   const { pins } = pinning;
   const isSeeder = self.role === 'seeder';
-  const images = createImageLifecycle({ ...deps, pins, glance: isSeeder ? glance : undefined });
+  const findObsolete = isSeeder ? createRetiredPacks(deps) : undefined;
+  const images = createImageLifecycle({ ...deps, pins, glance: isSeeder ? glance : undefined, findObsolete });
   lifecycle.onClose('the regular check of images', () => images.close());
   const leases = await connectLeases({ ...deps, images }, lifecycle);
   const originReads: RunningOriginReads = new Set();
@@ -85,11 +88,11 @@ export async function openImages(
       // The origin needs the same token, and reports why there is none.
       return glance && { authToken: await token?.().catch(() => undefined) };
     },
-    onTombstoned(ref, key, publishers) {
+    onTombstoned(ref, key, publishers, { isPurge }) {
       const isMeant = (record: ImageRecord): boolean =>
         isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);
       images
-        .forget(ref, 'deleted', isMeant)
+        .forget(ref, isPurge ? 'purged' : 'deleted', isMeant)
         .catch((error: unknown) => logger.error('could not delete an image', { image: ref, error }));
     },
   });

@@ -24,7 +24,7 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
   const recent = createRecent(clock, closing.signal);
   const tombstones = createTombstones(deps, {
     recordsOf: (locator) => local.byTopic.get(locator) ?? [],
-    onTombstoned: (ref, key, publishers) => handlers?.onTombstoned(ref, key, publishers),
+    onTombstoned: (...args) => handlers?.onTombstoned(...args),
   });
   const local = createLocalImages({
     isTrusted,
@@ -89,11 +89,11 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
       for (const stop of stops) closing.signal.addEventListener('abort', stop);
       await local.follow(deps.catalog, closing.signal);
     },
-    async publishTombstone(image) {
+    async publishTombstone(image, options) {
       closing.signal.throwIfAborted();
       // The tracker relays a tombstone by its locator, and a host may have only the guest view.
       for (const key of [image, possibleViewKey(image) ?? []].flat()) {
-        const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer);
+        const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer, options);
         channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });
         tombstones.receive(key, signed);
       }

@@ -36,7 +36,12 @@ export interface ImageHandlers {
   /** The tokens of this host's own account for Glance. Undefined: it has none. Must not reject. */
   readonly findOwnTokens: () => Promise<GlanceTokens | undefined>;
   /** The image was tombstoned, here or on another host: delete the records of these publishers. Must not throw. */
-  readonly onTombstoned: (ref: ImageRef, key: ImageKey, publishers: readonly Uint8Array[]) => void;
+  readonly onTombstoned: (
+    ref: ImageRef,
+    key: ImageKey,
+    publishers: readonly Uint8Array[],
+    tombstone: { readonly isPurge: boolean },
+  ) => void;
   /** This host has connected to a seeder as its tracker, or to itself. Must not throw. */
   readonly onTrustedTracker?: () => void;
   readonly onSignRequest: (request: SignRequest, from: SignRequester) => Promise<SignAnswer>;
@@ -76,7 +81,7 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
    * Signs a tombstone for the image and one for its guest view. They are valid for a day. All hosts that have one of
    * the two call `onTombstoned`, including this one. Only the tombstones of a seeder count.
    */
-  publishTombstone(key: ImageKey): Promise<void>;
+  publishTombstone(key: ImageKey, options?: { readonly isPurge: boolean }): Promise<void>;
   /**
    * Keeps the tokens of a caller in memory while it waits for a seeder, and for ten more minutes. A search sends them to
    * a seeder if it needs the secret.

@@ -36,7 +36,7 @@ export function createTombstones(
     for (const same of Map.groupBy(records.filter(covers), (record) => topicsOf(record)[0]).values()) {
       const key = imageKeyOf(same[0] as ImageRecord) as ImageKey;
       const publishers = same.map(({ publisher }) => publisher);
-      local.onTombstoned(key.ref, key, publishers);
+      local.onTombstoned(key.ref, key, publishers, { isPurge: table.get(imageLocator(key))?.isPurge ?? false });
     }
   };
 

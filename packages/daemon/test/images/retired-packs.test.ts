@@ -1,0 +1,46 @@
+// A seeder knows the packs of a deleted public image for as long as hosts can offer snapshots with them.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { domain } from '@quarry/content';
+import type { PackId, PeerId } from '@quarry/content';
+import { samplePack } from '@quarry/content/conformance';
+import { removeUnnamedPacks } from '@quarry/image';
+import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import { expect, onTestFinished, test } from 'vitest';
+import { createRetiredPacks, RETIRED_MS } from '../../src/images/retired-packs.ts';
+
+const retired = samplePack({ seed: 1, chunkCount: 4 });
+const secret = samplePack({ seed: 2, chunkCount: 4, domain: domain('project:a') });
+
+test('a seeder keeps only the public descriptors, until no host has had their chunks for a week', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-retired-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const disk = await createDiskStore(
+    { clock: systemClock, logger: silentLogger },
+    { directory, keepsDescriptors: true },
+  );
+  onTestFinished(() => disk.close());
+  const parts = { store: disk.packs, catalog: disk.images };
+  for (const pack of [retired, secret]) {
+    await parts.store.addPack(pack.descriptor);
+    for (const piece of pack.pieces()) await parts.store.writePiece(piece);
+  }
+  const clock = createVirtualClock();
+  const held: PackId[] = [retired.descriptor.id, secret.descriptor.id];
+  const holdings = async () => new Map([['host' as PeerId, { whole: new Map(), partial: held }]]);
+  const select = createRetiredPacks({ swarm: { holdings }, clock });
+  const sweepAfter = async (ms: number) => {
+    await clock.advance(ms);
+    await removeUnnamedPacks(parts, { findObsolete: (packs) => select(packs, new AbortController()) });
+    return parts.store.usage();
+  };
+
+  expect(await sweepAfter(0)).toMatchObject({ packs: 1, presentBytes: 0 });
+  expect(await sweepAfter(2 * RETIRED_MS)).toMatchObject({ packs: 1 });
+  held.length = 0;
+  expect(await sweepAfter(RETIRED_MS - 1)).toMatchObject({ packs: 1 });
+  expect(await removeUnnamedPacks(parts)).toMatchObject({ evictedPacks: 0 });
+  expect(await sweepAfter(1)).toMatchObject({ packs: 0 });
+});
