@@ -328,6 +328,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     nodes: () => peersOf('node'),
     cachingSeeders: () => [],
     hasRanges: true,
+    hasWholeCopy: () => false,
     snapshots: () => [listedOf(web)],
     explain: () => ({ reason: 'copying' }),
     unaskedReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
@@ -422,6 +423,15 @@ describe('the count', async () => {
     expect(await count({})).toEqual(needing(1));
     expect(await count({ hasRanges: false })).toEqual(needing(2));
     expect(await count({ hasRanges: false, cachingSeeders: () => [seeder.peer] })).toEqual(needing(0));
+  });
+
+  test('believes a whole copy about its base image, but not about its changes', async () => {
+    const { node, count } = await startCounting();
+    await node.store.evict(0, { only: new Set([packId(0)]) });
+    expect(await count({})).toEqual(needing(1));
+    expect(await count({ hasWholeCopy: () => true })).toEqual(ready);
+    await node.store.evict(0);
+    expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));
   });
 
   test('has a reason for each snapshot that is not ready, and its age is the first one', async () => {

@@ -157,15 +157,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       return best;
     },
 
-    deferred(ref, wallMs) {
-      const known = images.get(ref);
-      if (known?.stage !== 'queued' || known.isRequested) return;
-      const pauseMs = Math.min(
-        known.isAwaited ? MIN_DEFER_MS : MAX_DEFER_MS,
-        Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4),
-      );
-      put({ ...known, notBeforeMs: wallMs + pauseMs });
-    },
+    deferred: (ref, wallMs) => defer(index, ref, wallMs),
 
     listAgainAtMs: () => settling.dueAtMs,
     dueAtMs(slots) {
@@ -238,6 +230,16 @@ function request(index: ImageIndex, ref: ImageRef, demand: 'await' | 'offer'): b
   const wait = isWait && { isAwaited: true, attempts: 0 };
   index.put({ ...known, stage: 'queued', isRequested: true, notBeforeMs: 0, ...wait });
   return true;
+}
+
+function defer(index: ImageIndex, ref: ImageRef, wallMs: number): void {
+  const known = index.queued.get(ref);
+  if (!known || known.isRequested) return;
+  const pauseMs = Math.min(
+    known.isAwaited ? MIN_DEFER_MS : MAX_DEFER_MS,
+    Math.max(MIN_DEFER_MS, (wallMs - known.queuedAtMs) / 4),
+  );
+  index.put({ ...known, notBeforeMs: wallMs + pauseMs });
 }
 
 function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly ImageRef[] {

@@ -89,6 +89,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
           cachingSeeders: () => (origin.inPlace ? [] : [self.peer, ...otherSeeders()]),
           hasRanges: origin.kind !== 'glance',
           requestForms: (options) => requestForms(parts, nodeIds(), options),
+          hasWholeCopy: (image) => copies?.hasWholeCopy(image) === true,
           explain: (image) => copies?.explain(image) ?? { reason: 'copies-off' },
           unaskedReads: watcher.unaskedReads,
           listedAtMs() {

@@ -29,8 +29,8 @@ export interface BasePolicy extends Pick<FillPolicy, 'downloading'> {
 }
 
 /**
- * Takes the chunks from Nova's base file, and the rest from other hosts. It completes their segments, because the
- * tracker counts only whole segments as sure sources. Rejects with the reason why that is not possible now.
+ * Takes the chunks from Nova's base file, and the rest from other hosts. Rejects with the reason why that is not possible.
+ * It also tries to complete their segments, because the tracker counts only whole ones as sure sources.
  */
 export async function fillBase(
   deps: BaseDeps,
@@ -49,14 +49,17 @@ export async function fillBase(
     await deps.downloads.run(start, async ({ follow }) => {
       const received = { peer: 0, seeder: 0, origin: 0 };
       follow({ progress: () => ({ ...received, missingBytes: missingBytes() }) });
-      // Of a retired image, other hosts may have only the needed chunks. So these come first.
-      for (const chunks of [needs.chunks, segments])
+      const fetchAll = async (chunks: PinNeeds['chunks']): Promise<void> => {
         for (const want of bySegment(findMissing(chunks))) {
           const { bytesBySource } = await fetchFromHosts(deps, want, options);
           received.peer += bytesBySource.peer;
           received.seeder += bytesBySource.seeder;
           await policy.pace(receivedOf(bytesBySource), options);
         }
+      };
+      await fetchAll(needs.chunks);
+      // A base file lacks the tables of its qcow2 file. So no host may have these after the image is retired.
+      await fetchAll(segments).catch(() => options.signal.throwIfAborted());
     });
   };
   if (findMissing().size > 0) await policy.downloading.run(fill, options);

@@ -1,6 +1,6 @@
 /** Asks the tracker which chunks of some snapshots no host has, and counts what the store would send for them. */
 import { addPackSets, intersect, isEmpty, minusPackSets } from '@quarry/content';
-import type { ChunkSet, PackId, PeerId, UsedChunks } from '@quarry/content';
+import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied, type ChunksByPack, type Holdings } from '../cluster/find-uncopied.ts';
 import { totalBytesOf, unionOf } from '../host/decide-space.ts';
@@ -12,6 +12,8 @@ export interface GapDeps extends Pick<SnapshotStore, 'store'> {
   readonly nodes: () => readonly PeerId[];
   /** The seeders that send from their caches, and not from the files of the store. */
   readonly cachingSeeders: () => readonly PeerId[];
+  /** See `ShelvedCopies.hasWholeCopy`. */
+  readonly hasWholeCopy: (image: ImageRef) => boolean;
   /** Whether the store is known to send parts of a file. Otherwise one missing chunk costs the whole file. */
   readonly hasRanges: boolean;
 }
@@ -46,18 +48,21 @@ export async function findGaps(
   const notOnHosts = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
   const seeders = notOnHosts.size > 0 ? deps.cachingSeeders() : [];
   const onlyInStore = await findUncopied(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
+  const isPublic = (pack: PackId): boolean => deps.store.access(pack)?.kind === 'open';
 
   return snapshots.map(({ snapshot, file, needs }): Gap => {
-    const isReady = needs !== undefined && partOf(needs, notOnHosts).size === 0;
+    const lacking = needs && [...partOf(needs, notOnHosts).keys()];
+    // The tracker does not report parts of segments, and a copy may have only such parts of a retired base image.
+    const isReady = lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasWholeCopy(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);
     // Without its guest view, a snapshot still arrives as Glance's file.
     const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
-    if (isSpared) return { snapshot, isReady, storeBytes: 0, sharedBytes: 0 };
+    if (isReady || isSpared) return { snapshot, isReady, storeBytes: 0, sharedBytes: 0 };
     if (!file || !missing || !deps.hasRanges)
       return { snapshot, isReady, storeBytes: snapshot.imageBytes, sharedBytes: 0 };
     const storeBytes = totalBytesOf({ ...file, chunks: missing });
     const newBytes = totalBytesOf({ ...file, chunks: minusPackSets(missing, counted) });
-    addPackSets(counted, new Map(missing.entries().filter(([pack]) => deps.store.access(pack)?.kind === 'open')));
+    addPackSets(counted, new Map(missing.entries().filter(([pack]) => isPublic(pack))));
     return { snapshot, isReady, storeBytes, sharedBytes: storeBytes - newBytes };
   });
 }

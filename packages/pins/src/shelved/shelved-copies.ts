@@ -114,6 +114,14 @@ export class ShelvedCopies {
     return holdersIn(pins, this.#offers.get(ref));
   }
 
+  /** Whether a connected host has reported a copy that lacks nothing. */
+  hasWholeCopy(image: ImageRef): boolean {
+    return this.#listings.all().some((listing) => {
+      const pin = listing.pins.get(image);
+      return roomOf(listing).isAvailable && pin?.state === 'complete' && pin.reason === '';
+    });
+  }
+
   /** Takes a refusal that the seeder that decides has got. */
   noteRefusal(refusal: Refusal): void {
     this.#fromStore.reads.noteRefusal(refusal);
