@@ -161,3 +161,25 @@ export function textTable(headings: readonly string[], rows: readonly (readonly 
 export function shortId({ image, name }: { readonly image: string; readonly name: string }): string {
   return image === name ? '' : image.slice(0, 8);
 }
+
+/** The space between a number and its unit. */
+const UNIT_SPACE = /(?<=\d) (?=[KMGT]?i?B\b|m?s\b|min\b|h\b|%)/g;
+
+/** Breaks a text at spaces. Words that are longer than a line stay whole, so that they can be copied. */
+export function wrap(text: string, width: number): string[] {
+  const indent = /^ */.exec(text)?.[0] ?? '';
+  const lines: string[] = [];
+  let line = text.replaceAll(UNIT_SPACE, '\u00a0');
+  while (line.length > width) {
+    const at = line.lastIndexOf(' ', width);
+    const end = at > indent.length ? at : line.indexOf(' ', width);
+    if (end < 0) break;
+    lines.push(line.slice(0, end));
+    line = `${indent}${line.slice(end + 1)}`;
+  }
+  return [...lines, line].map((part) => part.replaceAll('\u00a0', ' '));
+}
+
+export function shortened(name: string, length: number): string {
+  return name.length <= length ? name : `${name.slice(0, length - 1)}…`;
+}

@@ -13,7 +13,7 @@ import {
 import type { Cli, Session } from '../cli/feature-cli.ts';
 import { findPassing } from '../cli/find-passing.ts';
 import { outputFailed } from '../cli/standard-streams.ts';
-import { progressBar, textTable } from '../cli/terminal.ts';
+import { progressBar, shortened, textTable, wrap } from '../cli/terminal.ts';
 import { brokenHostLines } from '../cluster/data-problems.ts';
 import { outageChecks, outageFindings } from '../cluster/host-outages.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
@@ -352,28 +352,6 @@ function hostTable(hosts: DaemonStatus['swarm']['members']): string {
 function section(label: string, lines: readonly string[]): string[] {
   const wrapped = lines.flatMap((line) => wrap(line, WIDTH - LABEL_WIDTH));
   return wrapped.map((line, index) => `${(index === 0 ? label : '').padEnd(LABEL_WIDTH)}${line}`);
-}
-
-/** The space between a number and its unit. */
-const UNIT_SPACE = /(?<=\d) (?=[KMGT]?i?B\b|m?s\b|min\b|h\b|%)/g;
-
-/** Breaks a text at spaces. Words that are longer than a line stay whole, so that they can be copied. */
-function wrap(text: string, width: number): string[] {
-  const indent = /^ */.exec(text)?.[0] ?? '';
-  const lines: string[] = [];
-  let line = text.replaceAll(UNIT_SPACE, '\u00a0');
-  while (line.length > width) {
-    const at = line.lastIndexOf(' ', width);
-    const end = at > indent.length ? at : line.indexOf(' ', width);
-    if (end < 0) break;
-    lines.push(line.slice(0, end));
-    line = `${indent}${line.slice(end + 1)}`;
-  }
-  return [...lines, line].map((part) => part.replaceAll('\u00a0', ' '));
-}
-
-function shortened(name: string, length: number): string {
-  return name.length <= length ? name : `${name.slice(0, length - 1)}…`;
 }
 
 function timeOf(time: Date): string {
