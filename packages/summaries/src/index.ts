@@ -301,16 +301,8 @@ export interface Overview {
    * Show them in one list with those of `summaryPaths.health`. If both have a check, this one is newer.
    */
   readonly attention?: readonly Finding[];
-  /** Only a seeder knows it. `storeBytes` would leave the store if all shelved instances were unshelved now. */
-  readonly shelved?:
-    | {
-        readonly snapshots: number;
-        readonly readySnapshots: number;
-        readonly storeBytes: number;
-        /** Why these numbers may be wrong. */
-        readonly caveat?: string | undefined;
-      }
-    | undefined;
+  /** Only a seeder knows it. */
+  readonly shelved?: ShelvedSummary | undefined;
   /** Set if the figures are those of one host only: a sentence with that fact, and where to see the cluster. */
   readonly onlyThisHost?: string;
 }
@@ -359,4 +351,38 @@ export interface HostProgress {
   readonly etaMs: number | null;
   /** What took most of its time, in the words of `quarry explain`. Empty: unknown. */
   readonly cause: string;
+}
+
+/** What the unshelve of all shelved instances would read from the store now, and why. */
+export interface ShelvedSummary {
+  /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
+  readonly snapshots: number;
+  readonly readySnapshots: number;
+  /** Bytes that would leave the store. Chunks that snapshots share count once. */
+  readonly storeBytes: number;
+  /** Why these numbers may be wrong. */
+  readonly caveat?: string | undefined;
+  /** Number of snapshots that are at most `pins.recentMs` old, and of the ready ones among them. */
+  readonly recentSnapshots: number;
+  readonly readyRecentSnapshots: number;
+  /** By how much the caches of all hosts together must grow for one copy of each recent snapshot. */
+  readonly missingCacheBytes: number;
+  /** Why the other snapshots are not ready. Warnings come first, then the reason with the most snapshots. */
+  readonly reasons: readonly UnreadySummary[];
+  /** This seeder's reads of snapshots for which no download has waited: their sum since its start, and their rate. */
+  readonly unaskedReads: { readonly bytes: number; readonly bytesPerSecond: number };
+}
+
+/** The shelved snapshots that are not ready for one reason. */
+export interface UnreadySummary {
+  /** A stable word, such as `no-room`. */
+  readonly reason: string;
+  readonly snapshots: number;
+  /** The sum of what each of these snapshots would read from the store. */
+  readonly storeBytes: number;
+  /** Whether these snapshots should be ready, and need an operator for that. */
+  readonly isWarning: boolean;
+  /** The reason and its remedy, in whole sentences. */
+  readonly message: string;
+  readonly remedy: string;
 }

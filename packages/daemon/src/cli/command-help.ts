@@ -4,7 +4,7 @@ import type { Command, HelpConfiguration } from 'commander';
 const groups: Readonly<Record<string, readonly string[]>> = {
   'Run:': ['seed', 'node', 'join', 'hosts'],
   'Images:': ['images', 'fetch', 'prefetch', 'pin', 'purge', 'gc', 'watch'],
-  'Understand:': ['status', 'doctor', 'explain', 'plan', 'rehearse', 'scan', 'console'],
+  'Understand:': ['status', 'doctor', 'explain', 'shelved', 'plan', 'rehearse', 'scan', 'console'],
   'Operate:': ['config', 'limits', 'pause', 'resume', 'drain', 'undrain', 'ban', 'audit'],
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain', plan: 'rehearse' };

@@ -1,0 +1,144 @@
+/** Explains why shelved snapshots are not ready. The status, the doctor, the console and the metrics all use it. */
+import type { Readiness, SnapshotForecast, UnreadyReason } from '@quarry/pins';
+import { counted, formatBytes } from '@quarry/runtime';
+import type { Finding, ShelvedSummary, UnreadySummary } from '@quarry/summaries';
+
+export const SHELVED_CHECK = 'shelved';
+
+interface ReasonText {
+  readonly isWarning: boolean;
+  readonly message: string;
+  readonly remedy: string;
+}
+
+/** Copies run each evening, and hosts are away at each reboot. So these two reasons are no warnings. */
+function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReason, ReasonText>> {
+  const cache = missingCacheBytes > 0 ? `${formatBytes(missingCacheBytes)} of cache` : 'cache';
+  return {
+    copying: {
+      isWarning: false,
+      message: 'A copy runs, or waits for its turn.',
+      remedy: 'Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads from the store.',
+    },
+    'no-room': {
+      isWarning: true,
+      message: 'No host has room for a copy.',
+      remedy: `Add ${cache}: raise store.maxBytes on the compute hosts, and check their free disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.`,
+    },
+    'no-host': {
+      isWarning: true,
+      message: 'No approved host can take a copy.',
+      remedy: 'Check the hosts and their groups with "quarry hosts". Then run "quarry hosts approve HOST".',
+    },
+    'no-group': {
+      isWarning: true,
+      message: 'The cluster has several groups, and Quarry does not know which of them may keep a copy.',
+      remedy: 'Choose a host with "quarry prefetch IMAGE --hosts HOST --for 30d".',
+    },
+    'copies-off': {
+      isWarning: false,
+      message: 'pins.shelvedCopies allows no copy on another host.',
+      remedy: 'To get copies, set pins.shelvedCopies = 2 on the seeders.',
+    },
+    'hosts-away': {
+      isWarning: false,
+      message: 'The hosts with a copy are not connected.',
+      remedy: 'Wait for them, or start Quarry there. "quarry hosts" lists them.',
+    },
+    'read-before': {
+      isWarning: true,
+      message: 'All copies are lost, and a seeder reads a snapshot unasked only once.',
+      remedy: 'To read it again, run "quarry prefetch IMAGE --hosts 1 --for 30d".',
+    },
+    'seeder-refused': {
+      isWarning: true,
+      message: 'The seeder does not read the snapshot.',
+      remedy: 'Repair the cause, then run "quarry watch now". Check store.maxBytes and watch.policyFile on the seeder.',
+    },
+    'copy-failed': {
+      isWarning: true,
+      message: 'A host cannot complete its copy.',
+      remedy: 'Find the host with "quarry pin", and run "quarry doctor" there.',
+    },
+    old: {
+      isWarning: false,
+      message: 'A snapshot that is older than pins.recentMs gets no new copy.',
+      remedy: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts 1".',
+    },
+  };
+}
+
+/** Undefined: it is ready. A snapshot that has aged out counts as `old`, whatever else keeps it from the hosts. */
+export function reasonOf({ unready, isRecent }: SnapshotForecast): UnreadyReason | undefined {
+  if (!unready) return undefined;
+  return isRecent ? unready.reason : 'old';
+}
+
+/** Replaces the forecasts, of which a cloud has thousands, by their sums. Pure. */
+export function summarizeReadiness(readiness: Readiness): ShelvedSummary {
+  const { snapshots, readySnapshots, storeBytes, caveat, forecasts, unaskedReads } = readiness;
+  const recent = forecasts.filter(({ isRecent }) => isRecent);
+  return {
+    snapshots,
+    readySnapshots,
+    storeBytes,
+    caveat,
+    recentSnapshots: recent.length,
+    readyRecentSnapshots: recent.filter(({ unready }) => !unready).length,
+    missingCacheBytes: missingCacheBytesOf(forecasts),
+    reasons: summarizeReasons(forecasts),
+    unaskedReads,
+  };
+}
+
+/** Warnings come first, then the reason with the most snapshots. Pure. */
+export function summarizeReasons(forecasts: readonly SnapshotForecast[]): UnreadySummary[] {
+  const texts = describeReasons(missingCacheBytesOf(forecasts));
+  const reasons = [...Map.groupBy(forecasts, reasonOf)].flatMap(([reason, group]) => {
+    if (reason === undefined) return [];
+    const { isWarning, message, remedy } = texts[reason];
+    const storeBytes = group.reduce((sum, forecast) => sum + forecast.storeBytes, 0);
+    const example = isWarning ? exampleOf(group) : '';
+    return { reason, snapshots: group.length, storeBytes, isWarning, message: `${message}${example}`, remedy };
+  });
+  return reasons.sort((a, b) => Number(b.isWarning) - Number(a.isWarning) || b.snapshots - a.snapshots);
+}
+
+function missingCacheBytesOf(forecasts: readonly SnapshotForecast[]): number {
+  return forecasts
+    .filter((forecast) => reasonOf(forecast) === 'no-room')
+    .reduce((sum, { unready }) => sum + (unready?.missingCacheBytes ?? 0), 0);
+}
+
+/** A sentence with the most frequent detail. Empty if no snapshot has one. */
+function exampleOf(group: readonly SnapshotForecast[]): string {
+  const details = group.flatMap(({ unready }) => unready?.detail || []);
+  const [same = []] = [...Map.groupBy(details, (detail) => detail).values()].sort((a, b) => b.length - a.length);
+  const [detail] = same;
+  if (detail === undefined) return '';
+  return ` ${same.length === group.length ? 'Cause' : 'For example'}: ${detail.replace(/\.$/, '')}.`;
+}
+
+/** For each reason a line with its figures, and an indented line with its remedy. */
+export function reasonLines(reasons: readonly UnreadySummary[]): string[] {
+  return reasons.flatMap(({ reason, snapshots, storeBytes, message, remedy }) => [
+    `${snapshots} ${reason} (${formatBytes(storeBytes)}): ${message}`,
+    `  ${remedy}`,
+  ]);
+}
+
+/** One warning for all recent snapshots that do not become ready without an operator. */
+export function shelvedFindings(reasons: readonly UnreadySummary[]): Finding[] {
+  const lasting = reasons.filter(({ isWarning }) => isWarning);
+  if (lasting.length === 0) return [];
+  const count = lasting.reduce((sum, { snapshots }) => sum + snapshots, 0);
+  const byReason = lasting.map(({ snapshots, reason }) => `${snapshots} ${reason}`).join(', ');
+  return [
+    {
+      check: SHELVED_CHECK,
+      level: 'warning',
+      message: `${counted(count, 'recent shelved snapshot')} cannot become ready: ${byReason}`,
+      advice: '"quarry shelved" lists the snapshots, and the remedy for each reason.',
+    },
+  ];
+}

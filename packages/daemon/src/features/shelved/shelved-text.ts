@@ -1,0 +1,36 @@
+import type { SnapshotForecast } from '@quarry/pins';
+import { counted, formatBytes } from '@quarry/runtime';
+import { shortened, shortId, textTable, wrap } from '../../cli/terminal.ts';
+import { reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
+
+const WIDTH = 100;
+/** Tenants choose the names, and one long name would widen each row. */
+const MAX_NAME = 40;
+const MINUTE_MS = 60_000;
+
+/** The oldest snapshot comes first, so that the newest ones and the remedies stay on the screen. */
+export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }: { listsAll: boolean }): string {
+  if (snapshots.length === 0) return 'This seeder knows no shelved snapshots.';
+  const unready = snapshots.filter((snapshot) => snapshot.unready);
+  const rows = (listsAll ? snapshots : unready).toSorted((a, b) => b.ageMs - a.ageMs).map(rowOf);
+  const table = textTable(['name', 'id', 'age', 'state', 'from the store', 'detail'], rows);
+  return [
+    ...(rows.length > 0 ? [table, ''] : []),
+    `${snapshots.length - unready.length} of ${counted(snapshots.length, 'snapshot')} can be unshelved without the store.`,
+    ...reasonLines(summarizeReasons(snapshots)).flatMap((line) => wrap(line, WIDTH)),
+  ].join('\n');
+}
+
+function rowOf(snapshot: SnapshotForecast): string[] {
+  const { name, ageMs, storeBytes, unready } = snapshot;
+  const state = reasonOf(snapshot) ?? 'ready';
+  const detail = unready?.detail ?? '';
+  return [shortened(name, MAX_NAME), shortId(snapshot), ageText(ageMs), state, formatBytes(storeBytes), detail];
+}
+
+function ageText(ageMs: number): string {
+  const minutes = Math.max(0, Math.floor(ageMs / MINUTE_MS));
+  if (minutes < 120) return `${minutes} min`;
+  const hours = Math.floor(minutes / 60);
+  return hours < 48 ? `${hours} h` : `${Math.floor(hours / 24)} days`;
+}

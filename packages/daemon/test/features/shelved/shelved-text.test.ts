@@ -1,0 +1,35 @@
+import { expect, test } from 'vitest';
+import { shelvedText } from '../../../src/features/shelved/shelved-text.ts';
+import { forecastOf } from '../../support/forecasts.ts';
+
+const DAY_MS = 86_400_000;
+const ready = forecastOf();
+
+test('lists the snapshots that are not ready, and then the remedies', () => {
+  const snapshots = [
+    ready,
+    forecastOf({ reason: 'copy-failed', detail: 'its disk fails' }, { name: 'db-shelved', ageMs: 300_000 }),
+    forecastOf({ reason: 'old' }, { name: 'lab-shelved', ageMs: 90 * DAY_MS, isRecent: false }),
+  ];
+  expect(shelvedText(snapshots, { listsAll: false })).toMatchInlineSnapshot(`
+    "name         id        age      state        from the store  detail
+    lab-shelved  6f1c2a4e  90 days  old                20.0 GiB
+    db-shelved   6f1c2a4e    5 min  copy-failed        20.0 GiB  its disk fails
+
+    1 of 3 snapshots can be unshelved without the store.
+    1 copy-failed (20.0 GiB): A host cannot complete its copy. Cause: its disk fails.
+      Find the host with "quarry pin", and run "quarry doctor" there.
+    1 old (20.0 GiB): A snapshot that is older than pins.recentMs gets no new copy.
+      If you expect its unshelve, run "quarry prefetch IMAGE --hosts 1"."
+  `);
+});
+
+test('lists a ready snapshot only on request', () => {
+  expect(shelvedText([ready], { listsAll: false })).toBe('1 of 1 snapshot can be unshelved without the store.');
+  expect(shelvedText([ready], { listsAll: true })).toMatch(/^web-shelved +6f1c2a4e +9 h +ready +0 B$/m);
+});
+
+test('a long name does not widen the table', () => {
+  const lines = shelvedText([forecastOf(undefined, { name: 'x'.repeat(255) })], { listsAll: true }).split('\n');
+  for (const line of lines) expect(line.length).toBeLessThanOrEqual(100);
+});
