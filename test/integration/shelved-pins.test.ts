@@ -70,7 +70,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await first.kill();
     await until(async () => (await seeder.client.call(showStatus)).members === 5);
     const caveat = expect.stringContaining('watch.everyMs');
-    expect(await readiness()).toEqual({ snapshots: 1, readySnapshots: 1, storeBytes: 0, caveat });
+    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 1, storeBytes: 0, caveat });
     await expectOn(other, image);
     const metrics = await seeder.client.call(showMetrics);
     expect(metrics).toMatch(/^quarry_shelved_ready_snapshots 1$/m);

@@ -18,6 +18,7 @@ import { brokenHostLines } from '../cluster/data-problems.ts';
 import { outageChecks, outageFindings } from '../cluster/host-outages.ts';
 import type { DaemonStatus } from '../common/call-types.ts';
 import { groupByVersion, versionLines } from '../common/host-versions.ts';
+import { reasonLines, SHELVED_CHECK, shelvedFindings } from '../common/unready-reasons.ts';
 import * as api from '../control/control-api.ts';
 import { ControlError } from '../control/control-error.ts';
 import { showHealth } from '../features/doctor/index.ts';
@@ -164,10 +165,18 @@ function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
 
 function readinessLines({ readiness }: DaemonStatus): string[] {
   if (!readiness || readiness.snapshots === 0) return [];
-  const { snapshots, readySnapshots, storeBytes, caveat } = readiness;
+  const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = readiness;
   const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
-  const count = readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`;
-  return caveat ? [count, caveat] : [count];
+  const lines = [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
+  if (caveat) lines.push(caveat);
+  // A daemon of an earlier build sends only the counts, until it is restarted.
+  if (!readiness.reasons) return lines;
+  if (recentSnapshots < snapshots) lines.push(`Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
+  lines.push(...reasonLines(readiness.reasons));
+  const { bytes, bytesPerSecond } = readiness.unaskedReads;
+  if (bytes > 0 || bytesPerSecond > 0)
+    lines.push(`Read unasked from the store: ${formatBytes(bytes)} since the start, now ${formatRate(bytesPerSecond)}`);
+  return lines;
 }
 
 function trackerText({ tracker, nodeId }: DaemonStatus): string {
@@ -243,11 +252,13 @@ function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}
   const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
   // The result of the health check may be older than an I/O error.
   listed.push('lazy files');
-  // Outages come from the status, so they also show if the health check is late.
+  // Outages and unready snapshots come from the status, so they also show if the health check is late.
   if (status.outages) listed.push(...outageChecks);
+  if (status.readiness) listed.push(SHELVED_CHECK);
   const findings = [
     ...lazyFindings(status.lazyFiles, status.lazyReaders),
     ...outageFindings(status.outages ?? [], { isVerbose }),
+    ...shelvedFindings(status.readiness?.reasons ?? []),
     ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check)),
   ];
   const found: Problem[] = [

@@ -1,10 +1,9 @@
 /** What control calls of the core send and return. */
-import type { Limits, RunningSummary } from '@quarry/summaries';
+import type { Limits, RunningSummary, ShelvedSummary } from '@quarry/summaries';
 import type { ByteRange, BytesBySource, ImageHash, ImageRef, SkippedItem } from '@quarry/content';
 import type { TotalsOfToday } from '@quarry/download/records';
 import type { LazyFileSummary } from '@quarry/files';
 import type { LazyReaders } from '@quarry/files/protocol';
-import type { Readiness } from '@quarry/pins';
 import type { Member, QuotaStatus, PassingReason, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
@@ -179,7 +178,7 @@ export interface DaemonStatus {
   /** Changes by operators that are not in the configuration. */
   readonly control: ControlSummary;
   /** Undefined on a node, and while a seeder counts for the first time. */
-  readonly readiness?: Readiness | undefined;
+  readonly readiness?: ShelvedSummary | undefined;
   /** Why this seeder has not stopped yet. Undefined: it was not told to stop. */
   readonly leaving: LeaveStatus | undefined;
 }

@@ -7,6 +7,7 @@ import { limitsOf, originBudgetOf } from '../common/call-types.ts';
 import type { ActivitySummary, DaemonStatus } from '../common/call-types.ts';
 import { DaemonError } from '../common/daemon-error.ts';
 import { groupByVersion } from '../common/host-versions.ts';
+import { summarizeReadiness } from '../common/unready-reasons.ts';
 import { passingReasonOf } from '../common/warnings.ts';
 import * as api from '../control/control-api.ts';
 import { routeOf, sizeOf, textOf, textsOf } from '../control/control-call.ts';
@@ -85,7 +86,7 @@ function statusRoutes(deps: Core): readonly ControlRoute[] {
         lazyFiles,
         lazyReaders,
         lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
-        readiness,
+        readiness: readiness && summarizeReadiness(readiness),
         today: deps.dailyTotals.today(),
         warnings: [deps.warnings.all, incompatible, (hosts.length === 0 && deps.whyAlone()) || []].flat(),
         outages: outages(),

@@ -2,6 +2,8 @@ import { expect, test } from 'vitest';
 import { statusLine, statusText } from '../../src/commands/status.ts';
 import type { StatusReport } from '../../src/commands/status.ts';
 import type { DaemonStatus } from '../../src/common/call-types.ts';
+import { shelvedFindings, summarizeReadiness } from '../../src/common/unready-reasons.ts';
+import { forecastOf, readinessOf } from '../support/forecasts.ts';
 import { memberOf } from '../support/member.ts';
 
 const GIB = 2 ** 30;
@@ -237,4 +239,41 @@ test('peer ids and addresses are only shown with --verbose', () => {
 test('every line fits on a screen of 100 columns, except addresses and ids', () => {
   const status = { ...busyNode, warnings: ['a long warning '.repeat(30).trim()] };
   for (const line of textOf(status).split('\n')) expect(line.length).toBeLessThanOrEqual(100);
+});
+
+test('a seeder with full hosts warns once, and names each reason with its remedy', () => {
+  const readiness = summarizeReadiness({
+    ...readinessOf([
+      ...Array.from({ length: 240 }, () => forecastOf()),
+      ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-room', missingCacheBytes: 25 * GIB })),
+      ...Array.from({ length: 12 }, () => forecastOf({ reason: 'copying' })),
+      ...Array.from({ length: 100 }, () => forecastOf({ reason: 'old' }, { isRecent: false })),
+    ]),
+    unaskedReads: { bytes: 310 * GIB, bytesPerSecond: 50 * MIB },
+  });
+  const health = { level: 'warning', findings: shelvedFindings(readiness.reasons) } as const;
+  expect(textOf({ ...newNode, host: 'storage-2', role: 'seeder', readiness }, health)).toMatchInlineSnapshot(`
+    "storage-2 works, with 1 warning. Seeder in zone rack-2, running for 90.0 s, with 2 other hosts.
+
+    Now        waits for requests
+    Sent       0 B to other hosts since the start 90.0 s ago
+    Shelved    240 of 400 snapshots can be unshelved without the store. The others need 3.13 TiB from it
+               Recent and ready: 240 of 300
+               48 no-room (960.0 GiB): No host has room for a copy.
+                 Add 1.17 TiB of cache: raise store.maxBytes on the compute hosts, and check their free
+                 disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
+               100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
+                 If you expect its unshelve, run "quarry prefetch IMAGE --hosts 1".
+               12 copying (240.0 GiB): A copy runs, or waits for its turn.
+                 Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads
+                 from the store.
+               Read unasked from the store: 310.0 GiB since the start, now 50.0 MiB/s
+    Tracker    storage-1
+    Versions   0.1.0 on all 2 hosts
+    Problems   warning: 48 recent shelved snapshots cannot become ready: 48 no-room
+                 "quarry shelved" lists the snapshots, and the remedy for each reason.
+    Console    run "quarry console" to open it in a browser
+
+    quarry status --verbose shows addresses, limits and the other hosts."
+  `);
 });

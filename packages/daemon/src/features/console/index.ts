@@ -7,6 +7,7 @@ import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
 import { limitsOf } from '../../common/call-types.ts';
+import { summarizeReadiness } from '../../common/unready-reasons.ts';
 import { SESSION_HOURS } from '../../control/console-sessions.ts';
 import type { ConsoleUser } from '../../control/console-sessions.ts';
 import { openConsole } from '../../control/control-api.ts';
@@ -53,7 +54,9 @@ async function open(node: Node): Promise<void> {
     limits: limitsOf(swarm.rates()),
   }));
   node.serve(query(summaryPaths.overview), async (request) => {
-    return { ...(await show('overview', request)), shelved: await node.shelved.readiness() };
+    const overview = await show('overview', request);
+    const readiness = await node.shelved.readiness();
+    return { ...overview, shelved: readiness && summarizeReadiness(readiness) };
   });
   node.serve(query(summaryPaths.cluster), async (request) => cluster(await show('hosts', request)));
   node.serve(query(summaryPaths.transfers), async (request) => withHosts(await show('transfers', request)));
