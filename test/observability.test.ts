@@ -84,7 +84,14 @@ describe('dashboard and alerts', () => {
 
   test('what an operator must see is on the dashboard: each row has panels, none lies on another', () => {
     const rows = dashboard.panels.filter(({ type }) => type === 'row').map(({ title }) => title);
-    expect(rows).toEqual(['Storage team: what leaves the store', 'The storm', "Nova's gateway", 'Nodes', 'Health']);
+    expect(rows).toEqual([
+      'Storage team: what leaves the store',
+      'The storm',
+      "Nova's gateway",
+      'Nodes',
+      'Shelved instances',
+      'Health',
+    ]);
     expect(new Set(dashboard.panels.map(({ id }) => id)).size).toBe(dashboard.panels.length);
     for (const [index, { gridPos: a, title }] of dashboard.panels.entries()) {
       expect(a.x + a.w, title).toBeLessThanOrEqual(24);

@@ -414,3 +414,64 @@ tests:
         eval_time: 5m
         exp_samples:
           - { labels: '{alertname="QuarryGuestReadsFail",reader="instance 1"}', value: 1 }
+
+  - name: copies run in the evening, a host reboots, and in the morning only snapshots that are not ready remain
+    interval: 5m
+    input_series:
+      - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x150 5x100" }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copying"}',
+          values: "200x40 0x210",
+        }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-away"}',
+          values: "0x60 40x3 0x186",
+        }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-room"}', values: "5x251" }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="old"}', values: "2700x251" }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copies-off"}', values: "50x251" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20h])
+        eval_time: 20h
+        exp_samples: []
+
+  - name: the hosts are full, and two seeders report it
+    interval: 5m
+    input_series:
+      - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x30" }
+      - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="b"}', values: "300x30" }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="no-room"}', values: "0x5 10x24" }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copy-failed"}',
+          values: "0x5 10x24",
+        }
+      - { series: 'quarry_shelved_unready_snapshots{job="quarry",instance="b",reason="no-room"}', values: "0x5 20x24" }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[80m])
+        eval_time: 80m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 100m
+        exp_samples:
+          - { labels: '{alertname="QuarrySnapshotsNotReady"}', value: 1 }
+
+  - name: copies do not end, also across a restart of the seeder
+    interval: 5m
+    input_series:
+      - { series: 'quarry_shelved_recent_snapshots{job="quarry",instance="a"}', values: "300x50 stale 300x60" }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="copying"}',
+          values: "100x50 stale 0 100x59",
+        }
+      - {
+          series: 'quarry_shelved_unready_snapshots{job="quarry",instance="a",reason="hosts-away"}',
+          values: "0x50 stale 100 0x59",
+        }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[7h])
+        eval_time: 7h
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9h
+        exp_samples:
+          - { labels: '{alertname="QuarrySnapshotsStayUnready"}', value: 1 }

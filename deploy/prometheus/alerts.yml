@@ -57,6 +57,37 @@ groups:
             1. The log of the node has a line "image uploaded" with `status` and `reason`.
             2. GATEWAY_GLANCE_UNREACHABLE, 502 or 503: check Glance and its load balancer. 413 or 507: the store of Glance is full.
 
+      # The next two alerts compare with the peak of the day, because unshelves delete the ready snapshots each morning.
+      # The short range covers a restart of the seeder.
+      - alert: QuarrySnapshotsNotReady
+        expr: |
+          max by (job) (sum by (job, instance) (
+            last_over_time(quarry_shelved_unready_snapshots{reason=~"no-room|no-host|no-group|read-before|seeder-refused|copy-failed"}[15m])
+          )) > 0.05 * max by (job) (max_over_time(quarry_shelved_recent_snapshots[1d]))
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: More than 5 % of the recent shelved snapshots in {{ $labels.job }} cannot become ready
+          description: "{{ $value }} unshelves would read from the store."
+          runbook: |
+            1. Run `quarry shelved` on a seeder. It lists the snapshots, and the remedy for each reason.
+            2. For no-room, raise store.maxBytes on the compute hosts. quarry_shelved_missing_cache_bytes is what they lack in all.
+
+      - alert: QuarrySnapshotsStayUnready
+        expr: |
+          max by (job) (sum by (job, instance) (
+            last_over_time(quarry_shelved_unready_snapshots{reason=~"copying|hosts-away"}[15m])
+          )) > 0.05 * max by (job) (max_over_time(quarry_shelved_recent_snapshots[1d]))
+        for: 8h
+        labels: { severity: ticket }
+        annotations:
+          summary: More than 5 % of the recent shelved snapshots in {{ $labels.job }} have waited for copies or hosts for eight hours
+          description: "{{ $value }} unshelves would read from the store."
+          runbook: |
+            1. Run `quarry shelved` on a seeder. For hosts-away, see QuarryHostAbsent.
+            2. For copying, `quarry pin` shows the progress. `quarry watch` shows whether the seeder is paused, or waits for watch.hours.
+            3. After the installation, the seeder reads the snapshots that no host has. That can take days. To speed it up, raise watch.bytesPerSecond.
+
   - name: quarry-nodes
     rules:
       - alert: QuarryNodeDown

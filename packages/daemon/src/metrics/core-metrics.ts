@@ -78,6 +78,16 @@ export const coreMetrics = {
   quarry_shelved_snapshots: gauge('Snapshots of shelved instances that this seeder knows.'),
   quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),
   quarry_shelved_store_bytes: gauge('Bytes that would leave the store if all shelved instances were unshelved now.'),
+  quarry_shelved_recent_snapshots: gauge('Shelved snapshots that are at most `pins.recentMs` old.'),
+  quarry_shelved_ready_recent_snapshots: gauge('Shelved snapshots that are recent and ready.'),
+  quarry_shelved_unready_snapshots: gauge(
+    'Shelved snapshots that are not ready, by reason: copying, no-room, no-host, no-group, copies-off, hosts-away, read-before, seeder-refused, copy-failed, and old for all that are not recent.',
+    'reason',
+  ),
+  quarry_shelved_missing_cache_bytes: gauge('Cache that the hosts lack in all for one copy of each recent snapshot.'),
+  quarry_shelved_unasked_read_bytes_total: counter(
+    'Bytes of shelved snapshots that this seeder has read from the store while no download waited for them.',
+  ),
   quarry_shelved_count_is_exact: gauge('0 if this seeder may not know all shelved snapshots, or has not read all.'),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
   quarry_log_lines_dropped_total: counter('Log lines that were dropped because their reader was too slow or had left.'),

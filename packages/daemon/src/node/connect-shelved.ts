@@ -11,6 +11,7 @@ import type { Watcher } from '@quarry/seeder/watch';
 import * as v from 'valibot';
 import { requestFromEach } from '../common/timeouts.ts';
 import { MAX_PINNED_PART, type PinLimits } from '../config/pins-section.ts';
+import { setReadiness } from '../metrics/readiness-metrics.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
@@ -63,12 +64,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
   let copies: ShelvedCopies | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
   metrics.onScrape(async () => {
-    const counted = await readiness();
-    if (isStarted) metrics.set('quarry_shelved_count_is_exact', Number(counted !== undefined && !counted.caveat));
-    if (!counted) return;
-    metrics.set('quarry_shelved_snapshots', counted.snapshots);
-    metrics.set('quarry_shelved_ready_snapshots', counted.readySnapshots);
-    metrics.set('quarry_shelved_store_bytes', counted.storeBytes);
+    if (isStarted) setReadiness(metrics, await readiness());
   });
   return {
     start(watcher) {

@@ -1,0 +1,22 @@
+import { unreadyReasons } from '@quarry/pins';
+import type { Readiness } from '@quarry/pins';
+import { summarizeReadiness } from '../common/unready-reasons.ts';
+import type { Metrics } from './metrics.ts';
+
+/** Sets `quarry_shelved_*`. Without a count, the figures of the last one stay. */
+export function setReadiness(metrics: Metrics, readiness: Readiness | undefined): void {
+  metrics.set('quarry_shelved_count_is_exact', Number(readiness !== undefined && !readiness.caveat));
+  if (!readiness) return;
+  const summary = summarizeReadiness(readiness);
+  metrics.set('quarry_shelved_snapshots', summary.snapshots);
+  metrics.set('quarry_shelved_ready_snapshots', summary.readySnapshots);
+  metrics.set('quarry_shelved_store_bytes', summary.storeBytes);
+  metrics.set('quarry_shelved_recent_snapshots', summary.recentSnapshots);
+  metrics.set('quarry_shelved_ready_recent_snapshots', summary.readyRecentSnapshots);
+  metrics.set('quarry_shelved_missing_cache_bytes', summary.missingCacheBytes);
+  metrics.set('quarry_shelved_unasked_read_bytes_total', summary.unaskedReads.bytes);
+  for (const reason of unreadyReasons) {
+    const snapshots = summary.reasons.find((found) => found.reason === reason)?.snapshots ?? 0;
+    metrics.set('quarry_shelved_unready_snapshots', snapshots, { reason });
+  }
+}

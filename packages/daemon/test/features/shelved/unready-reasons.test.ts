@@ -1,0 +1,59 @@
+import { unreadyReasons } from '@quarry/pins';
+import { createVirtualClock } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { configKeys } from '../../../src/catalogue.ts';
+import { allCommands, fullName } from '../../../src/cli/command-help.ts';
+import { createProgram } from '../../../src/commands/run-cli.ts';
+import { shelvedFindings, summarizeReadiness, summarizeReasons } from '../../../src/common/unready-reasons.ts';
+import { createMetrics } from '../../../src/metrics/metrics.ts';
+import { setReadiness } from '../../../src/metrics/readiness-metrics.ts';
+import { forecastOf, readinessOf } from '../../support/forecasts.ts';
+
+const GIB = 2 ** 30;
+const oneOfEach = unreadyReasons.map((reason) => forecastOf({ reason }));
+
+test('copies that run, a reboot, and what the operator has chosen are no warning', () => {
+  const quiet = oneOfEach.filter((forecast) => shelvedFindings(summarizeReasons([forecast])).length === 0);
+  expect(quiet.map(({ unready }) => unready?.reason)).toEqual(['copying', 'copies-off', 'hosts-away', 'old']);
+});
+
+test.for(unreadyReasons)('a snapshot that has aged out is no warning, and asks for no cache: %s', (reason) => {
+  const summary = summarizeReadiness(
+    readinessOf([forecastOf({ reason, missingCacheBytes: GIB }, { isRecent: false })]),
+  );
+  expect(summary).toMatchObject({ recentSnapshots: 0, missingCacheBytes: 0, reasons: [{ reason: 'old' }] });
+  expect(shelvedFindings(summary.reasons)).toEqual([]);
+});
+
+test('a reason names its most frequent detail', () => {
+  const failed = ['no space', 'timeout', 'timeout'].map((detail) => forecastOf({ reason: 'copy-failed', detail }));
+  expect(summarizeReasons(failed)).toMatchObject([{ message: expect.stringContaining('For example: timeout.') }]);
+});
+
+test('each remedy names only commands, options and settings that exist', () => {
+  const program = createProgram({
+    clock: createVirtualClock(),
+    signal: new AbortController().signal,
+    stopLater: () => {},
+    terminal: () => expect.unreachable(),
+  });
+  const text = summarizeReasons(oneOfEach)
+    .map(({ message, remedy }) => `${message} ${remedy}`)
+    .join(' ');
+  for (const [setting] of text.matchAll(/\b[a-z]+\.[a-z]\w+/g)) expect(configKeys).toContain(setting);
+  for (const [, line = ''] of text.matchAll(/"(quarry [^"]+)"/g)) {
+    const command = allCommands(program).findLast((each) => `${line} `.startsWith(`${fullName(each)} `));
+    expect(command, line).not.toBe(program);
+    for (const [flag] of line.matchAll(/--[a-z-]+/g)) expect(command?.options.map(({ long }) => long)).toContain(flag);
+  }
+});
+
+test('the metric of a reason returns to 0', async () => {
+  const metrics = createMetrics();
+  setReadiness(metrics, readinessOf([forecastOf({ reason: 'no-room', missingCacheBytes: 5 })]));
+  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-room"} 1\n');
+  expect(await metrics.text()).toContain('quarry_shelved_missing_cache_bytes 5\n');
+  setReadiness(metrics, readinessOf([forecastOf()]));
+  expect(await metrics.text()).toContain('quarry_shelved_unready_snapshots{reason="no-room"} 0\n');
+  expect(await metrics.text()).toContain('quarry_shelved_ready_recent_snapshots 1\n');
+});
