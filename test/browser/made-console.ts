@@ -14,6 +14,7 @@ import {
   madeOverview,
   madeTransfers,
 } from '../../packages/console/test/support/made-summaries.ts';
+import { madeShelved, madeShelvedHistory } from './made-shelved.ts';
 import { serveConsole } from './serve-console.ts';
 import type { ServedConsole } from './serve-console.ts';
 
@@ -47,6 +48,8 @@ export async function serveMadeConsole(of: {
     isPaused: false,
     limits: madeLimits,
   };
+  const overview = madeOverview(of.hosts ?? Math.min(300, of.members));
+  const shelved = madeShelved();
   const changes: string[] = [];
   const change = (path: string): ControlRoute =>
     routeOf(work(path), ({ args }) => void changes.push(`${path} ${JSON.stringify(args)}`));
@@ -55,7 +58,8 @@ export async function serveMadeConsole(of: {
       routeOf(query(summaryPaths.session), () => session),
       routeOf(query(summaryPaths.cluster), () => cluster),
       routeOf(query(summaryPaths.hostList), () => madeHostList(cluster)),
-      routeOf(query(summaryPaths.overview), () => madeOverview(of.hosts ?? Math.min(300, of.members))),
+      routeOf(query(summaryPaths.overview), () => ({ ...overview, shelved })),
+      routeOf(query(summaryPaths.shelvedHistory), () => madeShelvedHistory(shelved, overview.atMs)),
       routeOf(query('/v1/images'), () => ({ event: 'done', result: images })),
       routeOf(query(summaryPaths.transfers), () => madeTransfers(of.transfers, Date.now())),
       routeOf(query(summaryPaths.clusterFetches), () => fetches),

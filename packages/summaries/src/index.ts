@@ -19,6 +19,8 @@ export const summaryPaths = {
   fetches: '/v1/summary/fetches',
   /** Ended downloads of this daemon and of members that report theirs: the failed, the slowest and the latest ones. */
   clusterFetches: '/v1/summary/cluster-fetches',
+  /** `ShelvedHistory`. Only a seeder answers. */
+  shelvedHistory: '/v1/summary/shelved-history',
   health: '/v1/summary/health',
   /** `/<image>`: number of other compute hosts that have the rarest chunk of the image. Null: unknown. */
   copies: '/v1/summary/copies',
@@ -385,4 +387,14 @@ export interface UnreadySummary {
   /** The reason and its remedy, in whole sentences. */
   readonly message: string;
   readonly remedy: string;
+}
+
+export interface ShelvedSample extends Pick<ShelvedSummary, 'recentSnapshots' | 'readyRecentSnapshots' | 'storeBytes'> {
+  readonly atMs: number;
+}
+
+/** The samples of the last week, the oldest first. There are none for the times when the seeder was down. */
+export interface ShelvedHistory {
+  readonly everyMs: number;
+  readonly samples: readonly ShelvedSample[];
 }

@@ -2,12 +2,13 @@ import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
 import type { Finding, HealthSummary, HostProgress, Overview, OriginTraffic } from '@quarry/summaries';
 import type { Problem } from '../report.ts';
-import { counted, formatBytes, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
+import { counted, formatPercent, formatRate, formatTime, sentence, withShortPeers } from './format.ts';
 import { isRunning, slowestFirst } from './host-progress.ts';
 import { HostsChart } from './hosts-chart.tsx';
 import { QueryContent, usePage, useQuery } from './page.tsx';
 import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
 import { OriginChart } from './origin-chart.tsx';
+import { ShelvedCards } from './shelved-cards.tsx';
 import { ceilingOf, currentVerdict, ratesNow, useText } from './verdict.ts';
 
 const EVERY_MS = 2000;
@@ -50,24 +51,11 @@ function Picture({ overview }: { overview: Overview }): VNode {
       <Tile title="Needed without Quarry" value={formatRate(delivered)} notes={[...need, saving]} />
       <SavedTile title="Saved today" savings={overview.saved?.today} />
       <SavedTile title="Saved this week" savings={overview.saved?.week} />
-      {overview.shelved && overview.shelved.snapshots > 0 && <Shelved {...overview.shelved} />}
       <OriginChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
       <Checks ofCluster={overview.attention ?? []} />
       <HostsChart hosts={hosts} />
+      {overview.shelved && <ShelvedCards shelved={overview.shelved} atMs={overview.atMs} />}
     </div>
-  );
-}
-
-function Shelved({ snapshots, readySnapshots, storeBytes, caveat }: NonNullable<Overview['shelved']>): VNode {
-  return (
-    <section class="card">
-      <h3>Shelved instances</h3>
-      <p>
-        <b>{`${readySnapshots} of ${snapshots}`}</b> can be unshelved now without the store.
-        {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
-        {caveat && ` ${caveat}.`}
-      </p>
-    </section>
   );
 }
 

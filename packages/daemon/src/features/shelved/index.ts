@@ -1,27 +1,40 @@
 /** `quarry shelved`: which shelved snapshots are ready, and why the others are not. Documentation: docs/planning.md. */
+import { createLifecycle } from '@quarry/runtime';
+import { summaryPaths } from '@quarry/summaries';
+import type { ShelvedHistory } from '@quarry/summaries';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
+import { SHELVED_CHECK, shelvedFindings, summarizeReasons } from '../../common/unready-reasons.ts';
+import { query } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import type { Feature } from '../../node/node.ts';
+import type { Feature, Node } from '../../node/node.ts';
 import { showShelved } from './api.ts';
 import { shelvedText } from './shelved-text.ts';
 
-export const shelved: Feature = {
-  name: 'shelved',
-  addCommands,
-  async open(node) {
-    node.serve(showShelved, async () => {
-      if (node.self.role !== 'seeder')
-        throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
-      const readiness = await node.shelved.readiness();
-      if (readiness) return { snapshots: readiness.forecasts };
-      throw new ControlError(
-        'CONTROL_BAD_REQUEST',
-        'this seeder has not counted the shelved snapshots yet. Try again in a minute, and check that its origin is Glance',
-      );
-    });
-  },
-};
+export const shelved: Feature = { name: 'shelved', addCommands, open };
+
+async function open(node: Node): Promise<void> {
+  const { clock, logger, config } = node;
+  const isSeeder = node.self.role === 'seeder';
+  const readiness = () => node.shelved.readiness();
+  node.serve(showShelved, async () => {
+    if (!isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
+    const counted = await readiness();
+    if (counted) return { snapshots: counted.forecasts };
+    throw new ControlError(
+      'CONTROL_BAD_REQUEST',
+      'this seeder has not counted the shelved snapshots yet. Try again in a minute, and check that its origin is Glance',
+    );
+  });
+  if (!isSeeder) return;
+  node.addCheck(SHELVED_CHECK, async () => shelvedFindings(summarizeReasons((await readiness())?.forecasts ?? [])));
+  const { openReadinessHistory } = await import('./readiness-history.ts');
+  const lifecycle = createLifecycle();
+  node.onClose(() => lifecycle.close());
+  const directory = config.node.dataDirectory;
+  const history = await openReadinessHistory({ clock, logger, directory, readiness }, lifecycle);
+  node.serve(query<ShelvedHistory>(summaryPaths.shelvedHistory), history);
+}
 
 function addCommands(cli: Cli): void {
   const command = cli.program

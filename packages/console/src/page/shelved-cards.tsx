@@ -1,0 +1,149 @@
+/** Whether the shelved instances could start without the store: over time, and with the reasons. */
+import type { ChartConfiguration } from 'chart.js';
+import type { VNode } from 'preact';
+import { summaryPaths } from '@quarry/summaries';
+import type { ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
+import { Canvas, colour, Legend } from './chart.tsx';
+import { counted, formatBytes, formatCount, formatDateTime, formatRate } from './format.ts';
+import { useQuery } from './page.tsx';
+
+const HISTORY_EVERY_MS = 60_000;
+const HOUR_MS = 3_600_000;
+const MAX_TICKS = 7;
+
+const READY = { name: 'recent, ready', tone: 'peer' };
+const UNREADY = { name: 'recent, not ready', tone: 'seeder' };
+const STORE = { name: 'from the store, with old snapshots', tone: 'ink', isDashed: true };
+
+export function ShelvedCards({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): VNode | null {
+  const { value: history } = useQuery<ShelvedHistory>(summaryPaths.shelvedHistory, HISTORY_EVERY_MS);
+  const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = shelved;
+  const samples = [...(history?.samples ?? []).filter((sample) => sample.atMs < atMs), { ...shelved, atMs }];
+  // After a morning on which all instances have returned, the history is still of interest.
+  if (snapshots === 0 && samples.every((sample) => sample.recentSnapshots === 0)) return null;
+  const label = `Recent shelved snapshots over time. Now ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
+  return (
+    <>
+      <section class="card wide">
+        <div class="heading">
+          <h3>Shelved instances</h3>
+          <Legend items={[READY, UNREADY, STORE]} />
+        </div>
+        <p>
+          <b>{`${readySnapshots} of ${snapshots}`}</b> can be unshelved now without the store.
+          {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
+          {recentSnapshots < snapshots && ` Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}.`}
+          {caveat && ` ${caveat}.`}
+        </p>
+        <Canvas label={label} isTall configure={() => configure(samples, atMs, history?.everyMs ?? HOUR_MS)} />
+      </section>
+      <Reasons {...shelved} />
+    </>
+  );
+}
+
+function Reasons({ reasons, unaskedReads }: ShelvedSummary): VNode {
+  return (
+    <section class="card side">
+      <h3>Why snapshots are not ready</h3>
+      {reasons.length === 0 ? (
+        <p class="empty">All snapshots are ready.</p>
+      ) : (
+        <ul class="reasons" tabIndex={0} aria-label="Reasons">
+          {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, remedy }) => (
+            <li key={reason}>
+              <p class="heading">
+                <b class={isWarning ? 'warning' : undefined}>{isWarning ? `! ${reason}` : reason}</b>
+                <span class="quiet">{`${counted(snapshots, 'snapshot')}, ${formatBytes(storeBytes)}`}</span>
+              </p>
+              {message} {remedy}
+            </li>
+          ))}
+        </ul>
+      )}
+      {unaskedReads.bytes > 0 && (
+        <p class="quiet">
+          Read unasked since the start: {formatBytes(unaskedReads.bytes)}, now {formatRate(unaskedReads.bytesPerSecond)}
+        </p>
+      )}
+    </section>
+  );
+}
+
+/** Whole hours of the local time, and midnights in a chart of several days. */
+function ticksOf(startMs: number, endMs: number): { value: number }[] {
+  const stepHours = [1, 2, 3, 6, 12].find((hours) => endMs - startMs <= MAX_TICKS * hours * HOUR_MS) ?? 24;
+  const ticks = [];
+  for (let value = new Date(startMs).setMinutes(60, 0, 0); value <= endMs; value += HOUR_MS)
+    if (new Date(value).getHours() % stepHours === 0) ticks.push({ value });
+  return ticks;
+}
+
+/** The date at midnight, and otherwise the time. */
+function tickText(atMs: number): string {
+  const [date = '', time = ''] = formatDateTime(atMs).split(' ');
+  return time.startsWith('00') ? date.slice('2027-'.length) : time.slice(0, '00:00'.length);
+}
+
+function configure(samples: readonly ShelvedSample[], endMs: number, everyMs: number): ChartConfiguration<'line'> {
+  const startMs = Math.min(samples[0]?.atMs ?? endMs, endMs - HOUR_MS);
+  // Ticks are round numbers only if the values are in the unit of their labels.
+  const unit = 1024 ** Math.floor(Math.log2(Math.max(1024, ...samples.map(({ storeBytes }) => storeBytes))) / 10);
+  const color = colour('muted');
+  const lineOf = ({ name, tone }: typeof READY, read: (sample: ShelvedSample) => number) => ({
+    label: name,
+    data: samples.map((sample) => ({ x: sample.atMs, y: read(sample) })),
+    borderColor: colour(tone),
+    backgroundColor: `${colour(tone)}77`,
+    borderWidth: 1.5,
+    pointRadius: samples.map((_, index) => (index === samples.length - 1 ? 3 : 0)),
+    // The line has a gap where the seeder was down.
+    spanGaps: 2.5 * everyMs,
+  });
+  const axis = { min: 0, suggestedMax: 1, border: { display: false } };
+  const bytesText = (value: number | string): string => formatBytes(Number(value) * unit).replace(/\.0+\b/, '');
+  return {
+    type: 'line',
+    data: {
+      datasets: [
+        { ...lineOf(STORE, ({ storeBytes }) => storeBytes / unit), yAxisID: 'bytes', borderDash: [6, 4] },
+        { ...lineOf(READY, (sample) => sample.readyRecentSnapshots), fill: 'origin' },
+        { ...lineOf(UNREADY, (sample) => sample.recentSnapshots - sample.readyRecentSnapshots), fill: '-1' },
+      ],
+    },
+    options: {
+      interaction: { mode: 'index', intersect: false },
+      scales: {
+        x: {
+          type: 'linear',
+          min: startMs,
+          max: endMs,
+          grid: { display: false },
+          afterBuildTicks: (scale) => void (scale.ticks = ticksOf(startMs, endMs)),
+          ticks: { color, maxRotation: 0, callback: (ms) => tickText(Number(ms)) },
+        },
+        y: {
+          ...axis,
+          stacked: true,
+          grid: { color: colour('line') },
+          ticks: { color, maxTicksLimit: 6, precision: 0 },
+        },
+        bytes: {
+          ...axis,
+          position: 'right',
+          grid: { display: false },
+          ticks: { color, maxTicksLimit: 6, callback: bytesText },
+        },
+      },
+      plugins: {
+        tooltip: {
+          callbacks: {
+            title: ([item]) => formatDateTime(item?.parsed.x ?? endMs),
+            label: ({ dataset: { label }, parsed: { y } }) =>
+              `${label}: ${label === STORE.name ? bytesText(y ?? 0) : formatCount(y ?? 0)}`,
+          },
+        },
+      },
+    },
+  };
+}

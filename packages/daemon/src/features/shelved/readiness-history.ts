@@ -1,0 +1,53 @@
+/** The counts of the last week, for the chart of the console. A seeder keeps them in a file. */
+import { join } from 'node:path';
+import { readSaved } from '@quarry/runtime';
+import type { Lifecycle } from '@quarry/runtime';
+import { fromJson } from '@quarry/runtime/schema';
+import type { ShelvedHistory, ShelvedSample } from '@quarry/summaries';
+import * as v from 'valibot';
+import { createSaver } from '../../common/state-file.ts';
+import { summarizeReadiness } from '../../common/unready-reasons.ts';
+import type { Node } from '../../node/node.ts';
+
+const EVERY_MS = 600_000;
+const KEEP_MS = 7 * 24 * 3_600_000;
+
+const parseSamples = fromJson(
+  v.array(
+    v.object({
+      atMs: v.number(),
+      recentSnapshots: v.number(),
+      readyRecentSnapshots: v.number(),
+      storeBytes: v.number(),
+    }),
+  ),
+);
+
+interface HistoryDeps extends Pick<Node, 'clock' | 'logger'> {
+  readonly directory: string;
+  readonly readiness: Node['shelved']['readiness'];
+}
+
+/** Takes a sample every ten minutes until `lifecycle` closes. The first one waits too, so that hosts can connect. */
+export async function openReadinessHistory(deps: HistoryDeps, lifecycle: Lifecycle): Promise<() => ShelvedHistory> {
+  const { clock, logger } = deps;
+  const path = join(deps.directory, 'shelved-history.json');
+  const logLoss = (details: object): void => logger.warn('the history of ready snapshots is lost', { ...details });
+  let samples: readonly ShelvedSample[] = (await readSaved(path, parseSamples, logLoss)) ?? [];
+  const save = createSaver(deps, lifecycle, { path, what: 'the history of ready snapshots', content: () => samples });
+
+  const takeSample = async (): Promise<void> => {
+    cancel = clock.after(EVERY_MS, () => void takeSample());
+    const readiness = await deps.readiness();
+    if (!readiness) return;
+    const { recentSnapshots, readyRecentSnapshots, storeBytes } = summarizeReadiness(readiness);
+    const atMs = clock.wallMs();
+    // A sample from the future is left if the clock was set back.
+    const kept = samples.filter((sample) => sample.atMs < atMs && sample.atMs > atMs - KEEP_MS);
+    samples = [...kept, { atMs, recentSnapshots, readyRecentSnapshots, storeBytes }].slice(-KEEP_MS / EVERY_MS);
+    save();
+  };
+  let cancel = clock.after(EVERY_MS, () => void takeSample());
+  lifecycle.onClose('the samples of ready snapshots', () => cancel());
+  return () => ({ everyMs: EVERY_MS, samples });
+}
