@@ -2,7 +2,7 @@ import axe from 'axe-core';
 import type { Page } from 'playwright-core';
 
 /** As the addresses of the console's sections name them. */
-export const SECTIONS = ['overview', 'hosts', 'images', 'downloads', 'limits', 'audit'] as const;
+export const SECTIONS = ['overview', 'hosts', 'images', 'shelved', 'downloads', 'limits', 'audit'] as const;
 
 /** How a page is looked at. */
 export interface Screen {

@@ -13,6 +13,7 @@ import { LimitsSection } from './limits-section.tsx';
 import { OverviewSection } from './overview-section.tsx';
 import { PageProvider, usePage, useQuery } from './page.tsx';
 import type { PageContext, Query } from './page.tsx';
+import { ShelvedSection } from './shelved-section.tsx';
 
 interface Section {
   readonly name: string;
@@ -24,6 +25,7 @@ const SECTIONS: readonly Section[] = [
   { name: 'overview', title: 'Overview', show: OverviewSection },
   { name: 'hosts', title: 'Hosts', show: HostsSection },
   { name: 'images', title: 'Images', show: ImagesSection },
+  { name: 'shelved', title: 'Shelved', show: ShelvedSection },
   { name: 'downloads', title: 'Downloads', show: DownloadsSection },
   { name: 'limits', title: 'Limits', show: LimitsSection },
   { name: 'audit', title: 'Audit', show: AuditSection },

@@ -8,7 +8,7 @@ import { HostsChart } from './hosts-chart.tsx';
 import { QueryContent, usePage, useQuery } from './page.tsx';
 import { Attention, SavedTile, Tile, VerdictCard } from './picture.tsx';
 import { OriginChart } from './origin-chart.tsx';
-import { ShelvedCards } from './shelved-cards.tsx';
+import { ShelvedLine } from './shelved-section.tsx';
 import { ceilingOf, currentVerdict, ratesNow, useText } from './verdict.ts';
 
 const EVERY_MS = 2000;
@@ -42,7 +42,9 @@ function Picture({ overview }: { overview: Overview }): VNode {
         verdict={currentVerdict(store, hosts, isWholeCluster)}
         slowest={isWholeCluster ? hosts[0] : undefined}
         note={overview.onlyThisHost}
-      />
+      >
+        {overview.shelved && overview.shelved.snapshots > 0 && <ShelvedLine {...overview.shelved} />}
+      </VerdictCard>
       <Tile
         title={isWholeCluster ? 'Leaves the store now' : 'From the store to this host'}
         value={formatRate(sent)}
@@ -54,7 +56,6 @@ function Picture({ overview }: { overview: Overview }): VNode {
       <OriginChart store={store} ceiling={ceiling} timeText={(ms) => formatTime(startMs + ms)} />
       <Checks ofCluster={overview.attention ?? []} />
       <HostsChart hosts={hosts} />
-      {overview.shelved && <ShelvedCards shelved={overview.shelved} atMs={overview.atMs} />}
     </div>
   );
 }

@@ -10,6 +10,7 @@ export function VerdictCard(props: {
   verdict: Verdict;
   slowest: HostProgress | undefined;
   note?: string | undefined;
+  children?: ComponentChildren;
 }): VNode {
   const { verdict, slowest, note } = props;
   return (
@@ -23,6 +24,7 @@ export function VerdictCard(props: {
           <b>{slowest.host}</b> ({stateText(slowest)}). Main reason: <b>{causeText(slowest)}</b>.
         </p>
       )}
+      {props.children}
       {note !== undefined && <p class="quiet">{note}</p>}
     </section>
   );

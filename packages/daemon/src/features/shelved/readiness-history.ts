@@ -1,13 +1,13 @@
 /** The counts of the last week, for the chart of the console. A seeder keeps them in a file. */
 import { join } from 'node:path';
+import type { Readiness } from '@quarry/pins';
 import { readSaved } from '@quarry/runtime';
-import type { Lifecycle } from '@quarry/runtime';
+import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
 import type { ShelvedHistory, ShelvedSample } from '@quarry/summaries';
 import * as v from 'valibot';
 import { createSaver } from '../../common/state-file.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
-import type { Node } from '../../node/node.ts';
 
 const EVERY_MS = 600_000;
 const KEEP_MS = 7 * 24 * 3_600_000;
@@ -23,9 +23,12 @@ const parseSamples = fromJson(
   ),
 );
 
-interface HistoryDeps extends Pick<Node, 'clock' | 'logger'> {
+interface HistoryDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
   readonly directory: string;
-  readonly readiness: Node['shelved']['readiness'];
+  /** Undefined: there is no count. Never rejects. */
+  readonly readiness: () => Promise<Readiness | undefined>;
 }
 
 /** Takes a sample every ten minutes until `lifecycle` closes. The first one waits too, so that hosts can connect. */

@@ -2,11 +2,12 @@
 import type { ChartConfiguration } from 'chart.js';
 import type { VNode } from 'preact';
 import { summaryPaths } from '@quarry/summaries';
-import type { ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
+import type { Overview, ShelvedHistory, ShelvedSample, ShelvedSummary } from '@quarry/summaries';
 import { Canvas, colour, Legend } from './chart.tsx';
 import { counted, formatBytes, formatCount, formatDateTime, formatRate } from './format.ts';
-import { useQuery } from './page.tsx';
+import { QueryContent, useQuery } from './page.tsx';
 
+const EVERY_MS = 5000;
 const HISTORY_EVERY_MS = 60_000;
 const HOUR_MS = 3_600_000;
 const MAX_TICKS = 7;
@@ -15,30 +16,50 @@ const READY = { name: 'recent, ready', tone: 'peer' };
 const UNREADY = { name: 'recent, not ready', tone: 'seeder' };
 const STORE = { name: 'from the store, with old snapshots', tone: 'ink', isDashed: true };
 
-export function ShelvedCards({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): VNode | null {
+export function ShelvedSection(): VNode {
+  const query = useQuery<Overview>(summaryPaths.overview, EVERY_MS);
+  return (
+    <QueryContent query={query} what="the shelved snapshots">
+      {({ shelved, atMs }) =>
+        shelved ? (
+          <Picture shelved={shelved} atMs={atMs} />
+        ) : (
+          <p class="empty">No count yet. Only a seeder of Glance counts the shelved snapshots.</p>
+        )
+      }
+    </QueryContent>
+  );
+}
+
+/** The first page shows this line, too. */
+export function ShelvedLine({ snapshots, readySnapshots, storeBytes, caveat, reasons }: ShelvedSummary): VNode {
+  const tone = reasons.some(({ isWarning }) => isWarning) ? 'warning' : undefined;
+  return (
+    <p>
+      <b class={tone}>{`${readySnapshots} of ${snapshots}`}</b> shelved instances can start now without the store.
+      {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
+      {caveat && ` ${caveat}.`}
+    </p>
+  );
+}
+
+function Picture({ shelved, atMs }: { shelved: ShelvedSummary; atMs: number }): VNode {
   const { value: history } = useQuery<ShelvedHistory>(summaryPaths.shelvedHistory, HISTORY_EVERY_MS);
-  const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = shelved;
+  const { recentSnapshots, readyRecentSnapshots } = shelved;
   const samples = [...(history?.samples ?? []).filter((sample) => sample.atMs < atMs), { ...shelved, atMs }];
-  // After a morning on which all instances have returned, the history is still of interest.
-  if (snapshots === 0 && samples.every((sample) => sample.recentSnapshots === 0)) return null;
   const label = `Recent shelved snapshots over time. Now ${readyRecentSnapshots} of ${recentSnapshots} are ready`;
   return (
-    <>
+    <div class="picture">
       <section class="card wide">
         <div class="heading">
-          <h3>Shelved instances</h3>
+          <h3>{`${readyRecentSnapshots} of ${counted(recentSnapshots, 'recent snapshot')} ready`}</h3>
           <Legend items={[READY, UNREADY, STORE]} />
         </div>
-        <p>
-          <b>{`${readySnapshots} of ${snapshots}`}</b> can be unshelved now without the store.
-          {readySnapshots < snapshots && ` The others need ${formatBytes(storeBytes)} from it.`}
-          {recentSnapshots < snapshots && ` Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}.`}
-          {caveat && ` ${caveat}.`}
-        </p>
+        <ShelvedLine {...shelved} />
         <Canvas label={label} isTall configure={() => configure(samples, atMs, history?.everyMs ?? HOUR_MS)} />
       </section>
       <Reasons {...shelved} />
-    </>
+    </div>
   );
 }
 
@@ -47,9 +68,9 @@ function Reasons({ reasons, unaskedReads }: ShelvedSummary): VNode {
     <section class="card side">
       <h3>Why snapshots are not ready</h3>
       {reasons.length === 0 ? (
-        <p class="empty">All snapshots are ready.</p>
+        <p class="empty">No snapshot needs the store.</p>
       ) : (
-        <ul class="reasons" tabIndex={0} aria-label="Reasons">
+        <ul>
           {reasons.map(({ reason, snapshots, storeBytes, isWarning, message, remedy }) => (
             <li key={reason}>
               <p class="heading">
