@@ -329,9 +329,15 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     await expectSlow(await shelveAndUnshelve(), 'nova-access', 'its policy forbids');
     expect(await findWarnings()).toEqual([expect.stringContaining('HTTP 403')]);
     expect(await hosts()[1].client.call(showMetrics)).toContain('slow_unshelves_total{cause="nova-access"} 1\n');
+    const seederNamesHost = async (): Promise<boolean> => {
+      const { findings } = await seeder.member().client.call(examineHost, { isThorough: false });
+      return findings.some(({ check }) => check === 'slow-hosts');
+    };
+    await until(seederNamesHost);
     apiChanges.status = undefined;
     await shelveAndUnshelve();
     expect(await findWarnings()).toEqual([]);
+    await until(async () => !(await seederNamesHost()));
   });
 
   test.for([

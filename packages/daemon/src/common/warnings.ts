@@ -13,6 +13,8 @@ export const HIDDEN_TOPIC = 'account';
 export const PASSING_TOPIC = 'passing';
 /** The topic of the warning that the cache disk of this node fails. */
 export const CACHE_TOPIC = 'store';
+/** The topic of the warning that a lasting cause slows unshelves. The warning begins with these words. */
+export const SLOW_UNSHELVES_TOPIC = 'unshelves on this host are slow';
 
 export type Warnings = ReturnType<typeof createWarnings>;
 

@@ -23,6 +23,7 @@ async function open(node: Node): Promise<void> {
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
   const { createClusterSummary, loadPage, pageRoutes, rightsOf } = await import('./summaries.ts');
+  const { SLOW_HOSTS_CHECK } = await import('./make-overview.ts');
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
@@ -41,6 +42,11 @@ async function open(node: Node): Promise<void> {
     const hosts = node.hostNames();
     return summaries.map((summary) => ({ ...summary, host: hosts.get(summary.node) ?? '' }));
   };
+  if (self.role === 'seeder')
+    node.addCheck(SLOW_HOSTS_CHECK, async (options) => {
+      const { attention = [] } = await show('overview', options);
+      return attention.filter(({ check }) => check === SLOW_HOSTS_CHECK);
+    });
   node.addRoutes(pageRoutes(loadPage));
   node.serve(query<SessionSummary>(summaryPaths.session), ({ caller }) => ({
     ...rightsOf(caller),

@@ -4,6 +4,7 @@ import { dayOf, sumDays, WEEK_DAYS, withHostNames } from '@quarry/download/recor
 import { counted } from '@quarry/runtime';
 import { outageFindings } from '../../cluster/host-outages.ts';
 import type { HostOutage } from '../../common/call-types.ts';
+import { SLOW_UNSHELVES_TOPIC } from '../../common/warnings.ts';
 import { STORM_GAP_MS } from './report-messages.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 
@@ -26,6 +27,8 @@ export interface OverviewFacts {
 /** A host reports within a second after it has joined. */
 const FIRST_REPORT_MS = 10_000;
 const NAMED_HOSTS = 5;
+/** The finding that names the hosts on which a lasting cause slows unshelves. */
+export const SLOW_HOSTS_CHECK = 'slow-hosts';
 
 export function makeOverview(facts: OverviewFacts): Overview {
   const { wallMs, hosts, members, limitBytesPerSecond: limit } = facts;
@@ -101,13 +104,16 @@ function findProblems(facts: OverviewFacts): Finding[] {
     ),
     ({ kind = '' }) => kind,
   );
-  for (const [kind, found] of [...kinds].sort((a, b) => b[1].length - a[1].length).slice(0, 2 * NAMED_HOSTS))
-    add(
-      'host-warnings',
-      found.map(({ host }) => host),
-      kind,
-      'Run "quarry status" there.',
-    );
+  const hostsWith = (kind: string): KnownHost[] => (kinds.get(kind) ?? []).map(({ host }) => host);
+  add(
+    SLOW_HOSTS_CHECK,
+    hostsWith(SLOW_UNSHELVES_TOPIC),
+    'unshelves are slow',
+    'Run "quarry status" there for the cause.',
+  );
+  kinds.delete(SLOW_UNSHELVES_TOPIC);
+  for (const [kind] of [...kinds].sort((a, b) => b[1].length - a[1].length).slice(0, 2 * NAMED_HOSTS))
+    add('host-warnings', hostsWith(kind), kind, 'Run "quarry status" there.');
   const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
   add('no-reports', mute, 'downloads are missing on this page', 'Run "quarry status" there.');
   return findings;

@@ -16,6 +16,7 @@ import type { Node } from '../../node/node.ts';
 import { createPreparerRoom } from './preparer-room.ts';
 import { reportSlowUnshelves } from './report-slow-unshelves.ts';
 import type { metrics as novaMetrics, settings } from './settings-and-metrics.ts';
+import { warnOfLastingCauses } from './warn-of-lasting-causes.ts';
 
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
 
@@ -66,7 +67,12 @@ async function openPreparer(
   const nova = url === '' ? undefined : createNovaApi({ url, caFile: node.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
   const findCauses = () => findLastingCauses(node.downloads.records(), node.clock.wallMs());
-  if (nova) node.addCheck('slow unshelves', (options) => checkLastingCauses({ placer, nova }, findCauses(), options));
+  if (nova) {
+    const warning = warnOfLastingCauses(node, (options) => checkLastingCauses({ placer, nova }, findCauses(), options));
+    node.addCheck('slow unshelves', warning.check);
+    node.onStart(warning.refresh);
+    node.onClose(warning.close);
+  }
   const deps = {
     ...node,
     ...unlessCutOff(node.swarm),
