@@ -338,7 +338,7 @@ describeWithChromium('the console', () => {
     await open({ url: made.url }, async (page) => {
       await page.locator('summary', { hasText: '2 checks passed' }).waitFor();
       expect(await page.locator('.verdict').innerText()).toMatch(
-        /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.$/,
+        /^The store is not the bottleneck.*of its limit\.\s+Slowest host: compute-0 .* slow disk of this host\.\s+340 of 500 shelved .* 3\.13\sTiB from it\.$/,
       );
       expect(await page.evaluate<number>('document.body.scrollHeight')).toBeLessThanOrEqual(900);
       await expect.poll(() => page.evaluate<boolean>(HAS_PEER_COLOUR), { timeout: 30_000 }).toBe(true);
