@@ -1,4 +1,4 @@
-// What a seeder reports about a compressed snapshot, and about snapshots that it has not read.
+// What a seeder reports about a compressed snapshot, about snapshots that it has not read, and about full hosts.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -11,7 +11,7 @@ import { describeWith } from '../setup/describe-with.ts';
 import { statusOf } from './support/attacked-cluster.ts';
 import { createCluster } from './support/cluster.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
-import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
+import { imageOfBytes, newImage, startSmallGlance } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 const DISK_BYTES = 4 * 2 ** 20;
@@ -46,7 +46,7 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     const nova = ['--unshelve-nova', 'http://127.0.0.1:1', '--unshelve-instances', join(cluster.root, 'instances')];
     await cluster.startNode('preparing', [...seeder.joining, ...nova]);
     await until(async () => (await readiness())?.readySnapshots === 0);
-    expect(await readiness()).toEqual({ snapshots: 1, readySnapshots: 0, storeBytes: DISK_BYTES });
+    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: DISK_BYTES });
     expect(await seeder.member().client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
   });
 
@@ -58,4 +58,46 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     expect(out).toMatch(/Shelved +0 of 1 .*\n +This seeder has not read 1 of them/);
     expect(await seeder.client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 0$/m);
   });
+});
+
+/** A seeder, and a host whose cache is too small for the only snapshot. */
+async function startFullCloud(ageDays: number) {
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const createdAt = new Date(Date.now() - ageDays * 86_400_000).toISOString();
+  const fields = { name: 'web\u001b[2J-shelved', disk_format: 'raw', created_at: createdAt };
+  const snapshot = { ...newImage(8, 'private'), fields };
+  const glance = await startSmallGlance([snapshot]);
+  onTestFinished(glance.stop);
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m'] });
+  const node = await cluster.startNode('full', [...seeder.joining, '--store-size', '4MiB']);
+  await until(async () => (await statusOf(seeder.member())).members === 2);
+  const runOn = ({ directory }: { directory: string }, ...words: string[]) =>
+    cluster.run(...words, '--socket', join(directory, 'control.sock'));
+  const hasReason = async (reason: string): Promise<boolean> =>
+    (await statusOf(seeder.member())).readiness?.reasons[0]?.reason === reason;
+  return { snapshot, seeder, node, runOn, hasReason };
+}
+
+test('a seeder is not healthy while the hosts lack room for a recent snapshot, and says how much', async () => {
+  const { snapshot, seeder, node, runOn, hasReason } = await startFullCloud(0);
+  await until(() => hasReason('no-room'));
+  const { out } = await runOn(seeder, 'status');
+  expect(out).toMatch(/Add [\d.]+ MiB of cache/);
+  expect(out).toContain('warning: 1 recent shelved snapshot cannot become ready: 1 no-room');
+  expect((await runOn(seeder, 'doctor', '--quick')).out).toContain('WARNING shelved:');
+
+  expect((await runOn(seeder, 'shelved')).out).toMatch(/^web\\\w+\[2J-shelved .* no-room +8.00 MiB/m);
+  const { snapshots } = JSON.parse((await runOn(seeder, 'shelved', '--json')).out);
+  expect(snapshots).toMatchObject([{ image: snapshot.id, isRecent: true, unready: { reason: 'no-room' } }]);
+  expect((await runOn(node, 'shelved')).err).toContain('run this command on a seeder');
+});
+
+test('a snapshot that has aged out is counted, and is no warning', async () => {
+  const { seeder, runOn, hasReason } = await startFullCloud(40);
+  await until(() => hasReason('old'));
+  const { out } = await runOn(seeder, 'status');
+  expect(out).toContain('1 old (8.00 MiB)');
+  expect(out).not.toMatch(/cannot become ready|of cache/);
+  expect((await runOn(seeder, 'doctor', '--quick')).out).not.toContain('WARNING shelved:');
 });
