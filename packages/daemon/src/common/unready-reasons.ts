@@ -48,7 +48,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     'read-before': {
       isWarning: true,
       message: 'All copies are lost, and a seeder reads a snapshot unasked only once.',
-      remedy: 'To read it again, run "quarry prefetch IMAGE --hosts 1 --for 30d".',
+      remedy: 'To read it again, run "quarry prefetch IMAGE --hosts HOST --for 30d".',
     },
     'seeder-refused': {
       isWarning: true,
@@ -63,7 +63,7 @@ function describeReasons(missingCacheBytes: number): Readonly<Record<UnreadyReas
     old: {
       isWarning: false,
       message: 'A snapshot that is older than pins.recentMs gets no new copy.',
-      remedy: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts 1".',
+      remedy: 'If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".',
     },
   };
 }

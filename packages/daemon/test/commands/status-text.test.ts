@@ -263,7 +263,7 @@ test('a seeder with full hosts warns once, and names each reason with its remedy
                  Add 1.17 TiB of cache: raise store.maxBytes on the compute hosts, and check their free
                  disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
                100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
-                 If you expect its unshelve, run "quarry prefetch IMAGE --hosts 1".
+                 If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".
                12 copying (240.0 GiB): A copy runs, or waits for its turn.
                  Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads
                  from the store.

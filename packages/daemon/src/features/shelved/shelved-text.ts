@@ -1,11 +1,11 @@
 import type { SnapshotForecast } from '@quarry/pins';
 import { counted, formatBytes } from '@quarry/runtime';
-import { shortened, shortId, textTable, wrap } from '../../cli/terminal.ts';
+import { shortened, textTable, wrap } from '../../cli/terminal.ts';
 import { reasonLines, reasonOf, summarizeReasons } from '../../common/unready-reasons.ts';
 
 const WIDTH = 100;
 /** Tenants choose the names, and one long name would widen each row. */
-const MAX_NAME = 40;
+const MAX_NAME = 32;
 const MINUTE_MS = 60_000;
 
 /** The oldest snapshot comes first, so that the newest ones and the remedies stay on the screen. */
@@ -21,11 +21,12 @@ export function shelvedText(snapshots: readonly SnapshotForecast[], { listsAll }
   ].join('\n');
 }
 
+/** The id is whole, because other commands find a snapshot by its first characters only after a seeder has read it. */
 function rowOf(snapshot: SnapshotForecast): string[] {
-  const { name, ageMs, storeBytes, unready } = snapshot;
+  const { name, image, ageMs, storeBytes, unready } = snapshot;
   const state = reasonOf(snapshot) ?? 'ready';
   const detail = unready?.detail ?? '';
-  return [shortened(name, MAX_NAME), shortId(snapshot), ageText(ageMs), state, formatBytes(storeBytes), detail];
+  return [shortened(name, MAX_NAME), image, ageText(ageMs), state, formatBytes(storeBytes), detail];
 }
 
 function ageText(ageMs: number): string {
