@@ -76,7 +76,7 @@ async function startFullCloud(ageDays: number) {
     cluster.run(...words, '--socket', join(directory, 'control.sock'));
   const hasReason = async (reason: string): Promise<boolean> =>
     (await statusOf(seeder.member())).readiness?.reasons[0]?.reason === reason;
-  return { cluster, snapshot, seeder, node, runOn, hasReason };
+  return { cluster, glance, snapshot, seeder, node, runOn, hasReason };
 }
 
 test('a seeder is not healthy while the hosts lack room for a recent snapshot, and says how much', async () => {
@@ -94,7 +94,7 @@ test('a seeder is not healthy while the hosts lack room for a recent snapshot, a
 });
 
 test('a snapshot that has aged out is no warning, and its remedy makes it ready', async () => {
-  const { cluster, snapshot, seeder, runOn, hasReason } = await startFullCloud(40);
+  const { cluster, glance, snapshot, seeder, runOn, hasReason } = await startFullCloud(40);
   await until(() => hasReason('old'));
   const { out } = await runOn(seeder, 'status');
   expect(out).toContain('1 old (8.00 MiB)');
@@ -105,4 +105,5 @@ test('a snapshot that has aged out is no warning, and its remedy makes it ready'
   await until(async () => (await statusOf(seeder.member())).members === 3);
   expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', roomy.id)).toMatchObject({ code: 0 });
   await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
+  expect(glance.readsOf(snapshot)).toBe(1);
 });
