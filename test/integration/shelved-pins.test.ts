@@ -81,7 +81,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     await far.kill();
     await until(async () => (await readiness())?.readySnapshots === 0);
     const { out } = await runQuarry(['status', '--socket', join(seeder.directory, 'control.sock')]);
-    expect(out).toMatch(/Shelved +0 of 1 snapshot can be unshelved without the store\. The others need 4(\.0+)? MiB/);
+    expect(out).toMatch(/Shelved +0 of 1 snapshot can be unshelved without the store\. The others need 0 B/); // the seeder has it
 
     const again = await start('far', '--zone', 'far');
     await until(async () => (await pinnedOn()).length === 1);

@@ -36,7 +36,7 @@ async function startCloud() {
 describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
   test('has a compressed snapshot as ready only while no host prepares disks', async () => {
     const { cluster, snapshot, url } = await startCloud();
-    const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m'] });
+    const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-copies', '1'] });
     const readiness = async () => (await statusOf(seeder.member())).readiness;
     await cluster.startNode('plain', seeder.joining);
     await until(async () => (await seeder.hasView(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
@@ -46,16 +46,16 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     const nova = ['--unshelve-nova', 'http://127.0.0.1:1', '--unshelve-instances', join(cluster.root, 'instances')];
     await cluster.startNode('preparing', [...seeder.joining, ...nova]);
     await until(async () => (await readiness())?.readySnapshots === 0);
-    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: DISK_BYTES });
+    expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: 0 }); // Nova can get the file
     expect(await seeder.member().client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
   });
 
-  test('is not exact on a seeder that has not read a snapshot', async () => {
+  test('has the whole size of a snapshot that no seeder has read', async () => {
     const { cluster, url } = await startCloud();
     const seeder = (await startGlanceSeeder(cluster, url)).member();
     await until(async () => (await statusOf(seeder)).readiness?.snapshots === 1);
     const { out } = await cluster.run('status', '--socket', join(seeder.directory, 'control.sock'));
-    expect(out).toMatch(/Shelved +0 of 1 .*\n +This seeder has not read 1 of them/);
+    expect(out).toMatch(/Shelved +0 of 1 .* The others need 2\.\d+ MiB/);
     expect(await seeder.client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 0$/m);
   });
 });

@@ -1,5 +1,5 @@
 /** `quarry prefetch`: pins images on nodes before a guest needs them. Documentation: docs/planning.md. */
-import { counted, errorCode, formatBytes } from '@quarry/runtime';
+import { counted, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { absentHostsText, findAbsentHosts } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
@@ -9,7 +9,6 @@ import { CliError, countOption, durationOption, percentOption } from '../../cli/
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
-import { DaemonError } from '../../common/daemon-error.ts';
 import { showStatus } from '../../control/control-api.ts';
 import { limitOf, percentOf, textOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
@@ -27,26 +26,16 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const find = async (image: string, options: Abortable) =>
       await images.find(await names.find(image, options), options);
     const prefetching = createPrefetch({ ...node, findObstacle: node.shelved.findObstacle, find });
-    /** A seeder does not read an old snapshot by itself, and a host can only pin a signed image. */
-    const signIfMissing = async (image: string, options: Abortable): Promise<void> => {
-      const { glance, seeding } = node;
-      if (!glance || !seeding) return;
-      try {
-        await find(image, options);
-        return;
-      } catch (error) {
-        if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
-      }
-      const { failures } = await seeding.seed(await node.seedSources([image], options), options);
-      node.storeBudget.start();
-      if (failures[0])
-        throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', `this seeder cannot read ${image}: ${failures[0].message}`);
-    };
+    const { signIfMissing } = await import('./sign-if-missing.ts');
+    const signDeps = { ...node, find, glance: node.signing && node.glance, stallMs: node.config.gateway.stallMs };
     node.serve(startPrefetch, async ({ args, ...options }) => {
       const request = requestOf(args);
-      // Many images would push each other out of the cache before a host gets them, and leave the store twice.
-      const [only, ...others] = request.images;
-      if (only !== undefined && others.length === 0) await signIfMissing(only, options);
+      // One at a time, because the seeder's cache must hold each of these images until its hosts have it.
+      for (const [index, image] of request.images.entries()) {
+        const wasRead = await signIfMissing(signDeps, image, request, options);
+        const isLast = index === request.images.length - 1;
+        if (wasRead && !isLast) await prefetching.start({ ...request, images: [image] }, true, options);
+      }
       const report = await prefetching.start(request, args.watch !== false, options);
       if (args.watch !== false) node.metrics.count('quarry_prefetches_total', 1, { result: report.state });
       return report;
