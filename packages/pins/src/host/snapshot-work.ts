@@ -28,8 +28,8 @@ const VIEW_WAIT_MS = 30_000;
 
 /**
  * Laws:
- * - The private chunks of the file alone spare the store. So a pin that cannot get the view or the base image is complete with a remark, and
- *   tries again later.
+ * - The private chunks of the file alone spare the store. So a pin that cannot get the view or the base image
+ *   is complete with a remark, and tries again later.
  * - The records and the chunks of a complete pin survive a power failure.
  */
 export class SnapshotWork implements PinWork {
