@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, WITHOUT_STORE, trust, wanted } from './pin-world.ts';
+import { createWorld, imageOf, listedOf, WITHOUT_STORE, trust, wanted } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const HOSTS = 5;
@@ -85,7 +85,7 @@ test('a key reaches only approved hosts in the group of the host that has shelve
       const lifecycle = createLifecycle();
       const copies = new ShelvedCopies({
         ...seeder,
-        describe: (image) => ({ name: `${image}-shelved` }),
+        describe: (image) => ({ ...listedOf(web), ref: image }),
         reportOffer() {},
         trust,
         hosts: world.copyHosts,

@@ -110,6 +110,8 @@ export const WITHOUT_STORE = {
   snapshots: () => [],
   swarm: { seedersFor: () => [], askSeeder: () => Promise.reject(new Error('there is no seeder')) },
   reportRefusal() {},
+  noteShelvedOn() {},
+  adopt() {},
   isMakingView: () => false,
   recentMs: 30 * DAY_MS,
   pinnedPart: 0.8,

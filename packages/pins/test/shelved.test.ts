@@ -38,7 +38,7 @@ async function start(zones: readonly string[]) {
     ...seeder,
     trust,
     hosts: world.copyHosts,
-    describe: (image) => ({ name: `${image}-shelved`, createdAtMs: createdAtMs.get(image) }),
+    describe: (image) => ({ ...listedOf(web), ref: image, createdAtMs: createdAtMs.get(image) }),
     isDeciding: () => settings.isDeciding,
     reportOffer: (offer) => void reported.push(offer),
     wantedCopies: () => settings.copies,

@@ -1,12 +1,12 @@
 // A recent snapshot that no host has gets its copies from the store, if it has a place. Otherwise it has a reason.
-import type { ImageRef, PeerId } from '@quarry/content';
+import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
 import type { FoundManifest, SignAnswer } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
 import type { GlanceSnapshot } from '../src/shelved/snapshots.ts';
-import { createWorld, DAY_MS, imageOf, listedOf, PACK_BYTES, trust, WITHOUT_STORE } from './pin-world.ts';
+import { createWorld, DAY_MS, imageOf, listedOf, PACK_BYTES, trust, wanted, WITHOUT_STORE } from './pin-world.ts';
 
 const MINUTE_MS = 60_000;
 const images = await Promise.all([4, 5, 6, 7, 8, 9].map((pack) => imageOf(`vm${pack}`, [pack])));
@@ -31,6 +31,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
   const settings = { copies: 2, refusal: undefined as Partial<SignAnswer> | undefined };
   const requests: ImageRef[] = [];
   const reads: ImageRef[] = [];
+  const adoptions: ImageRef[] = [];
   const askSeeder = async (_: PeerId, { key: { ref } }: { key: { ref: ImageRef } }): Promise<SignAnswer> => {
     const answer = { reason: '', workedBytes: 0 };
     const listed = glance.get(ref) as GlanceSnapshot;
@@ -51,6 +52,8 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
     snapshots: () => [...glance.values()],
     describe: (image) => glance.get(image),
     swarm: { seedersFor: () => [seeder.peer], askSeeder },
+    noteShelvedOn: (ref, shelvedOn) => void glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), shelvedOn }),
+    adopt: ({ ref }) => void adoptions.push(ref),
     isDeciding: () => true,
     reportOffer() {},
     wantedCopies: () => settings.copies,
@@ -60,7 +63,19 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
   void copies.run(lifecycle);
   const hostsOf = (ref: ImageRef): string[] =>
     nodes.flatMap((node) => (world.members.has(node.peer) && node.pins().imagesOf('shelve').has(ref) ? node.peer : []));
-  return { ...world, nodes, glance, settings, requests, reads, copies, hostsOf, stop: () => lifecycle.close() };
+  return {
+    ...world,
+    seeder,
+    adoptions,
+    nodes,
+    glance,
+    settings,
+    requests,
+    reads,
+    copies,
+    hostsOf,
+    stop: () => lifecycle.close(),
+  };
 }
 
 test('the store sends only the newest snapshots that fit, and more room of the named size brings the others', async () => {
@@ -104,6 +119,56 @@ test('a copy from the store ends when the cluster gets a second group, because i
   await clock.advance(2 * MINUTE_MS);
   expect(nodes.map((node) => node.content())).toEqual([{}, {}]);
   expect(copies.explain(web.record.ref)).toEqual({ reason: 'no-group' });
+});
+
+test.for([
+  { group: 'bank', hosts: ['n3'] },
+  { group: undefined, hosts: [] },
+])('a snapshot whose host is gone stays in the group of that host: $group', async ({ group, hosts }) => {
+  const { clock, run, groups, seeder, nodes, glance, copies, hostsOf } = await start([9, 9, 9], [1]);
+  const [first] = nodes as [Cloud['nodes'][number]];
+  groups.set('n1', group).set('n3', group);
+  glance.set(web.record.ref, { ...listedOf(web), seeded: { atMs: clock.wallMs() } });
+  await Promise.all([first.download(web), seeder.download(web)]);
+  await run(copies.pinOffered(first.peer, web.record as ImageKey, new AbortController()));
+  await first.stop();
+  await clock.advance(30 * MINUTE_MS);
+  expect(hostsOf(web.record.ref)).toEqual(hosts);
+});
+
+test('the first snapshot that shares nothing with its base image corrects the estimate for the others', async () => {
+  const { clock, seeder, glance, reads } = await start([1.5], [2, 3, 4, 5]);
+  const linux = await imageOf('linux', [0]);
+  await seeder.download(linux);
+  for (const [ref, listed] of glance) glance.set(ref, { ...listed, baseImage: linux.record.ref });
+  await clock.advance(5 * MINUTE_MS);
+  expect(reads).toHaveLength(1);
+});
+
+test('more room is no remedy for a snapshot that was read before, and has left all caches', async () => {
+  const { clock, seeder, nodes, glance, copies, hostsOf } = await start([1], [2]);
+  const { ref, imageBytes } = web.record;
+  const setRoom = async (packs: number): Promise<void> => {
+    for (const { state } of nodes) state.maxPinnedBytes = packs * PACK_BYTES;
+    await clock.advance(1.5 * MINUTE_MS);
+  };
+  await setRoom(1);
+  glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), unaskedBytes: imageBytes });
+  await setRoom(0.5);
+  expect(copies.explain(ref).reason).toBe('no-room');
+  await setRoom(1);
+  expect(hostsOf(ref)).toEqual(['n1']);
+  await seeder.store.evict(0);
+  await setRoom(0.5);
+  expect(copies.explain(ref).reason).toBe('read-before');
+});
+
+test('a seeder adopts the signature of a snapshot that hosts have pinned while it was off', async () => {
+  const { clock, seeder, nodes, settings, adoptions } = await start([9], [1]);
+  settings.copies = 1;
+  await seeder.request(nodes[0] as Cloud['nodes'][number], { add: [wanted('shelve', web, Infinity)] });
+  await clock.advance(5 * MINUTE_MS);
+  expect(adoptions).toEqual([web.record.ref]);
 });
 
 type Cloud = Awaited<ReturnType<typeof start>>;

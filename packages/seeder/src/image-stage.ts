@@ -98,6 +98,7 @@ export function evaluated(
     reason,
     isRequested,
     isTaken,
+    shelvedOn: known?.shelvedOn,
     unaskedBytes: known?.content === content ? known.unaskedBytes : undefined,
     seeded: known?.seeded,
     queuedAtMs: known?.queuedAtMs ?? wallMs,

@@ -82,6 +82,8 @@ export interface WatchedImage {
   readonly isTaken?: boolean | undefined;
   /** Bytes of this content that seeders have read from the store while no download waited. Only for private images. */
   readonly unaskedBytes?: number | undefined;
+  /** Where the instance of this snapshot was shelved. It outlives the pins, so that a new copy stays in its group. */
+  readonly shelvedOn?: { readonly host: string; readonly group: string } | undefined;
   /** Whether a download waits for the image. It ends when the image leaves the queue. */
   readonly isAwaited?: boolean | undefined;
   /** Failed reads since it was queued, or since a download began to wait for it. */
@@ -156,6 +158,7 @@ const imageSchema: Schema<WatchedImage> = v.looseObject({
   createdAtMs: v.optional(finite),
   isRequested: v.optional(v.boolean()),
   unaskedBytes: v.optional(finite),
+  shelvedOn: v.optional(v.object({ host: v.string(), group: v.string() })),
   updatedAtMs: orNone(finite),
   seeded: orNone(v.object({ content: v.string(), domain: orNone(textAs<Domain>()), atMs: finite })),
 });

@@ -55,6 +55,7 @@ export interface WatchTable {
   resume(ref: ImageRef, wallMs: number): void;
   /** Adds to `WatchedImage.unaskedBytes`. */
   readUnasked(ref: ImageRef, bytes: number): void;
+  noteShelvedOn(ref: ImageRef, shelvedOn: WatchedImage['shelvedOn']): void;
   /** Reports that the last host has stopped waiting for the image. */
   left(ref: ImageRef): void;
   /** Reports that hosts have not sent the offered image. It is tried again after a pause. */
@@ -140,6 +141,10 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
     readUnasked(ref, bytes) {
       const known = images.get(ref);
       if (known) put({ ...known, unaskedBytes: Math.min(known.imageBytes, (known.unaskedBytes ?? 0) + bytes) });
+    },
+    noteShelvedOn(ref, shelvedOn) {
+      const known = images.get(ref);
+      if (known) put({ ...known, shelvedOn });
     },
     late(ref, wallMs) {
       const known = queued.get(ref);

@@ -23,7 +23,7 @@ export function addBatchOptions(command: Command): Command {
   return command
     .argument('[image...]', 'Names, ids or first characters of the ids')
     .option('--images <names>', 'The same, separated by commas', list)
-    .option('--shelved', 'Use the snapshots of all shelved instances')
+    .option('--shelved', 'Use all shelved snapshots, except old ones that no host has')
     .option('--hosts <names|number>', 'Hosts, separated by commas, or a number of hosts', list)
     .option('--zone <name>', 'Use the hosts of this zone. Repeat it for more', list)
     .option('--all-zones', 'Use all hosts');

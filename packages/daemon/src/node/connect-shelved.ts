@@ -100,9 +100,15 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         ...facts,
         hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
         listedHosts: () =>
-          hostList.all().flatMap(({ role, state, peer }) => (role === 'node' && state === 'approved' ? peer : [])),
+          hostList
+            .all()
+            .flatMap(({ role, state, peer }) =>
+              role === 'node' && ['approved', 'waiting'].includes(state) ? peer : [],
+            ),
         isExpelled: parts.operator.isExpelled,
         describe: (image) => watched.find(image),
+        noteShelvedOn: (image, shelvedOn) => watched.noteShelvedOn(image, shelvedOn),
+        adopt: (key) => void swarm.askSeeder(self.peer, { kind: 'adopt', key }, lifecycle).catch(logFailure),
         isDeciding: () => swarm.tracker()?.peer === self.peer,
         reportOffer(offer) {
           const tracker = swarm.tracker();

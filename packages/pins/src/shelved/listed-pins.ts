@@ -48,10 +48,17 @@ export function unprovenSnapshotOf(listed: ListedPin, age: Pick<Snapshot, 'ageMs
   };
 }
 
-/** The host of the offer counts only if no host has a pin. */
-export function holdersIn(pins: readonly ListedPin[], offer: Holder | undefined): readonly Holder[] {
-  if (pins.length === 0 && offer) return [offer];
-  return pins.map(({ listing, pin }) => ({ host: listing.host.peer, shelvedOn: pin.shelvedOn }));
+/** Whether the copy has begun at the store, while the host that has shelved the snapshot was unknown. */
+export function isFromStore({ shelvedOn }: Holder): boolean {
+  return shelvedOn?.host === '';
+}
+
+/** The best evidence of where a snapshot belongs: its pins, else what the seeder remembers, else copies from the store. */
+export function holdersIn(pins: readonly ListedPin[], remembered: ShelvedOn | undefined): readonly Holder[] {
+  const all = pins.map(({ listing, pin }) => ({ host: listing.host.peer, shelvedOn: pin.shelvedOn }));
+  const withHost = all.filter((holder) => !isFromStore(holder));
+  if (withHost.length > 0) return withHost;
+  return remembered ? [{ host: remembered.host, shelvedOn: remembered }] : all;
 }
 
 /** Whether a host in the snapshot's group has a pin from the time before that group. */

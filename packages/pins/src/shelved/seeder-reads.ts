@@ -18,6 +18,9 @@ export interface SeederReadsDeps {
   readonly logger: Logger;
 }
 
+/** The next read waits for the result, because the true size of this snapshot may leave no place for it. Must not reject. */
+export type OnDelivered = (image: ImageRef, options: Abortable) => Promise<void>;
+
 /** A host copies at 16 MiB/s. So the store sends about 1 Gbit/s on average, a tenth of a usual link. */
 const MAX_DELIVERIES = 8;
 /** The pause between two polls doubles. */
@@ -32,13 +35,13 @@ export class SeederReads {
   /** The snapshots that a seeder holds for their hosts, with the time of its answer. The caller deletes them. */
   readonly delivered: Map<ImageRef, number> = new Map();
   readonly #deps: SeederReadsDeps;
-  readonly #onDelivered: (image: ImageRef) => void;
+  readonly #onDelivered: OnDelivered;
   readonly #refusals = new Map<ImageRef, Refusal & { readonly retryAtMs: number }>();
   #wanted: readonly ImageKey[] = [];
   /** Whether the seeder has refused while others filled its cache. It is asked again when they have left. */
   #isCrowded = false;
 
-  constructor(deps: SeederReadsDeps, onDelivered: (image: ImageRef) => void) {
+  constructor(deps: SeederReadsDeps, onDelivered: OnDelivered) {
     this.#deps = deps;
     this.#onDelivered = onDelivered;
   }
@@ -101,7 +104,7 @@ export class SeederReads {
     if (answer.state === 'signed') {
       this.#refusals.delete(image);
       this.delivered.set(image, clock.now());
-      this.#onDelivered(image);
+      await this.#onDelivered(image, options);
     } else if (answer.obstacle === 'no-room' && this.delivered.size > 0) this.#isCrowded = true;
     else {
       const isReadBefore = answer.obstacle === 'read-before';

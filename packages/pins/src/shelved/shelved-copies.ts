@@ -1,33 +1,35 @@
 /**
  * The loop that moves the hosts towards `decideCopies`. Each seeder pins a shelved snapshot on the host that has offered
- * it, and one seeder decides all else. It saves nothing, because the hosts have the pins.
+ * it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
  */
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';
-import { createExpiringMap } from '@quarry/runtime';
+import { createExpiringMap, createSemaphore } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { findHome } from '../groups.ts';
-import type { Holder, HostGroups } from '../groups.ts';
-import type { PinRequest, ShelvedOn, WantedPin } from '../pin.ts';
+import type { Holder } from '../groups.ts';
+import type { PinRequest, ShelvedOn } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
 import type { Unready } from './forecast.ts';
-import { unprovenSnapshotOf, copyOf, holdersIn, roomOf } from './listed-pins.ts';
-import type { KnownSnapshot, ListedPin } from './listed-pins.ts';
+import { findKnownSnapshots, wantedPinOf, type KnownSnapshotsDeps } from './known-snapshots.ts';
+import { holdersIn, roomOf, type KnownSnapshot } from './listed-pins.ts';
 import { ABSENCE_MS, createListings } from './listings.ts';
 import type { Listing, Listings, ListingsDeps } from './listings.ts';
 import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
-import { createSnapshotTable, type SizedRecord, type SnapshotTable } from './snapshot-table.ts';
-import { ageOf, findSigned, isShelvedName, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
+import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
+import { findSigned, isShelvedName, type SnapshotStore } from './snapshots.ts';
 import { StoreCopies, type StoreCopiesDeps } from './store-copies.ts';
 
-export interface ShelvedCopiesDeps extends Omit<ListingsDeps, 'isKnown'>, SnapshotStore, StoreCopiesDeps {
-  readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
+export interface ShelvedCopiesDeps
+  extends Omit<ListingsDeps, 'isKnown'>,
+    SnapshotStore,
+    StoreCopiesDeps,
+    KnownSnapshotsDeps {
   /** The compute hosts in the list of hosts that may return, connected or not. */
   readonly listedHosts: () => readonly PeerId[];
-  /** Undefined: this seeder does not know the image. */
-  readonly describe: (image: ImageRef) => Pick<GlanceSnapshot, 'name' | 'createdAtMs' | 'baseImage'> | undefined;
+  /** Has this seeder take over the signature of another one. It may have been off when that was made. */
+  readonly adopt: (key: ImageKey) => void;
   /** Whether this seeder decides. Two at once would evict different copies. */
   readonly isDeciding: () => boolean;
   /** Has the seeder that decides call `noteOffer`. */
@@ -41,8 +43,6 @@ export interface Offer {
   /** False if the host has refused the pin of its own snapshot. It can still send the snapshot. */
   readonly isPinned: boolean;
 }
-
-type Cluster = Readonly<Record<'hasSeenHosts' | 'hasSeveralGroups', boolean>>;
 
 const ROUND_MS = 2000;
 /** After a decision without a change, the next one waits this many times its duration, up to a maximum. */
@@ -62,19 +62,22 @@ export class ShelvedCopies {
   /** By image. A host that was asked for a pin, and has none now, is not asked again at once. */
   readonly #requested;
   readonly #offers;
+  readonly #adoptions;
+  readonly #rounds = createSemaphore(1);
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
   #hasSeenAll = false;
 
   constructor(deps: ShelvedCopiesDeps) {
     this.#deps = deps;
-    this.#requested = createExpiringMap<ImageRef, ReadonlySet<string>>(deps.clock, MEMORY);
+    this.#requested = createExpiringMap<ImageRef, Set<string>>(deps.clock, MEMORY);
     this.#offers = createExpiringMap<ImageRef, Offer>(deps.clock, MEMORY);
+    this.#adoptions = createExpiringMap<ImageRef, true>(deps.clock, MEMORY);
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
-    this.#fromStore = new StoreCopies(deps, this.#table, (delivered) => {
+    this.#fromStore = new StoreCopies(deps, this.#table, async (delivered, options) => {
       this.#table.retain((image) => image !== delivered); // its guest view may be new
-      this.#restUntilMs = -Infinity;
+      await this.#tryRound({ ...options, isUrgent: true });
     });
     const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;
     this.#listings = createListings({ ...deps, isKnown });
@@ -87,31 +90,32 @@ export class ShelvedCopies {
   async pinOffered(host: PeerId, key: ImageKey, options: Abortable): Promise<void> {
     const { describe, wantedCopies, hosts, hostList, isDeciding, reportOffer } = this.#deps;
     const image = key.ref;
-    if (!isShelvedName(describe(image)?.name ?? '') || wantedCopies() === 0) return;
+    const glance = describe(image);
+    if (!glance || !isShelvedName(glance.name) || wantedCopies() === 0) return;
     const record = (await findSigned(this.#deps, image)).find(isOfImage(key));
     if (!record || this.#requested.get(image)?.has(host)) return;
     this.#listings.update(hosts());
     const listing = this.#listings.findOrAdd(host);
     const shelvedOn = { host, group: hostList.lastGroupOf(host) ?? '' };
-    await this.#send(listing, { add: [this.#wantedPinOf(record, shelvedOn)], waitMs: SAVE_MS }, options);
+    await this.#send(listing, { add: [wantedPinOf(record, glance, shelvedOn)], waitMs: SAVE_MS }, options);
     const offer = { image, host, shelvedOn, isPinned: listing.pins.has(image) };
-    this.#offers.set(image, offer);
+    this.#rememberOffer(offer);
     if (!isDeciding()) reportOffer(offer);
   }
 
   /** Takes an offer that another seeder has signed. */
   noteOffer(offer: Offer): void {
-    this.#offers.set(offer.image, offer);
+    this.#rememberOffer(offer);
     this.#listings.findOrAdd(offer.host).dueAtMs = -Infinity;
   }
 
-  /** The hosts that have pinned the snapshot. Without any, the host that has offered it a short time ago. */
+  /** The hosts that have pinned the snapshot. Without any, the host that has shelved it, if that is known. */
   holdersOf({ ref, manifest }: ImageRecord): readonly Holder[] {
     const pins = this.#listings.all().flatMap((listing) => {
       const pin = listing.pins.get(ref);
       return pin?.manifest === manifest ? { listing, pin } : [];
     });
-    return holdersIn(pins, this.#offers.get(ref));
+    return holdersIn(pins, this.#deps.describe(ref)?.shelvedOn ?? this.#offers.get(ref)?.shelvedOn);
   }
 
   /** Whether a connected host has reported a copy that lacks nothing. */
@@ -134,14 +138,28 @@ export class ShelvedCopies {
 
   /** Resolves when the signal aborts. */
   async run({ signal }: Abortable): Promise<void> {
-    const { clock, logger } = this.#deps;
     const reading = this.#fromStore.reads.run({ signal });
-    while (await sleepUnlessAborted(clock, ROUND_MS, { signal }))
-      await this.#round({ signal }).catch((error: unknown) => {
-        if (!signal.aborted) logger.warn('cannot check the copies of shelved snapshots', { error });
-      });
+    while (await sleepUnlessAborted(this.#deps.clock, ROUND_MS, { signal }))
+      await this.#tryRound({ signal, isUrgent: false });
     await reading;
-    for (const memory of [this.#requested, this.#offers]) memory.clear();
+    for (const memory of [this.#requested, this.#offers, this.#adoptions]) memory.clear();
+  }
+
+  #rememberOffer(offer: Offer): void {
+    const { describe, noteShelvedOn } = this.#deps;
+    this.#offers.set(offer.image, offer);
+    if (!describe(offer.image)?.shelvedOn) noteShelvedOn(offer.image, offer.shelvedOn);
+  }
+
+  /** An urgent round also decides during a rest. Never rejects. */
+  async #tryRound({ isUrgent, signal }: Abortable & { readonly isUrgent: boolean }): Promise<void> {
+    const round = (): Promise<void> => {
+      if (isUrgent) this.#restUntilMs = -Infinity;
+      return this.#round({ signal });
+    };
+    await this.#rounds.run(round).catch((error: unknown) => {
+      if (!signal.aborted) this.#deps.logger.warn('cannot check the copies of shelved snapshots', { error });
+    });
   }
 
   async #round(options: Abortable): Promise<void> {
@@ -180,67 +198,30 @@ export class ShelvedCopies {
     return this.#hasSeenAll;
   }
 
-  async #findSnapshots(listings: readonly Listing[], hasSeenHosts: boolean): Promise<KnownSnapshot[]> {
-    const { describe, hostList, recentMs, clock } = this.#deps;
-    const cluster = { hasSeenHosts, hasSeveralGroups: hostList.allGroups().size > 1 };
+  #findSnapshots(listings: readonly Listing[], hasSeenHosts: boolean): Promise<KnownSnapshot[]> {
     const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
     const byImage = Map.groupBy(all, ({ pin }) => pin.image);
     const unpinned = this.#offers.values().flatMap(({ image, isPinned }) => (isPinned ? [] : image));
     for (const image of [...unpinned, ...this.#fromStore.reads.delivered.keys()])
       if (!byImage.has(image)) byImage.set(image, []);
-    this.#table.retain((image) => describe(image) !== undefined);
-    const snapshots: KnownSnapshot[] = [];
-    for (const [image, pins] of byImage) {
-      const facts = describe(image);
-      if (!facts) continue;
-      const age = ageOf(facts, clock.wallMs(), recentMs);
-      const found = await this.#table.find(
-        image,
-        pins.map(({ pin }) => pin),
-      );
-      // A host that names the manifest has read the snapshot. Any other claim only takes room on that host.
-      const { proven = [], unproven = [] } = Object.groupBy(pins, ({ pin }) =>
-        pin.manifest === found?.record.manifest ? 'proven' : 'unproven',
-      );
-      if (found) snapshots.push({ ...this.#snapshotOf(found, proven, cluster), ...age });
-      snapshots.push(...unproven.map((listed) => unprovenSnapshotOf(listed, age)));
-    }
-    return snapshots;
-  }
-
-  #snapshotOf({ record, size }: SizedRecord, pins: readonly ListedPin[], cluster: Cluster) {
-    const { hasSeenHosts, hasSeveralGroups } = cluster;
-    const image = record.ref;
-    const offer = this.#offers.get(image);
-    const holders = holdersIn(pins, offer);
-    const home = holders.length > 0 ? findHome(holders, this.#deps.hostList) : this.#findStoreHome();
-    const canSend = offer?.isPinned === false && this.#listings.find(offer.host)?.isConnected === true;
-    const offerState = canSend ? 'unpinned' : 'pinned';
-    return {
-      ...size,
-      image,
-      secret: record.manifest,
-      project: record.domain,
-      group: home?.group,
-      firstHost: home?.host,
-      isMisplaced: hasSeveralGroups && holders.length > 0 && holders.every(({ shelvedOn }) => shelvedOn?.host === ''),
-      copies: pins.map(copyOf),
-      offer: offer ? offerState : 'none',
-      mayAdd: offer !== undefined || hasSeenHosts,
-      unable: this.#requested.get(image) ?? new Set<string>(),
-      pins,
-      wanted: this.#wantedPinOf(record, home),
-    } as const;
-  }
-
-  #findStoreHome(): ShelvedOn | undefined {
-    const group = this.#fromStore.findGroup();
-    return group === undefined ? undefined : { host: '', group };
-  }
-
-  #wantedPinOf(record: ImageRecord, shelvedOn: ShelvedOn | undefined): WantedPin {
-    const baseImage = this.#deps.describe(record.ref)?.baseImage;
-    return { owner: 'shelve', record, lifeMs: Infinity, shelvedOn, baseImage };
+    this.#table.retain((image) => this.#deps.describe(image) !== undefined);
+    return findKnownSnapshots(this.#deps, byImage, {
+      table: this.#table,
+      storeGroup: this.#fromStore.findGroup(),
+      findOffer: (image) => this.#offers.get(image)?.shelvedOn,
+      findRecent: (image) => {
+        const offer = this.#offers.get(image);
+        const unable = this.#requested.get(image) ?? new Set<string>();
+        if (!offer) return { offer: 'none', mayAdd: hasSeenHosts, unable };
+        const canSend = !offer.isPinned && this.#listings.find(offer.host)?.isConnected === true;
+        return { offer: canSend ? 'unpinned' : 'pinned', mayAdd: true, unable };
+      },
+      onUnsigned: (key) => {
+        if (this.#adoptions.get(key.ref)) return;
+        this.#adoptions.set(key.ref, true);
+        this.#deps.adopt(key);
+      },
+    });
   }
 
   async #send(listing: Listing, request: Partial<PinRequest>, options: Abortable): Promise<void> {
@@ -248,5 +229,7 @@ export class ShelvedCopies {
     if (!listing.isAnswering) return;
     for (const { record } of request.add ?? [])
       this.#requested.set(record.ref, new Set(this.#requested.get(record.ref)).add(listing.host.peer));
+    // A host whose copy this seeder has ended may get it again as soon as it has room.
+    for (const { image } of request.remove ?? []) this.#requested.get(image)?.delete(listing.host.peer);
   }
 }

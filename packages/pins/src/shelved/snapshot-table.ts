@@ -1,5 +1,5 @@
 /** Remembers the record and the size of each snapshot. A round must not read thousands of manifests. */
-import { possibleViewRef } from '@quarry/content';
+import { countChunks, possibleViewRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { packSizesOf, sumOf, totalBytesOf, unionOf } from '../host/decide-space.ts';
 import type { PinStatus } from '../pin.ts';
@@ -14,20 +14,37 @@ export interface SizedRecord {
   readonly size: SnapshotSize;
 }
 
+/**
+ * The size of a snapshot that no seeder has read. Glance does not say how much of a file is compressed, zeros or
+ * unchanged. So the signed snapshot of the same base image that is closest in size serves as a sample.
+ */
+export type Estimate = (snapshot: Pick<GlanceSnapshot, 'imageBytes' | 'baseImage'>) => Promise<SnapshotSize>;
+
 export interface SnapshotTable {
   /** Prefers the record whose manifest is pinned. Undefined if this seeder has none, or lacks its descriptors. */
   find(image: ImageRef, pins: readonly PinStatus[]): Promise<SizedRecord | undefined>;
-  /** For a snapshot that no seeder has read. It assumes that the guest has left its base image as it was. */
-  estimate(snapshot: Pick<GlanceSnapshot, 'imageBytes' | 'baseImage'>): Promise<SnapshotSize>;
+  /** The result learns from the snapshots that `find` has returned so far. */
+  createEstimate(): Estimate;
+  /** Whether this seeder's own cache has all private chunks of an image that `find` has returned. */
+  isInCache(image: ImageRef): boolean;
   /** Forgets the images for which `isKept` returns false. */
   retain(isKept: (image: ImageRef) => boolean): void;
 }
 
-/** The part of a snapshot that counts as changed at least, however large the base image is that it names. */
+/** Without a sample, this part of a snapshot counts as changed at least, however large its base image is. */
 const MIN_CHANGED_PART = 1 / 8;
+/** The sample may be another tenant's, and a small compressed file can hold much. */
+const MAX_GROWTH = 4;
 
-export function createSnapshotTable(deps: SnapshotStore): SnapshotTable {
-  const rows = new Map<ImageRef, SizedRecord & { readonly reportedBytes: number }>();
+interface Row extends SizedRecord {
+  readonly privatePacks: readonly PackId[];
+  readonly reportedBytes: number;
+}
+
+export function createSnapshotTable(
+  deps: SnapshotStore & { readonly describe: (image: ImageRef) => GlanceSnapshot | undefined },
+): SnapshotTable {
+  const rows = new Map<ImageRef, Row>();
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
     const known = rows.get(image);
@@ -36,21 +53,32 @@ export function createSnapshotTable(deps: SnapshotStore): SnapshotTable {
     if (known?.reportedBytes === reportedBytes && (pins.length === 0 || isPinned(known.record))) return known;
     const records = await findSigned(deps, image);
     const record = records.find(isPinned) ?? records[0];
-    const size = record && (await readSize(deps, image));
-    if (!record || !size) return undefined;
-    rows.set(image, { record, size, reportedBytes });
-    return { record, size };
+    const sized = record && (await readSize(deps, image));
+    if (!record || !sized) return undefined;
+    rows.set(image, { record, ...sized, reportedBytes });
+    return rows.get(image);
   };
   return {
     find,
-    async estimate({ imageBytes, baseImage }) {
-      const base = baseImage && (await find(baseImage, []));
-      const { basePacks = new Map<PackId, number>(), baseBytes = 0 } = base?.size ?? {};
-      return {
-        bytes: Math.ceil(Math.max(imageBytes - baseBytes, MIN_CHANGED_PART * imageBytes)),
-        basePacks,
-        baseBytes,
+    createEstimate() {
+      const samples = Map.groupBy(rows.values(), ({ record }) => deps.describe(record.ref)?.baseImage);
+      return async ({ imageBytes, baseImage }) => {
+        const base = baseImage && (await find(baseImage, []));
+        const sample = closestTo(imageBytes, (baseImage && samples.get(baseImage)) ?? []);
+        // A retired base image has no record, but the sample still has its packs.
+        const { basePacks = new Map<PackId, number>(), baseBytes = 0 } = (base ?? sample)?.size ?? {};
+        const part = sample
+          ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes)
+          : Math.max(MIN_CHANGED_PART, 1 - baseBytes / imageBytes);
+        return { bytes: Math.ceil(part * imageBytes), basePacks, baseBytes };
       };
+    },
+    isInCache(image) {
+      const isWhole = (pack: PackId): boolean => {
+        const present = deps.store.present(pack);
+        return present !== undefined && countChunks(present) === present.chunkCount;
+      };
+      return rows.get(image)?.privatePacks.every(isWhole) === true;
     },
     retain(isKept) {
       for (const image of rows.keys()) if (!isKept(image)) rows.delete(image);
@@ -58,7 +86,12 @@ export function createSnapshotTable(deps: SnapshotStore): SnapshotTable {
   };
 }
 
-async function readSize(deps: SnapshotStore, image: ImageRef): Promise<SnapshotSize | undefined> {
+function closestTo(imageBytes: number, rows: readonly Row[]): Row | undefined {
+  const distanceOf = ({ record }: Row): number => Math.abs(record.imageBytes - imageBytes);
+  return rows.reduce((best, row) => (best && distanceOf(best) <= distanceOf(row) ? best : row), rows[0]);
+}
+
+async function readSize(deps: SnapshotStore, image: ImageRef): Promise<Pick<Row, 'size' | 'privatePacks'> | undefined> {
   const file = await readNeeds(deps, image);
   if (!file) return undefined;
   const viewRef = possibleViewRef(image);
@@ -72,5 +105,6 @@ async function readSize(deps: SnapshotStore, image: ImageRef): Promise<SnapshotS
   const own = select(both, isPrivate);
   // Snapshots share only the raw form of a compressed base image.
   const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : view, (pack) => !isPrivate(pack)));
-  return { bytes: totalBytesOf(own), basePacks, baseBytes: sumOf(basePacks.values()) };
+  const size = { bytes: totalBytesOf(own), basePacks, baseBytes: sumOf(basePacks.values()) };
+  return { size, privatePacks: [...own.chunks.keys()] };
 }

@@ -2,6 +2,7 @@ import { usedChunks } from '@quarry/content';
 import type { Domain, ImageCatalog, ImageHash, ImageRecord, ImageRef, PackStore, UsedChunks } from '@quarry/content';
 import { usableRecords } from '@quarry/download';
 import type { Trust } from '@quarry/download';
+import type { ShelvedOn } from '../pin.ts';
 import type { Snapshot } from './copy-facts.ts';
 
 /** An image as Glance describes it, with its state on this seeder. */
@@ -14,6 +15,10 @@ export interface GlanceSnapshot {
   readonly baseImage?: ImageRef | undefined;
   /** Unix time from Glance. Users cannot change it. */
   readonly createdAtMs?: number | undefined;
+  /** See `ShelvedCopiesDeps.noteShelvedOn`. */
+  readonly shelvedOn?: ShelvedOn | undefined;
+  /** The bytes that seeders have read from the store while no download waited. */
+  readonly unaskedBytes?: number | undefined;
   /** `queued`: the seeder is about to sign it, or waits for its offer. */
   readonly stage: 'queued' | 'seeded' | 'skipped';
   /** The Unix time at which this seeder has signed it. */

@@ -1,17 +1,17 @@
 /** Begins the copies of the snapshots that no host has, and finds out why a snapshot is not ready. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import { DEFAULT_GROUP, type HostGroups } from '../groups.ts';
+import { DEFAULT_GROUP, findHome, type HostGroups } from '../groups.ts';
 import type { CopyHost, HostRoom, Snapshot } from './copy-facts.ts';
 import { decideReads, lacksSource, sentBySeeder } from './decide-reads.ts';
 import type { Unready } from './forecast.ts';
-import { roomOf, type KnownSnapshot } from './listed-pins.ts';
-import { SeederReads, type SeederReadsDeps } from './seeder-reads.ts';
-import type { SnapshotTable } from './snapshot-table.ts';
+import { holdersIn, roomOf, type KnownSnapshot } from './listed-pins.ts';
+import { SeederReads, type OnDelivered, type SeederReadsDeps } from './seeder-reads.ts';
+import type { Estimate, SnapshotTable } from './snapshot-table.ts';
 import { ageOf, type GlanceSnapshot } from './snapshots.ts';
 
 export interface StoreCopiesDeps extends SeederReadsDeps {
-  readonly hostList: Pick<HostGroups, 'allGroups'>;
+  readonly hostList: Pick<HostGroups, 'lastGroupOf' | 'allGroups'>;
   /** The connected compute hosts. */
   readonly hosts: () => readonly CopyHost[];
   /** The shelved snapshots that this seeder knows, signed or not. */
@@ -44,7 +44,7 @@ export class StoreCopies {
   readonly #table: SnapshotTable;
   #reasons: ReadonlyMap<ImageRef, Unready> = new Map();
 
-  constructor(deps: StoreCopiesDeps, table: SnapshotTable, onDelivered: (image: ImageRef) => void) {
+  constructor(deps: StoreCopiesDeps, table: SnapshotTable, onDelivered: OnDelivered) {
     this.#deps = deps;
     this.#table = table;
     this.reads = new SeederReads(deps, onDelivered);
@@ -78,10 +78,11 @@ export class StoreCopies {
 
   /** Finds the reasons. If `mayRead`, it also has the seeders read the snapshots that have a place. */
   async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
-    const { snapshots, wantedCopies, recentMs, pinnedPart, clock } = this.#deps;
+    const { snapshots, hostList, wantedCopies, recentMs, pinnedPart, clock } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
     const group = this.findGroup();
     const findObstacle = this.#createObstacleCheck(facts);
+    const estimate = this.#table.createEstimate();
     const reasons = new Map<ImageRef, Unready>();
     const uncopied = new Set<ImageRef>();
     const candidates: (Snapshot & { readonly glance: GlanceSnapshot })[] = [];
@@ -95,19 +96,23 @@ export class StoreCopies {
         continue;
       }
       uncopied.add(ref);
-      const home = known?.group ?? group;
+      const first = holdersIn([], glance.shelvedOn);
+      const home = known?.group ?? (first.length > 0 ? findHome(first, hostList)?.group : group);
       const obstacle = findObstacle(glance, home);
       reasons.set(ref, obstacle ?? this.reads.findRefusal(ref) ?? (known ? explainCopies(known) : COPYING));
       if (obstacle || !this.reads.mayRequest(ref)) continue;
-      const snapshot = known ?? { ...(await this.#describe(glance)), ...age, unable: facts.findUnable(ref) };
+      const snapshot = known ?? { ...(await this.#describe(glance, estimate)), ...age, unable: facts.findUnable(ref) };
       candidates.push({ ...snapshot, group: home, glance });
     }
     const replaced = new Set(candidates.map(({ glance }) => byImage.get(glance.ref)));
     const others = facts.known.filter((one) => !replaced.has(one));
     const settings = { wantedCopies: wantedCopies(), pinnedPart };
     const { placed, unplaced } = decideReads({ candidates, others }, facts.hosts, settings);
-    for (const [{ glance }, unready] of unplaced)
-      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? unready);
+    for (const [{ glance }, unready] of unplaced) {
+      // More room alone would not bring such a snapshot back.
+      const isSpent = (glance.unaskedBytes ?? 0) >= glance.imageBytes && !this.#table.isInCache(glance.ref);
+      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? (isSpent ? { reason: 'read-before' } : unready));
+    }
     this.#reasons = reasons;
     this.reads.retain(uncopied);
     this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
@@ -118,21 +123,24 @@ export class StoreCopies {
     const { hostList, isMakingView, wantedCopies, clock } = this.#deps;
     const hasSeveralGroups = hostList.allGroups().size > 1;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
-    return ({ ref, stage, seeded }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
+    return ({ ref, stage, seeded, shelvedOn }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
       const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
       const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingView(ref));
       if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
       if (wantedCopies() < 2) return { reason: 'copies-off' };
       if (!hasSeenHosts) return { reason: 'hosts-away' };
-      if (group === undefined) return { reason: hasSeveralGroups ? 'no-group' : 'no-host' };
+      if (group === undefined) return { reason: hasSeveralGroups && !shelvedOn ? 'no-group' : 'no-host' };
       return groupsWithHosts.has(group) ? undefined : { reason: 'no-host' };
     };
   }
 
-  async #describe(snapshot: GlanceSnapshot): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'unable' | 'group'>> {
+  async #describe(
+    snapshot: GlanceSnapshot,
+    estimate: Estimate,
+  ): Promise<Omit<Snapshot, 'ageMs' | 'isRecent' | 'unable' | 'group'>> {
     const { ref, domain = '', seeded } = snapshot;
     const signed = seeded && (await this.#table.find(ref, []));
-    const size = signed?.size ?? (await this.#table.estimate(snapshot));
+    const size = signed?.size ?? (await estimate(snapshot));
     const secret = signed?.record.manifest ?? ref;
     return { ...size, secret, project: domain, firstHost: undefined, copies: [], offer: 'none', mayAdd: true };
   }

@@ -53,7 +53,7 @@ export interface Watcher {
   readonly noteUpload: (ref: ImageRef) => void;
   readonly unaskedReads: SeedQueue['unaskedReads'];
   /** All images of the last list, and those that hosts have named since. */
-  readonly table: Pick<WatchTable, 'images' | 'find'>;
+  readonly table: Pick<WatchTable, 'images' | 'find' | 'noteShelvedOn'>;
   summary(options?: { readonly stage?: WatchStage | undefined; readonly limit?: number }): WatchSummary;
   close(): Promise<void>;
 }

@@ -69,15 +69,18 @@ async function openRehearsals(node: Node<{}, typeof metrics>): Promise<void> {
 
 /** Without Glance, the images of this host are listed. */
 async function findShelved(
-  { glance, catalog, labels }: Pick<Node, 'glance' | 'catalog' | 'labels'>,
+  { glance, catalog, labels, shelved }: Pick<Node, 'glance' | 'catalog' | 'labels' | 'shelved'>,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
   const { isShelvedName } = await import('@quarry/pins');
   const ids = new Set<string>();
   for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
     if (isShelvedName(('name' in image ? image : labels.of(image.ref)).name)) ids.add(image.ref);
+  // An old cloud has thousands of these. They would fail each rehearsal, and a prefetch would read them all.
+  for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
+    if (unready?.reason === 'old') ids.delete(image);
   if (ids.size > 0) return [...ids].sort();
-  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no image is called "*-shelved". Run the command on a seeder');
+  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no recent image is called "*-shelved". Run the command on a seeder');
 }
 
 /** Bytes on the link per byte of image, 0 to 1, in all that this host has sent. 1 if that is too little. */

@@ -26,17 +26,20 @@ export const prefetch: Feature<{}, typeof metrics> = {
     const find = async (image: string, options: Abortable) =>
       await images.find(await names.find(image, options), options);
     const prefetching = createPrefetch({ ...node, findObstacle: node.shelved.findObstacle, find });
-    const { signIfMissing } = await import('./sign-if-missing.ts');
-    const signDeps = { ...node, find, glance: node.signing && node.glance, stallMs: node.config.gateway.stallMs };
+    const { signMissing } = await import('./sign-missing.ts');
+    const signDeps = {
+      ...node,
+      find,
+      prefetching,
+      glance: node.signing && node.glance,
+      stallMs: node.config.gateway.stallMs,
+    };
     node.serve(startPrefetch, async ({ args, ...options }) => {
       const request = requestOf(args);
-      // One at a time, because the seeder's cache must hold each of these images until its hosts have it.
-      for (const [index, image] of request.images.entries()) {
-        const wasRead = await signIfMissing(signDeps, image, request, options);
-        const isLast = index === request.images.length - 1;
-        if (wasRead && !isLast) await prefetching.start({ ...request, images: [image] }, true, options);
-      }
-      const report = await prefetching.start(request, args.watch !== false, options);
+      const { images: signed, failure } = await signMissing(signDeps, request, options);
+      if (failure && signed.length === 0) throw failure;
+      const report = await prefetching.start({ ...request, images: signed }, args.watch !== false, options);
+      if (failure) throw failure;
       if (args.watch !== false) node.metrics.count('quarry_prefetches_total', 1, { result: report.state });
       return report;
     });

@@ -1,10 +1,10 @@
 /** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
-import { chunkNeeds, publicDomain } from '@quarry/content';
+import { chunkNeeds, isGlanceId, publicDomain } from '@quarry/content';
 import type { Manifest, PackDescriptor, PackStore } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
-import { createSemaphore } from '@quarry/runtime';
+import { createSemaphore, errorCode } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { HostList } from '../../cluster/host-list.ts';
 import { findMember, withoutIpAddresses } from '../../cluster/member-names.ts';
@@ -80,7 +80,8 @@ export function createPrefetch(deps: PrefetchDeps) {
       }
       return { state: stateOf(tasks), nodes, coverage };
     },
-    async remove(request: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
+    async remove(all: PrefetchRequest, options: Abortable): Promise<{ readonly unconfirmed: readonly string[] }> {
+      const request = { ...all, images: await withoutUnsigned(deps, all.images, options) };
       const unconfirmed: string[] = [];
       // The groups may have changed since the prefetch, and with them the choice of hosts.
       const now = await findTasks(deps, request, options);
@@ -97,6 +98,23 @@ export function createPrefetch(deps: PrefetchDeps) {
       return { unconfirmed };
     },
   };
+}
+
+/** No host has a pin of an image that no seeder has signed. A name that finds nothing stays, so that it is an error. */
+async function withoutUnsigned(
+  { find }: PrefetchDeps,
+  images: readonly string[],
+  options: Abortable,
+): Promise<string[]> {
+  const kept: string[] = [];
+  for (const image of images) {
+    const isUnsigned = await find(image, options).then(
+      () => false,
+      (error: unknown) => errorCode(error) === 'DAEMON_IMAGE_NOT_FOUND' && isGlanceId(image),
+    );
+    if (!isUnsigned || images.length === 1) kept.push(image);
+  }
+  return kept;
 }
 
 async function findTasks(

@@ -1,0 +1,69 @@
+import { imageRef, publicDomain } from '@quarry/content';
+import type { Origin, Swarm } from '@quarry/content';
+import type { HostGroups } from '@quarry/pins';
+import { counted, errorCode, messageOf, type Abortable } from '@quarry/runtime';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { PrefetchRequest } from './api.ts';
+
+interface SignDeps {
+  /** Undefined unless this is a seeder that reads Glance. */
+  readonly glance: Pick<Origin, 'describe'> | undefined;
+  readonly swarm: Pick<Swarm, 'awaitSignature'>;
+  readonly hostList: Pick<HostGroups, 'allGroups'>;
+  readonly stallMs: number;
+  readonly find: (image: string, options: Abortable) => Promise<unknown>;
+  readonly prefetching: { start(request: PrefetchRequest, isWatched: boolean, options: Abortable): Promise<unknown> };
+}
+
+/**
+ * Has a seeder read the images of Glance that none has signed, such as old snapshots. A host can pin only a signed image.
+ * Resolves to the signed ones, and to an error about those that the seeders have refused.
+ * @throws DaemonError DAEMON_BAD_REQUEST; as `find` and `start`
+ */
+export async function signMissing(
+  deps: SignDeps,
+  request: PrefetchRequest,
+  options: Abortable,
+): Promise<{ readonly images: readonly string[]; readonly failure: DaemonError | undefined }> {
+  const images: string[] = [];
+  const refusals: string[] = [];
+  for (const [index, image] of request.images.entries()) {
+    try {
+      const wasRead = await signIfMissing(deps, image, request, options);
+      // One at a time, because the seeder's cache must hold each of these images until its hosts have it.
+      if (wasRead && index < request.images.length - 1)
+        await deps.prefetching.start({ ...request, images: [image] }, true, options);
+      images.push(image);
+    } catch (error) {
+      if (errorCode(error) !== 'SWARM_NOT_SIGNED') throw error;
+      refusals.push(`${image}: ${messageOf(error)}`);
+    }
+  }
+  const others = images.length > 0 ? `. The prefetch has run for the other ${images.length}` : '';
+  const message = `no seeder reads ${counted(refusals.length, 'image')}, such as ${refusals[0]}${others}`;
+  return { images, failure: refusals.length > 0 ? new DaemonError('DAEMON_IMAGE_NOT_FOUND', message) : undefined };
+}
+
+/** Resolves to whether a seeder had to read the image. */
+async function signIfMissing(
+  { glance, swarm, hostList, stallMs, find }: SignDeps,
+  image: string,
+  { nodes, unnamed = [] }: PrefetchRequest,
+  { signal }: Abortable,
+): Promise<boolean> {
+  if (!glance) return false;
+  try {
+    await find(image, { signal });
+    return false;
+  } catch (error) {
+    if (errorCode(error) !== 'DAEMON_IMAGE_NOT_FOUND') throw error;
+    // `error` says more, for example if the text is a name.
+    const described = await glance.describe(imageRef(image), { signal }).catch(() => undefined);
+    if (!described?.hash) throw error;
+    const { ref, imageBytes, hash, domain } = described;
+    if (domain !== publicDomain && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
+      throw new DaemonError('DAEMON_BAD_REQUEST', `the group of ${ref} is unknown. Name its hosts with --hosts`);
+    await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsView: true, signal });
+    return true;
+  }
+}
