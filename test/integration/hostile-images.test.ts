@@ -46,8 +46,9 @@ const unread = {
   offered: newImage(2),
   stalled: newImage(2, 'private'),
   requested: newImage(2, 'private'),
-  twin: imageOfBytes(secret.bytes, 'private'),
-  foreignTwin: { ...imageOfBytes(secret.bytes, 'private'), fields: { owner: 'b' } },
+  // After a false offer, a seeder reads a shelved snapshot only if a host has room for it. So these have another name.
+  twin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin' } },
+  foreignTwin: { ...imageOfBytes(secret.bytes, 'private'), fields: { name: 'twin', owner: 'b' } },
 };
 const noImages = { tombstones: [], announcements: [], lookups: [] };
 
