@@ -15,8 +15,8 @@ import { createShapedLink } from '../toolkit/shaped-link.ts';
 import { startDaemon } from '../toolkit/start-daemon.ts';
 import type { RunningDaemon } from '../toolkit/start-daemon.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
-import { createImageClient } from './image-client.ts';
-import type { ImageClient } from './image-client.ts';
+import { createImageClient } from '../glance/image-client.ts';
+import type { ImageClient } from '../glance/image-client.ts';
 
 /** Compute hosts on loopback. They reach Glance and the seeder over one link of limited speed. */
 export interface DemoCloud {

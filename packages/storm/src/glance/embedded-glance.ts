@@ -25,6 +25,12 @@ export interface EmbeddedGlanceOptions {
   readonly storeDirectory: string;
   /** Delay before the first byte of a range. */
   readonly readDelayMs: number;
+  /** False: it rejects each range, as on Ceph, S3 or Swift. Default: true. */
+  readonly hasRanges?: boolean;
+  /** Called for the data of an image that leaves the store. */
+  readonly onRead?: (id: string, bytes: number) => void;
+  /** The fields that the Nova API shows for an instance with a snapshot, if it is not being unshelved. */
+  readonly stateOf?: (instance: string) => object | undefined;
   /** Images that Glance has from the start. */
   readonly images: readonly EmbeddedImage[];
 }
@@ -61,11 +67,13 @@ const UNSHELVING = {
 type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
 
 export function createEmbeddedGlance(
-  { clock }: { readonly clock: Clock },
-  { token, storeDirectory, readDelayMs, images }: EmbeddedGlanceOptions,
+  { clock }: { readonly clock: Pick<Clock, 'sleep' | 'wallMs'> },
+  { token, storeDirectory, readDelayMs, hasRanges = true, onRead, stateOf, images }: EmbeddedGlanceOptions,
 ): EmbeddedGlance {
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
+  /** A list may begin after an image that is deleted. That is how a seeder confirms a deletion. */
+  const deleted = new Set<string>();
   const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
     const at = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, 'Z');
     const own = { id, self: `/v2/images/${id}`, file: `/v2/images/${id}/file`, schema: '/v2/schemas/image' };
@@ -94,6 +102,7 @@ export function createEmbeddedGlance(
     const last = Math.min(size - 1, to ? Number(to) : Infinity);
     if (first > last) return answer(response, 416, 'The byte range is not satisfiable.');
     if (from !== undefined) {
+      if (!hasRanges) return answer(response, 400, 'The store has no ranges.');
       await clock.sleep(readDelayMs);
       response.setHeader('Content-Range', `bytes ${first}-${last}/${size}`);
     }
@@ -103,7 +112,9 @@ export function createEmbeddedGlance(
       'Content-Length': length,
     });
     const end = failing === 'truncates' ? first + (length >> 1) : last;
-    await pipeline(createReadStream(fileOf(record), { start: first, end }), response, { end: false });
+    const data = createReadStream(fileOf(record), { start: first, end });
+    data.on('data', (bytes) => onRead?.(record.id, bytes.length));
+    await pipeline(data, response, { end: false });
     if (failing === 'truncates') response.socket?.end();
     else response.end();
   };
@@ -133,6 +144,8 @@ export function createEmbeddedGlance(
   };
   const respond = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const path = (request.url ?? '').split('?')[0] ?? '';
+    response.setHeader('Date', new Date(clock.wallMs()).toUTCString());
+    if (path === '/v2.1/') return answer(response, 200, { version: { id: 'v2.1' } });
     if (request.headers['x-auth-token'] !== token) {
       response.setHeader('WWW-Authenticate', `Keystone uri="http://${request.headers.host}"`);
       return answer(response, 401, 'The token is not valid.');
@@ -142,11 +155,14 @@ export function createEmbeddedGlance(
       return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
     if (path === '/v2/schemas/image')
       return answer(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
-    const [, instance] = /^\/v2\.1\/servers\/([^/]+)$/.exec(path) ?? [];
+    const [, instance = ''] = /^\/v2\.1\/servers\/([^/]+)$/.exec(path) ?? [];
     const snapshot = instance && [...records.values()].findLast((record) => record['instance_uuid'] === instance);
-    if (snapshot) return answer(response, 200, { server: { id: instance, image: { id: snapshot.id }, ...UNSHELVING } });
+    if (snapshot)
+      return answer(response, 200, {
+        server: { id: instance, image: { id: snapshot.id }, ...UNSHELVING, ...stateOf?.(instance) },
+      });
     if (path === '/v2/images') {
-      if (request.method === 'GET') return answer(response, 200, pageOf([...records.values()], request));
+      if (request.method === 'GET') return answerList(request, response, [...records.values()], deleted);
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
       return answer(response, 201, add(id, properties));
     }
@@ -162,6 +178,7 @@ export function createEmbeddedGlance(
         return answer(response, 200, record);
       case 'DELETE ':
         records.delete(id);
+        deleted.add(id);
         await rm(fileOf(record), { force: true });
         return void response.writeHead(204).end();
       case 'GET /file':
@@ -179,14 +196,21 @@ export function createEmbeddedGlance(
 }
 
 /** Of the filters of a list, only that for hidden images has an effect. */
-function pageOf(records: readonly ImageJson[], { url = '' }: IncomingMessage): object {
+function answerList(
+  { url = '' }: IncomingMessage,
+  response: ServerResponse,
+  records: readonly ImageJson[],
+  deleted: ReadonlySet<string>,
+): void {
   const query = new URLSearchParams(url.split('?')[1]);
-  const listed = records.filter((record) => record['os_hidden'] === (query.get('os_hidden') === 'true'));
   const marker = query.get('marker');
+  if (marker !== null && !deleted.has(marker) && !records.some(({ id }) => id === marker))
+    return answer(response, 400, 'The marker is not an image.');
+  const listed = records.filter((record) => record['os_hidden'] === (query.get('os_hidden') === 'true'));
   const first = listed.findIndex(({ id }) => id === marker) + 1;
   const end = first + Number(query.get('limit') ?? Infinity);
   const images = listed.slice(first, end);
-  return end < listed.length ? { images, next: `/v2/images?marker=${images.at(-1)?.id}` } : { images };
+  answer(response, 200, end < listed.length ? { images, next: `/v2/images?marker=${images.at(-1)?.id}` } : { images });
 }
 
 function answer(response: ServerResponse, status: number, body: object | string): void {

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createReadStream, createWriteStream } from 'node:fs';
 import { request as httpRequest } from 'node:http';
@@ -5,31 +6,53 @@ import type { IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Abortable } from '@quarry/runtime';
-import { createImageRequest, shelveRequests, unshelveRequests } from '../glance/nova-requests.ts';
-import type { NovaRequest } from '../glance/nova-requests.ts';
+import { createImageRequest, deleteRequest, shelveRequests, unshelveRequests } from './nova-requests.ts';
+import type { NovaRequest } from './nova-requests.ts';
 import { StormError } from '../storm-error.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 
 /** Sends Nova's requests to Glance or a gateway. It needs no curl. Rejects with STORM_PART_FAILED for an HTTP error. */
 export interface ImageClient {
   /** Uploads a public qcow2 image, and resolves to its id. */
-  publish(image: MadeImage, options: Abortable): Promise<string>;
+  publish(image: ImageFile, options: UploadOptions): Promise<string>;
   /** Uploads the qcow2 snapshot of an instance, and resolves to its id. */
-  shelve(disk: MadeImage, originalId: string, options: Abortable): Promise<string>;
+  shelve(disk: ImageFile, originalId: string, options: UploadOptions): Promise<string>;
   download(id: string, file: string, options: SendOptions): Promise<void>;
+  delete(id: string, options: Abortable): Promise<void>;
+}
+
+type ImageFile = Pick<MadeImage, 'name' | 'path'>;
+
+interface UploadOptions extends Abortable {
+  /** More fields of the record in Glance. */
+  readonly properties?: Readonly<Record<string, unknown>>;
 }
 
 interface SendOptions extends Abortable {
   readonly onProgress?: (receivedBytes: number) => void;
 }
 
+/** All requests of one action of Nova have the same id. The gateway prepares a disk only for such requests. */
+interface Action {
+  readonly requestId: string;
+  /** Receives the image, or is uploaded. */
+  readonly file: string;
+}
+
+const beginAction = (file = ''): Action => ({ requestId: `req-${randomUUID()}`, file });
+
 const BLOCK_BYTES = 2 ** 18;
 
 export function createImageClient(url: string, token: string): ImageClient {
   /** Resolves to the text of the answer, unless the file has received it. */
-  const send = async (request: NovaRequest, file: string, { signal, onProgress }: SendOptions): Promise<string> => {
+  const send = async (request: NovaRequest, action: Action, { signal, onProgress }: SendOptions): Promise<string> => {
+    const { file, requestId } = action;
     const { method, path, body } = request;
-    const headers = { 'X-Auth-Token': token, 'Content-Type': body?.type ?? 'application/octet-stream' };
+    const headers = {
+      'X-Auth-Token': token,
+      'X-OpenStack-Request-ID': requestId,
+      'Content-Type': body?.type ?? 'application/octet-stream',
+    };
     const outgoing = httpRequest(url + path, { method, headers, signal, agent: false });
     const sendBody = async (): Promise<void> => {
       if (request.file === 'sent') await pipeline(createReadStream(file, { highWaterMark: BLOCK_BYTES }), outgoing);
@@ -47,9 +70,11 @@ export function createImageClient(url: string, token: string): ImageClient {
     await pipeline(response, createWriteStream(file));
     return '';
   };
-  const upload = async (creation: NovaRequest, file: string, options: Abortable): Promise<string> => {
-    const { id } = JSON.parse(await send(creation, file, options)) as { readonly id: string };
-    for (const request of shelveRequests(id, 'qcow2')) await send(request, file, options);
+  const upload = async (creation: NovaRequest, file: string, options: UploadOptions): Promise<string> => {
+    const action = beginAction(file);
+    const body = { type: 'application/json', json: { ...(creation.body?.json as object), ...options.properties } };
+    const { id } = JSON.parse(await send({ ...creation, body }, action, options)) as { readonly id: string };
+    for (const request of shelveRequests(id, 'qcow2')) await send(request, action, options);
     return id;
   };
   return {
@@ -59,7 +84,11 @@ export function createImageClient(url: string, token: string): ImageClient {
     },
     shelve: ({ name, path }, originalId, options) => upload(createImageRequest(name, originalId), path, options),
     async download(id, file, options) {
-      for (const request of unshelveRequests(id)) await send(request, file, options);
+      const action = beginAction(file);
+      for (const request of unshelveRequests(id)) await send(request, action, options);
+    },
+    async delete(id, options) {
+      await send(deleteRequest(id), beginAction(), options);
     },
   };
 }
