@@ -8,4 +8,5 @@ export { explainFetch, listFetches } from './features/explain/index.ts';
 export { showPins } from './features/pins/api.ts';
 export type { RehearsalReport } from './features/plan/rehearsal-report.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
+export { showShelved } from './features/shelved/api.ts';
 export type { DaemonStatus } from './common/call-types.ts';

@@ -1,7 +1,7 @@
 import { mkdir, writeFile } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { buildReport } from '@quarry/console/build-page';
-import { messageOf, parseDuration, systemClock } from '@quarry/runtime';
+import { systemClock } from '@quarry/runtime';
 import {
   createProgressLine,
   exitCodes,
@@ -22,14 +22,14 @@ import { createAria2 } from './contestants/aria2.ts';
 import { createDirect } from './contestants/direct.ts';
 import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
+import { monthCli } from './month/month-cli.ts';
 import { textReport } from './run/reports.ts';
 import { rehearseStorm } from './run/rehearse-storm.ts';
 import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
 import { onSite } from './site.ts';
-import { runSoak, soakStorm, soakText } from './soak/run-soak.ts';
 import { baseOf } from './source-images.ts';
-import { StormError } from './storm-error.ts';
+import { cannotWrite, StormError } from './storm-error.ts';
 import { stormReport } from './watch/storm-report.ts';
 import { watched } from './watch/watch-storm.ts';
 import type { Recording } from './watch/watch-storm.ts';
@@ -50,8 +50,6 @@ interface StormOptions {
   readonly report?: string;
   readonly logs?: string;
   readonly list?: boolean;
-  /** Milliseconds. */
-  readonly soak?: number;
 }
 
 /** For `--against`. Quarry always runs. */
@@ -60,7 +58,6 @@ const otherNames = `${otherContestants.map(({ name }) => name).join(', ')}, or a
 
 const LINK = '20Mbit/s';
 const SCALE = '1/32';
-const SOAK_HOSTS = 8;
 /** The defaults if no scenario is named. */
 const MISSION: Partial<StormOptions> = {
   scenario: 'mission',
@@ -89,7 +86,8 @@ Examples:
   npm run storm -- --scenario same-image --hosts 4 --link 1Gbit/s --scale 1 --against aria2 --until disk --compressed
   npm run storm -- --hosts 20 --json
   npm run storm -- --scenario my-storm.toml --link file --scale 1
-  npm run storm -- --soak 2h --hosts 8
+
+"npm run storm -- month" plays a month of shelves and unshelves instead, without root. It has its own --help.
 
 Exit codes: ${Object.values(exitCodes)
   .map(({ code, doc }) => `${code} ${doc}`)
@@ -123,11 +121,6 @@ function stormCommand(): Command {
     .option('--json [file]', 'print the result as JSON, or write it to this file')
     .option('--report <file>', 'write the result with charts as one HTML file, to show it to others')
     .option('--logs <dir>', 'write the logs of all processes to this directory')
-    .option(
-      '--soak <time>',
-      'shelve, unshelve, delete and restart for this time, e.g. 2h, and report what grows',
-      soakTime,
-    )
     .option('--list', 'list the scenarios')
     .addHelpText('after', text)
     .showHelpAfterError('Run "npm run storm -- --help" for a list of options.')
@@ -137,6 +130,7 @@ function stormCommand(): Command {
 
 /** Runs `npm run storm` with these arguments, and returns the exit code. */
 export async function stormCli(words: readonly string[], context: CommandContext): Promise<number> {
+  if (words[0] === 'month') return await monthCli(words.slice(1), context);
   const { out, err } = context;
   const program = stormCommand().configureOutput({
     writeOut: (written) => void out.write(written),
@@ -144,7 +138,7 @@ export async function stormCli(words: readonly string[], context: CommandContext
   });
   try {
     program.parse(words, { from: 'user' });
-    if (program.getOptionValue('scenario') === undefined && program.getOptionValue('soak') === undefined)
+    if (program.getOptionValue('scenario') === undefined)
       for (const [name, value] of Object.entries(MISSION))
         if (program.getOptionValueSource(name) !== 'cli') program.setOptionValue(name, value);
     return await run(program.opts<StormOptions>(), context);
@@ -154,16 +148,12 @@ export async function stormCli(words: readonly string[], context: CommandContext
 }
 
 async function run(options: StormOptions, context: CommandContext): Promise<number> {
-  const { scenario, hosts, seed, scale, json, report, logs, soak } = options;
+  const { scenario, hosts, seed, scale, json, report, logs } = options;
   const link = options.link === 'file' ? undefined : options.link;
   if (options.list) {
     context.out.write(scenarioList(json === true));
     return exitCodes.ok.code;
   }
-  if (scenario !== undefined && soak !== undefined)
-    throw new StormError('STORM_BAD_ARGUMENT', '--soak plays no scenario: use either --scenario or --soak');
-  if (soak !== undefined && report !== undefined)
-    throw new StormError('STORM_BAD_ARGUMENT', '--report needs --scenario: --soak has no chart');
   const deps = { ...context, line: createProgressLine(context) };
   const print = async (result: object, toText: string, hasSucceeded: boolean): Promise<number> => {
     if (typeof json === 'string')
@@ -171,11 +161,6 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     context.out.write(json === true ? `${JSON.stringify(result)}\n` : `${toText}\n`);
     return (hasSucceeded ? exitCodes.ok : exitCodes.broken).code;
   };
-  if (soak !== undefined) {
-    const storm = soakStorm({ hosts: hosts ?? SOAK_HOSTS, link: link ?? linkRate(LINK), seed });
-    const result = await onSite(storm, deps, (site) => runSoak(site, soak));
-    return await print(result, soakText(result), result.isGood);
-  }
   const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
   if (options.rehearse) {
     const { output, isComplete } = await onSite(storm, deps, (site) => rehearseStorm(site, json !== undefined));
@@ -212,12 +197,6 @@ function isEachDownloadNew(storm: Storm): boolean {
   return new Set(unshelves.map(({ host, image }) => `${host} ${image}`)).size === unshelves.length;
 }
 
-function cannotWrite(path: string): (cause: unknown) => never {
-  return (cause) => {
-    throw new StormError('STORM_FILE', `cannot write to ${path}: ${messageOf(cause)}`, { details: { path }, cause });
-  };
-}
-
 function against(value: string): readonly Contestant[] {
   if (value === 'all') return otherContestants;
   return [...new Set(value.split(',').map((name) => name.trim()))].map((wanted) => {
@@ -225,12 +204,6 @@ function against(value: string): readonly Contestant[] {
     if (found) return found;
     throw new StormError('STORM_BAD_ARGUMENT', `there is no contestant "${wanted}": ${otherNames}. Quarry always runs`);
   });
-}
-
-function soakTime(value: string): number {
-  const ms = parseDuration(value);
-  if (ms !== undefined && ms >= 1000 && ms < Infinity) return ms;
-  throw new StormError('STORM_BAD_ARGUMENT', '--soak must be a time of a second or more, such as 30min or 2h');
 }
 
 // If this program is killed, the next run removes what is left.

@@ -1,4 +1,4 @@
-import { CodedError } from '@quarry/runtime';
+import { CodedError, messageOf } from '@quarry/runtime';
 
 export type StormErrorCode =
   | 'STORM_BAD_ARGUMENT'
@@ -11,3 +11,10 @@ export type StormErrorCode =
   | 'STORM_FILE';
 
 export class StormError extends CodedError<StormErrorCode> {}
+
+/** For the `catch` of a write to a file that the user has named. */
+export function cannotWrite(path: string): (cause: unknown) => never {
+  return (cause) => {
+    throw new StormError('STORM_FILE', `cannot write to ${path}: ${messageOf(cause)}`, { details: { path }, cause });
+  };
+}

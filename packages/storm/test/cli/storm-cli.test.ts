@@ -18,9 +18,7 @@ async function storm(...words: string[]): Promise<{ code: number; out: string; e
 test.each([
   [['--compressed'], 'only new images'],
   [['--scenario', 'nothing-like-it'], 'nothing-like-it'],
-  [['--scenario', 'same-image', '--soak', '1h'], '--soak'],
-  [['--soak', 'long'], '30min'],
-  [['--soak', '1h', '--report', 'storm.html'], '--report'],
+  [['month', '--days', '1'], 'from 2 to'],
   [['--scenario', 'same-image', '--hosts', '0'], 'from 1 to 250'],
   [['--scenario', 'same-image', '--link', 'fast'], '20Mbit/s'],
   [['--scenario', 'same-image', '--scale', 'half'], '1/32'],

@@ -1,0 +1,85 @@
+/** Searches all files of the machines for what guests have written. It uses no knowledge of Quarry's formats. */
+import { hash } from 'node:crypto';
+import { readdir, readFile } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { errorCode } from '@quarry/runtime';
+import { CLUSTER_BYTES, findMarks, MARKED_BYTES } from './guest-disks.ts';
+import { listBaseFiles } from './nova-host.ts';
+
+export interface PrivateBytes {
+  /** Bytes of deleted snapshots in files that nothing uses, and those files. */
+  readonly leftBytes: number;
+  readonly files: readonly string[];
+  /** Bytes of deleted snapshots in files that also have a cluster of a living snapshot, or of a base file. */
+  readonly sharedBytes: number;
+  /** Bytes that a living snapshot or a base file has, too. They prove that the search finds something. */
+  readonly livingBytes: number;
+}
+
+interface Content {
+  readonly path: string;
+  readonly marks: readonly string[];
+  /** Digests of its clusters. */
+  readonly clusters: readonly string[];
+}
+
+/** `storeDirectory` has the images of Glance. */
+export async function findPrivateBytes(
+  machines: readonly { readonly directory: string; readonly instancesPath: string }[],
+  storeDirectory: string,
+): Promise<PrivateBytes> {
+  const snapshots = await readPrivateFiles(storeDirectory);
+  const contents = await Promise.all(machines.map(({ directory }) => readPrivateFiles(directory)));
+  // Each host may have other chunks of a pack, but its file has the same name on all of them.
+  const byName = Map.groupBy(contents.flat(), ({ path }) => basename(path));
+  const found = { leftBytes: 0, files: [] as string[], sharedBytes: 0, livingBytes: 0 };
+  for (const [index, { instancesPath }] of machines.entries()) {
+    const files = contents[index] ?? [];
+    const basePaths = await listBaseFiles(instancesPath);
+    const living = [...snapshots, ...files.filter(({ path }) => basePaths.includes(path))];
+    const livingMarks = new Set(living.flatMap(({ marks }) => marks));
+    const livingClusters = new Set(living.flatMap(({ clusters }) => clusters));
+    for (const file of files) {
+      const deletedBytes = MARKED_BYTES * file.marks.filter((mark) => !livingMarks.has(mark)).length;
+      found.livingBytes += MARKED_BYTES * file.marks.length - deletedBytes;
+      if (deletedBytes === 0) continue;
+      const copies = byName.get(basename(file.path)) ?? [];
+      if (copies.some(({ clusters }) => clusters.some((cluster) => livingClusters.has(cluster)))) {
+        found.sharedBytes += deletedBytes;
+        continue;
+      }
+      found.leftBytes += deletedBytes;
+      found.files.push(file.path);
+    }
+  }
+  return found;
+}
+
+/** The files below a directory that have bytes of a guest. */
+async function readPrivateFiles(directory: string): Promise<readonly Content[]> {
+  const contents: Content[] = [];
+  for (const entry of (await readdir(directory, { withFileTypes: true }).catch(ignoreMissing)) ?? []) {
+    const path = join(directory, entry.name);
+    if (entry.isDirectory()) contents.push(...(await readPrivateFiles(path)));
+    const bytes = entry.isFile() ? await readFile(path).catch(ignoreMissing) : undefined;
+    const marks = bytes ? findMarks(bytes) : [];
+    if (bytes && marks.length > 0) contents.push({ path, marks, clusters: privateClustersOf(bytes) });
+  }
+  return contents;
+}
+
+/** The clusters that a guest has written, and the tables of qcow2, which snapshots of one project can share. */
+function privateClustersOf(bytes: Buffer): readonly string[] {
+  const digests: string[] = [];
+  for (let at = 0; at < bytes.length; at += CLUSTER_BYTES) {
+    const cluster = bytes.subarray(at, at + CLUSTER_BYTES);
+    const isTable = cluster.subarray(-MARKED_BYTES).every((byte) => byte === 0) && cluster.some((byte) => byte !== 0);
+    if (isTable || findMarks(cluster).length > 0) digests.push(hash('sha256', cluster));
+  }
+  return digests;
+}
+
+/** A daemon may delete a file during the search. */
+function ignoreMissing(error: unknown): undefined {
+  if (errorCode(error) !== 'ENOENT') throw error;
+}

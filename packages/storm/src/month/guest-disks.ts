@@ -1,0 +1,62 @@
+/** The content of the disks in a month. It follows from numbers, so a disk is compared without a saved copy. */
+import { createCipheriv, createHash } from 'node:crypto';
+
+export const CLUSTER_BYTES = 2 ** 16;
+export const DISK_BYTES: number = 64 * CLUSTER_BYTES;
+const BASE_CLUSTERS = 32;
+/** The guest writes these clusters. A few of them replace data of the base image. */
+const GUEST = { first: 28, clusters: 16 };
+/** Header, two tables of reference counts, and two tables of clusters. */
+const QCOW2_CLUSTERS = 5;
+
+/** Size of the qcow2 file of a base image. */
+export const BASE_BYTES: number = (BASE_CLUSTERS + QCOW2_CLUSTERS) * CLUSTER_BYTES;
+/** The bytes of a snapshot that its base image lacks. */
+export const CHANGED_BYTES: number = (GUEST.clusters + QCOW2_CLUSTERS) * CLUSTER_BYTES;
+
+/** Each block of this size that a guest writes begins with a mark. */
+export const MARKED_BYTES = 4096;
+const MARK_PREFIX = 'private bytes of guest ';
+const MARK_END = ';';
+
+export function baseContent(base: number): Buffer {
+  return Buffer.concat([noise(`base ${base}`, BASE_CLUSTERS * CLUSTER_BYTES)], DISK_BYTES);
+}
+
+export interface GuestWrite {
+  readonly offset: number;
+  readonly bytes: Buffer;
+}
+
+/** What a guest writes before its shelve with this number. The first write has all its clusters, each later one half. */
+export function guestWrite(instance: number, shelve: number): GuestWrite {
+  const clusters = shelve === 0 ? GUEST.clusters : GUEST.clusters / 2;
+  const first = GUEST.first + (shelve % 2) * clusters;
+  const name = `${instance}.${shelve}`;
+  const bytes = noise(`guest ${name}`, clusters * CLUSTER_BYTES);
+  for (let at = 0; at < bytes.length; at += MARKED_BYTES) bytes.write(`${MARK_PREFIX}${name}.${at}${MARK_END}`, at);
+  return { offset: first * CLUSTER_BYTES, bytes };
+}
+
+/** The raw disk of an instance after this number of shelves. */
+export function diskContent(instance: { readonly number: number; readonly base: number }, shelves: number): Buffer {
+  const disk = baseContent(instance.base);
+  for (let shelve = 0; shelve < shelves; shelve += 1) {
+    const { offset, bytes } = guestWrite(instance.number, shelve);
+    bytes.copy(disk, offset);
+  }
+  return disk;
+}
+
+/** The marks of guests at any offset. Each one names one block of one write. */
+export function findMarks(bytes: Buffer): string[] {
+  const marks: string[] = [];
+  for (let at = bytes.indexOf(MARK_PREFIX); at >= 0; at = bytes.indexOf(MARK_PREFIX, at + 1))
+    marks.push(bytes.toString('latin1', at + MARK_PREFIX.length, bytes.indexOf(MARK_END, at)));
+  return marks;
+}
+
+function noise(name: string, length: number): Buffer {
+  const key = createHash('sha256').update(name).digest();
+  return createCipheriv('aes-256-ctr', key, Buffer.alloc(16)).update(Buffer.alloc(length));
+}

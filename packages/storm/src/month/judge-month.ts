@@ -1,0 +1,110 @@
+/** Compares a month with what Quarry promises. */
+import { formatBytes } from '@quarry/runtime';
+import { sumOf, type DayResult, type MonthResult, type UnshelveResult } from './month-result.ts';
+
+export interface Row {
+  readonly what: string;
+  readonly measured: string;
+  readonly wanted: string;
+  readonly isMet: boolean;
+}
+
+const WEEK_DAYS = 7;
+const MIN_PREPARED_PART = 0.99;
+const MAX_STORE_PART = 0.02;
+const MAX_FORECAST_ERROR = 0.1;
+const MAX_CPU_GROWTH = 1.3;
+/** Pins may take 80 % of a cache, and one more snapshot must not fit into that. */
+export const FULL_PART = 0.7;
+
+/** The first day does not count. A month of two weeks or less has no row for the CPU time. */
+export function judgeMonth({ days: [, ...days], privateBytes }: MonthResult): readonly Row[] {
+  const unshelves = days.flatMap((day) => day.unshelves);
+  const fresh = unshelves.filter(({ isOfLastNight }) => isOfLastNight);
+  const right = unshelves.filter(({ isRight }) => isRight).length;
+  const prepared = fresh.filter(({ isPrepared }) => isPrepared).length;
+  const freshBytes = sumOf(fresh, ({ eveningBytes, morningBytes }) => eveningBytes + morningBytes);
+  const freshPart = freshBytes / sizeOf(fresh);
+  const freshError = forecastErrorOf(fresh);
+  const allError = forecastErrorOf(unshelves);
+  const { atEnd, afterDeletingAll } = privateBytes;
+  return [
+    {
+      what: 'disks that are right',
+      measured: `${right} of ${unshelves.length}`,
+      wanted: 'all',
+      isMet: right === unshelves.length,
+    },
+    {
+      what: "last night's snapshots that get a prepared disk",
+      measured: `${percent(prepared / fresh.length)} (${prepared} of ${fresh.length})`,
+      wanted: 'at least 99 %',
+      isMet: prepared / fresh.length >= MIN_PREPARED_PART,
+    },
+    {
+      what: 'bytes from the store for them, against Nova alone',
+      measured: `${percent(freshPart)} (${formatBytes(freshBytes)} of ${formatBytes(sizeOf(fresh))})`,
+      wanted: 'at most 2 %',
+      isMet: freshPart <= MAX_STORE_PART,
+    },
+    judgeWorstDay(days),
+    {
+      what: 'error of the forecast, against Nova alone',
+      measured: `${percent(freshError)} (all unshelves: ${percent(allError)})`,
+      wanted: 'at most 10 %',
+      isMet: Math.max(freshError, allError) <= MAX_FORECAST_ERROR,
+    },
+    {
+      what: 'private bytes of deleted snapshots at the end',
+      measured: `${formatBytes(atEnd.leftBytes)} (after deleting all: ${formatBytes(afterDeletingAll.leftBytes)})`,
+      wanted: 'none',
+      isMet: atEnd.leftBytes + afterDeletingAll.leftBytes === 0 && atEnd.livingBytes > 0,
+    },
+    ...(days.length >= 2 * WEEK_DAYS ? [judgeCpuTime(days)] : []),
+  ];
+}
+
+/** Whether each row is met, and the disks of the first day are right too. */
+export function isGoodMonth(result: MonthResult): boolean {
+  const areDisksRight = result.days.every(({ unshelves }) => unshelves.every(({ isRight }) => isRight));
+  return areDisksRight && judgeMonth(result).every(({ isMet }) => isMet);
+}
+
+function judgeWorstDay(days: readonly DayResult[]): Row {
+  const partOf = ({ storeBytes, aloneBytes }: DayResult): number => storeBytes / Math.max(1, aloneBytes);
+  const worst = days.reduce((a, b) => (partOf(b) > partOf(a) ? b : a));
+  return {
+    what: 'all bytes from the store on the worst day, against Nova alone',
+    measured: `${percent(partOf(worst))} (day ${worst.day})`,
+    wanted: 'below 100 %',
+    isMet: partOf(worst) < 1,
+  };
+}
+
+function judgeCpuTime(days: readonly DayResult[]): Row {
+  const meanOf = (week: readonly DayResult[]): number =>
+    sumOf(week, ({ cpuSeconds }) => cpuSeconds) / sumOf(week, ({ unshelves }) => unshelves.length);
+  const first = meanOf(days.slice(0, WEEK_DAYS));
+  const last = meanOf(days.slice(-WEEK_DAYS));
+  return {
+    what: 'CPU time for an unshelve, last week against first',
+    measured: `${(last / first).toFixed(2)} × (${last.toFixed(2)} s against ${first.toFixed(2)} s)`,
+    wanted: 'at most 1.3 ×',
+    isMet: last / first <= MAX_CPU_GROWTH,
+  };
+}
+
+/** Errors in both directions add up. A snapshot without a forecast counts as wrong by its whole size. */
+function forecastErrorOf(unshelves: readonly UnshelveResult[]): number {
+  const errorOf = ({ foretoldBytes, morningBytes, imageBytes }: UnshelveResult): number =>
+    foretoldBytes === undefined ? imageBytes : Math.abs(morningBytes - foretoldBytes);
+  return sumOf(unshelves, errorOf) / sizeOf(unshelves);
+}
+
+function sizeOf(unshelves: readonly UnshelveResult[]): number {
+  return sumOf(unshelves, ({ imageBytes }) => imageBytes);
+}
+
+export function percent(part: number): string {
+  return `${(100 * part).toFixed(1)} %`;
+}

@@ -1,0 +1,67 @@
+import { mkdir, writeFile } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import { exitCodes, reportError, seedNumber, wholeNumber } from '@quarry/scenario';
+import type { CommandContext } from '@quarry/scenario';
+import { Command } from 'commander';
+import { cannotWrite } from '../storm-error.ts';
+import { isGoodMonth, judgeMonth } from './judge-month.ts';
+import { monthPage } from './month-page.ts';
+import type { DayResult } from './month-result.ts';
+import { dayText, monthText } from './month-text.ts';
+import { planMonth, type MonthOptions } from './plan-month.ts';
+import { playMonth } from './play-month.ts';
+
+interface MonthFlags extends MonthOptions {
+  readonly json?: boolean | string;
+  readonly report: string;
+  readonly logs?: string;
+}
+
+const text = `
+It ends with exit code 1 if a row of its table is missed. docs/simulator-and-storm.md explains the rows.
+
+Examples:
+  npm run storm -- month
+  npm run storm -- month --seed 2 --json month.json --logs month-logs
+  npm run storm -- month --days 4 --hosts 4`;
+
+/** Runs `npm run storm -- month` with these arguments, and returns the exit code. */
+export async function monthCli(words: readonly string[], context: CommandContext): Promise<number> {
+  const { out, err } = context;
+  const program = new Command('storm month')
+    .description('Plays a month of shelves and unshelves with real daemons and a shifted calendar. Needs no root.')
+    .option('--days <n>', 'number of days', wholeNumber(2, 365), 30)
+    .option('--hosts <n>', 'number of compute hosts', wholeNumber(3, 50), 6)
+    .option('--seed <n>', 'start value of the random numbers', seedNumber, 1)
+    .option('--json [file]', 'print the result as JSON, or write it to this file')
+    .option('--report <file>', 'write the result with its chart to this HTML file', 'month-report.html')
+    .option('--logs <dir>', 'write the logs of all daemons to this directory')
+    .addHelpText('after', text)
+    .showHelpAfterError('Run "npm run storm -- month --help" for a list of options.')
+    .allowExcessArguments(false)
+    .exitOverride()
+    .configureOutput({
+      writeOut: (written) => void out.write(written),
+      writeErr: (written) => void err.write(written),
+    });
+  try {
+    return await run(program.parse(words, { from: 'user' }).opts<MonthFlags>(), context);
+  } catch (error) {
+    return reportError('storm', error, context, ['STORM_PART_FAILED']);
+  }
+}
+
+async function run(flags: MonthFlags, { out, err, signal }: CommandContext): Promise<number> {
+  const { seed, hosts, days, json, report, logs } = flags;
+  if (logs !== undefined) await mkdir(logs, { recursive: true }).catch(cannotWrite(logs));
+  err.write('Shelving the old snapshots, and installing Quarry …\n');
+  const onDay = (day: DayResult): void => void err.write(`${dayText(day)}\n`);
+  const result = await playMonth(planMonth({ seed, hosts, days }), { logs, onDay, signal });
+  const judged = { isGood: isGoodMonth(result), rows: judgeMonth(result), ...result };
+  out.write(`${json === true ? JSON.stringify(judged) : monthText(result)}\n`);
+  if (typeof json === 'string')
+    await writeFile(json, `${JSON.stringify(judged, undefined, 2)}\n`).catch(cannotWrite(json));
+  await writeFile(report, monthPage(result)).catch(cannotWrite(report));
+  err.write(`The report is in ${resolve(report)}\n`);
+  return (judged.isGood ? exitCodes.ok : exitCodes.broken).code;
+}

@@ -1,0 +1,187 @@
+/** The OpenStack of a month: Glance on a store without ranges, Nova on each host, and the guests. */
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { mkdir, rm, stat, writeFile } from 'node:fs/promises';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { systemClock } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
+import { createImageClient } from '../glance/image-client.ts';
+import { instanceOf } from '../glance/nova-requests.ts';
+import { StormError } from '../storm-error.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import { DAY_MS, type Calendar } from './calendar.ts';
+import { baseContent, diskContent, guestWrite } from './guest-disks.ts';
+import { NovaHost, type GlanceImage } from './nova-host.ts';
+import type { Instance, Placement } from './plan-month.ts';
+
+interface CloudSite extends Abortable {
+  readonly directory: string;
+  readonly calendar: Calendar;
+  readonly lifecycle: Lifecycle;
+}
+
+/** Counters since the last `takeTraffic`. */
+export interface Traffic {
+  /** Bytes that have left the store, by image. */
+  readonly storeBytes: Map<string, number>;
+  /** Bytes that Nova would have read without Quarry. */
+  aloneBytes: number;
+}
+
+const RUNNING = { 'OS-EXT-STS:vm_state': 'active', 'OS-EXT-STS:task_state': null };
+
+const nameOf = ({ number }: Instance): string => `vm-${number}`;
+
+export class MonthCloud {
+  readonly token: string = randomUUID();
+  /** The name of each file is the id of its image. */
+  readonly storeDirectory: string;
+  readonly #site: CloudSite;
+  readonly #hosts = new Map<number, NovaHost>();
+  readonly #bases = new Map<number, GlanceImage>();
+  readonly #snapshots = new Map<Instance, GlanceImage>();
+  readonly #running = new Map<Instance, NovaHost>();
+  readonly #shelveCounts = new Map<Instance, number>();
+  #traffic: Traffic = { storeBytes: new Map(), aloneBytes: 0 };
+  #url = '';
+
+  constructor(site: CloudSite) {
+    this.#site = site;
+    this.storeDirectory = join(site.directory, 'glance');
+  }
+
+  /** Resolves to the URL of Glance, which also answers for the Nova API. */
+  async start(): Promise<string> {
+    const { calendar, lifecycle } = this.#site;
+    const { token, storeDirectory } = this;
+    await mkdir(storeDirectory);
+    const onRead = (id: string, bytes: number): void => {
+      const { storeBytes } = this.#traffic;
+      storeBytes.set(id, (storeBytes.get(id) ?? 0) + bytes);
+    };
+    const stateOf = (id: string): object | undefined =>
+      this.#running.keys().some((instance) => instanceOf(nameOf(instance)) === id) ? RUNNING : undefined;
+    const clock = { ...systemClock, wallMs: () => calendar.wallMs() };
+    const options = { token, storeDirectory, readDelayMs: 0, hasRanges: false, onRead, stateOf, images: [] };
+    const { server } = createEmbeddedGlance({ clock }, options);
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    lifecycle.onClose('Glance', () => server.close().closeAllConnections());
+    this.#url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    return this.#url;
+  }
+
+  /** Adds a host without files, or replaces one. Its Nova uses Glance itself. */
+  addHost(host: number, instancesPath: string): void {
+    const onNeeded = (bytes: number): void => {
+      this.#traffic.aloneBytes += bytes;
+    };
+    this.#hosts.set(host, new NovaHost(instancesPath, createImageClient(this.#url, this.token), onNeeded, this.#site));
+  }
+
+  useGateway(host: number, url: string): void {
+    found(this.#hosts, host).images = createImageClient(url, this.token);
+  }
+
+  takeTraffic(): Traffic {
+    const traffic = this.#traffic;
+    this.#traffic = { storeBytes: new Map(), aloneBytes: 0 };
+    return traffic;
+  }
+
+  snapshotOf(instance: Instance): GlanceImage {
+    return found(this.#snapshots, instance);
+  }
+
+  baseOf({ base }: Instance): GlanceImage {
+    return found(this.#bases, base);
+  }
+
+  async publish(base: number): Promise<void> {
+    const { directory, signal } = this.#site;
+    const name = `base-${base}`;
+    const path = join(directory, name);
+    await writeFile(`${path}.raw`, baseContent(base));
+    await runToEnd(['qemu-img', 'convert', '-f', 'raw', '-O', 'qcow2', `${path}.raw`, path], { signal });
+    const id = await createImageClient(this.#url, this.token).publish({ name, path }, { signal });
+    this.#bases.set(base, await this.#describe(id));
+  }
+
+  async retire(base: number): Promise<void> {
+    await this.#deleteImage(found(this.#bases, base));
+  }
+
+  async boot({ instance, host }: Placement): Promise<void> {
+    const nova = found(this.#hosts, host);
+    await nova.boot(nameOf(instance), this.baseOf(instance));
+    this.#running.set(instance, nova);
+  }
+
+  /** The guest writes to its disk first. */
+  async shelve(instance: Instance, ageDays = 0): Promise<void> {
+    const nova = found(this.#running, instance);
+    const count = this.#shelveCounts.get(instance) ?? 0;
+    await nova.write(nameOf(instance), guestWrite(instance.number, count));
+    this.#shelveCounts.set(instance, count + 1);
+    const at = new Date(this.#site.calendar.wallMs() - ageDays * DAY_MS).toISOString().replace(/\.\d+Z$/, 'Z');
+    const properties = { owner: String(instance.project + 1).repeat(32), created_at: at, updated_at: at };
+    const id = await nova.shelve(nameOf(instance), this.baseOf(instance), properties);
+    this.#running.delete(instance);
+    this.#snapshots.set(instance, await this.#describe(id));
+  }
+
+  /** Resolves to whether Quarry has prepared the disk. */
+  async unshelve({ instance, host }: Placement): Promise<boolean> {
+    const nova = found(this.#hosts, host);
+    const isPrepared = await nova.unshelve(nameOf(instance), this.snapshotOf(instance), this.baseOf(instance));
+    this.#snapshots.delete(instance);
+    this.#running.set(instance, nova);
+    return isPrepared;
+  }
+
+  /** Whether the disk of a running instance has its base image and all that its guest has written, and nothing else. */
+  async isDiskRight(instance: Instance): Promise<boolean> {
+    const disk = found(this.#running, instance).diskOf(nameOf(instance));
+    const expected = `${disk}.expected`;
+    await writeFile(expected, diskContent(instance, found(this.#shelveCounts, instance)));
+    const command = ['qemu-img', 'compare', '-f', 'qcow2', '-F', 'raw', disk, expected];
+    // The other exit codes mean that the disks differ, or that one cannot be read.
+    const { stdout } = await runToEnd(command, { signal: this.#site.signal, fine: [0, 1, 2, 3, 4] });
+    await rm(expected);
+    return stdout.trim() === 'Images are identical.';
+  }
+
+  /** Nova's API deletes the snapshot of a shelved instance, so no gateway sees that. */
+  async delete(instance: Instance): Promise<void> {
+    const snapshot = this.#snapshots.get(instance);
+    if (snapshot) await this.#deleteImage(snapshot);
+    await this.#running.get(instance)?.destroy(nameOf(instance));
+    this.#snapshots.delete(instance);
+    this.#running.delete(instance);
+  }
+
+  async deleteAll(state: 'running' | 'shelved'): Promise<void> {
+    for (const instance of (state === 'running' ? this.#running : this.#snapshots).keys()) await this.delete(instance);
+  }
+
+  /** See `NovaHost.beginDay`. */
+  async beginDay(day: number): Promise<void> {
+    for (const nova of this.#hosts.values()) await nova.beginDay(day);
+  }
+
+  async #deleteImage(image: GlanceImage): Promise<void> {
+    await createImageClient(this.#url, this.token).delete(image.id, { signal: this.#site.signal });
+    image.isDeleted = true;
+  }
+
+  async #describe(id: string): Promise<GlanceImage> {
+    return { id, sizeBytes: (await stat(join(this.storeDirectory, id))).size, isDeleted: false };
+  }
+}
+
+function found<Key, Value>(map: ReadonlyMap<Key, Value>, key: Key): Value {
+  const value = map.get(key);
+  if (value !== undefined) return value;
+  throw new StormError('STORM_PART_FAILED', `the plan names ${JSON.stringify(key)}, which does not exist now`);
+}

@@ -1,0 +1,201 @@
+/** The seeders, nodes and placers of a month, installed with the commands of the README. All run on loopback. */
+import { mkdir, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { showStatus } from '@quarry/daemon';
+import { systemClock as clock } from '@quarry/runtime';
+import type { Abortable, Lifecycle } from '@quarry/runtime';
+import { StormError } from '../storm-error.ts';
+import { findFreePort } from '../toolkit/free-port.ts';
+import { runToEnd, startProcess } from '../toolkit/processes.ts';
+import type { RunningProcess } from '../toolkit/processes.ts';
+import { daemonEnvironment, daemonFlags, startDaemon } from '../toolkit/start-daemon.ts';
+import type { RunningDaemon } from '../toolkit/start-daemon.ts';
+import { pollUntilSolved } from '../toolkit/timeouts.ts';
+import type { Calendar } from './calendar.ts';
+import type { Mishap, MonthPlan } from './plan-month.ts';
+
+export interface ClusterSite extends Abortable {
+  /** The `quarry` program. */
+  readonly script: string;
+  readonly directory: string;
+  readonly logs: string;
+  readonly calendar: Calendar;
+  readonly glanceUrl: string;
+  readonly token: string;
+  readonly lifecycle: Lifecycle;
+}
+
+const CONNECTING = { everyMs: 200, limitMs: 120_000 };
+
+/** A compute host or a seeder. It keeps its name and its ports when it is reinstalled. */
+export class Machine {
+  readonly name: string;
+  readonly role: Mishap['role'];
+  /** Has all its files. */
+  readonly directory: string;
+  readonly instancesPath: string;
+  readonly #site: ClusterSite;
+  readonly #cacheBytes: number;
+  readonly #ports: Readonly<Record<'control' | 'data' | 'gateway', number>>;
+  #daemon: RunningDaemon | undefined;
+  #placer: RunningProcess | undefined;
+
+  constructor(site: ClusterSite, role: Mishap['role'], number: number, cacheBytes: number, ports: readonly number[]) {
+    const [control = 0, data = 0, gateway = 0] = ports;
+    this.name = `${role === 'host' ? 'compute' : 'seeder'}-${number + 1}`;
+    this.role = role;
+    this.directory = join(site.directory, this.name);
+    this.instancesPath = join(this.directory, 'instances');
+    this.#site = site;
+    this.#cacheBytes = cacheBytes;
+    this.#ports = { control, data, gateway };
+  }
+
+  get gatewayUrl(): string {
+    return `http://127.0.0.1:${this.#ports.gateway}`;
+  }
+
+  get daemon(): RunningDaemon {
+    if (this.#daemon) return this.#daemon;
+    throw new StormError('STORM_PART_FAILED', `${this.name} has not started`);
+  }
+
+  get processes(): readonly RunningProcess[] {
+    return [this.#daemon, this.#placer].filter((each) => each !== undefined);
+  }
+
+  /** Runs a command of `quarry` on this machine, and resolves to its output. */
+  async run(...words: readonly string[]): Promise<string> {
+    const { stdout } = await runToEnd(this.#commandOf(...words, ...this.#ownFlags()), { signal: this.#site.signal });
+    return stdout;
+  }
+
+  /** Without `inviter`, this machine is the first seeder. */
+  async install(inviter?: Machine): Promise<void> {
+    const { glanceUrl, token } = this.#site;
+    const isHost = this.role === 'host';
+    await mkdir(isHost ? join(this.instancesPath, '_base') : this.directory, { recursive: true });
+    await writeFile(join(this.directory, 'quarry.toml'), '');
+    if (!isHost) await writeFile(join(this.directory, 'token'), token, { mode: 0o600 });
+    if (inviter) {
+      const invitation = JSON.parse(await inviter.run('join', '--show', '--json', ...(isHost ? [] : ['--seeder'])));
+      const forNova = [`--glance=${glanceUrl}`, '--fast-unshelve', `--unshelve-nova=${glanceUrl}/v2.1`];
+      await this.run('join', invitation.token, '--no-start', ...(isHost ? forNova : []));
+    }
+    if (isHost) this.#startPlacer();
+    await this.start();
+  }
+
+  /** Resolves when the daemon uses the tracker of a seeder. */
+  async start(): Promise<void> {
+    const { logs, lifecycle, signal } = this.#site;
+    const words = [
+      ...(this.role === 'host' ? this.#nodeWords() : this.#seederWords()),
+      ...this.#ownFlags(),
+      `--listen=/ip4/127.0.0.1/tcp/${this.#ports.control}`,
+      `--bulk-listen=/ip4/127.0.0.1/tcp/${this.#ports.data}`,
+      `--store-size=${this.#cacheBytes}B`,
+      '--min-free=0',
+      '--json',
+    ];
+    this.#daemon = await startDaemon(this.name, this.#commandOf(...words), {
+      logFile: join(logs, `${this.name}.log`),
+      onStart: (daemon) => lifecycle.onClose(this.name, () => daemon.kill()),
+    });
+    await pollUntilSolved({ clock, signal }, CONNECTING, async () => {
+      const { tracker } = await this.daemon.client.call(showStatus, {}, { signal });
+      return tracker?.isFallback === false ? undefined : `${this.name} finds no seeder`;
+    });
+  }
+
+  /** Ends its processes, and deletes all its files. */
+  async erase(): Promise<void> {
+    await Promise.all(this.processes.map((each) => each.kill()));
+    await rm(this.directory, { recursive: true });
+  }
+
+  #startPlacer(): void {
+    const { glanceUrl, logs, lifecycle } = this.#site;
+    const words = [
+      `--listen=${this.#placerSocket()}`,
+      `--unshelve-nova=${glanceUrl}/v2.1`,
+      `--nova-set=instances_path=${this.instancesPath}`,
+    ];
+    const name = `the placer of ${this.name}`;
+    const logFile = join(logs, `${this.name}-placer.log`);
+    const placer = startProcess(name, this.#commandOf('placer', ...words), { logFile });
+    lifecycle.onClose(name, () => placer.kill());
+    this.#placer = placer;
+  }
+
+  #nodeWords(): readonly string[] {
+    const nova = [`--unshelve-instances=${this.instancesPath}`, `--unshelve-placer=${this.#placerSocket()}`];
+    return ['node', `--gateway=127.0.0.1:${this.#ports.gateway}`, ...nova];
+  }
+
+  /** deploy/seeder.toml, for a Glance without files. A token replaces the account in Keystone. */
+  #seederWords(): readonly string[] {
+    const account = `--origin-token-file=${join(this.directory, 'token')}`;
+    return ['seed', '--origin=glance', `--origin-url=${this.#site.glanceUrl}`, account, '--watch=1m'];
+  }
+
+  #placerSocket(): string {
+    return join(this.directory, 'placer.sock');
+  }
+
+  #ownFlags(): readonly string[] {
+    return [`--config=${join(this.directory, 'quarry.toml')}`, `--data=${join(this.directory, 'data')}`];
+  }
+
+  #commandOf(...words: readonly string[]): readonly string[] {
+    const { flags, env } = this.#site.calendar.forMachine(this.name);
+    const variables = Object.entries({ ...daemonEnvironment, ...env }).map((variable) => variable.join('='));
+    return ['env', ...variables, process.execPath, ...daemonFlags, ...flags, this.#site.script, ...words];
+  }
+}
+
+export interface MonthCluster {
+  readonly hosts: readonly Machine[];
+  readonly seeders: readonly [Machine, ...Machine[]];
+  readonly machines: readonly Machine[];
+  install(): Promise<void>;
+  /** Resolves to the machine when it runs again. */
+  suffer(mishap: Mishap): Promise<Machine>;
+}
+
+/** No process runs before `install`. The lifecycle of the site stops them. */
+export async function createMonthCluster(site: ClusterSite, plan: MonthPlan): Promise<MonthCluster> {
+  const PORTS_PER_MACHINE = 3;
+  const found = new Set<number>();
+  while (found.size < PORTS_PER_MACHINE * (plan.hosts + plan.seeders)) found.add(await findFreePort());
+  const ports = [...found];
+  const create = (role: Mishap['role'], number: number, cacheBytes: number): Machine =>
+    new Machine(site, role, number, cacheBytes, ports.splice(0, PORTS_PER_MACHINE));
+  const first = create('seeder', 0, plan.seederCacheBytes);
+  const others = Array.from({ length: plan.seeders - 1 }, (_, at) => create('seeder', at + 1, plan.seederCacheBytes));
+  const seeders = [first, ...others] as const;
+  const hosts = Array.from({ length: plan.hosts }, (_, at) => create('host', at, plan.hostCacheBytes));
+  return {
+    hosts,
+    seeders,
+    machines: [...seeders, ...hosts],
+    async install() {
+      await first.install();
+      for (const seeder of others) await seeder.install(first);
+      await Promise.all(hosts.map((host) => host.install(first)));
+      await first.run('hosts', 'approve', '--all', '--yes');
+    },
+    async suffer({ kind, role, machine: number }) {
+      const machine = (role === 'host' ? hosts : seeders)[number] as Machine;
+      if (kind === 'reinstall') {
+        await machine.erase();
+        await machine.install(first);
+        await first.run('hosts', 'approve', machine.name, '--yes');
+        return machine;
+      }
+      await (kind === 'crash' ? machine.daemon.kill() : machine.daemon.stop());
+      await machine.start();
+      return machine;
+    },
+  };
+}

@@ -1,0 +1,135 @@
+/** What nova-compute does on one host in a month, with real disks. */
+import { existsSync } from 'node:fs';
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { systemClock as clock } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import type { ImageClient } from '../glance/image-client.ts';
+import { instanceOf } from '../glance/nova-requests.ts';
+import { acceptDownload, acquireLock, basePathOf, makeDisk } from '../nova-compute.ts';
+import { runToEnd } from '../toolkit/processes.ts';
+import type { GuestWrite } from './guest-disks.ts';
+
+export interface GlanceImage {
+  readonly id: string;
+  readonly sizeBytes: number;
+  isDeleted: boolean;
+}
+
+/** Nova's cache manager deletes a base file that no instance has used for a whole day. */
+const UNUSED_DAYS = 1;
+
+/** The paths of Nova's files in `_base`. */
+export async function listBaseFiles(instancesPath: string): Promise<readonly string[]> {
+  const directory = join(instancesPath, '_base');
+  const names = existsSync(directory) ? await readdir(directory) : [];
+  return names.filter((name) => /^[0-9a-f]{40}$/.test(name)).map((name) => join(directory, name));
+}
+
+/** Instances are named by the caller. A reinstalled host needs a new object. */
+export class NovaHost {
+  /** Glance, or the gateway. */
+  images: ImageClient;
+  readonly #instancesPath: string;
+  readonly #options: Abortable;
+  readonly #onNeeded: (bytes: number) => void;
+  /** By path: the day on which a base file was last used, or first seen. */
+  readonly #usedOnDay = new Map<string, number>();
+  /** The base files that this host would have without Quarry. */
+  readonly #ownFiles = new Set<string>();
+  #day = 0;
+
+  /** `onNeeded` gets the size of each download that Nova would make without Quarry. */
+  constructor(instancesPath: string, images: ImageClient, onNeeded: (bytes: number) => void, { signal }: Abortable) {
+    this.images = images;
+    this.#instancesPath = instancesPath;
+    this.#onNeeded = onNeeded;
+    this.#options = { signal };
+  }
+
+  diskOf(name: string): string {
+    return join(this.#instancesPath, instanceOf(name), 'disk');
+  }
+
+  async boot(name: string, image: GlanceImage): Promise<void> {
+    const disk = await this.#createDirectory(name);
+    await makeDisk({ base: await this.#fetch(image), disk }, this.#options);
+  }
+
+  async write(name: string, { offset, bytes }: GuestWrite): Promise<void> {
+    const disk = this.diskOf(name);
+    await writeFile(`${disk}.data`, bytes);
+    const command = `write -s ${disk}.data ${offset} ${bytes.length}`;
+    await runToEnd(['qemu-io', '-f', 'qcow2', '-t', 'unsafe', '-c', command, disk], this.#options);
+    await rm(`${disk}.data`);
+  }
+
+  /** Uploads the snapshot, deletes the disk, and resolves to the id of the snapshot. */
+  async shelve(name: string, base: GlanceImage, properties: Readonly<Record<string, unknown>>): Promise<string> {
+    const disk = this.diskOf(name);
+    const path = `${disk}.snapshot`;
+    await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', '-O', 'qcow2', disk, path], this.#options);
+    const id = await this.images.shelve({ name, path }, base.id, { ...this.#options, properties });
+    this.#usedOnDay.set(basePathOf(this.#instancesPath, base.id), this.#day);
+    await this.destroy(name);
+    return id;
+  }
+
+  /** Resolves to whether Quarry has prepared the disk. Nova deletes the snapshot. */
+  async unshelve(name: string, snapshot: GlanceImage, original: GlanceImage): Promise<boolean> {
+    const disk = await this.#createDirectory(name);
+    const base = await this.#fetch(snapshot);
+    const isPrepared = existsSync(disk);
+    // With an empty name, the rebase makes a disk that holds all its data.
+    const fetchOriginal = async (): Promise<string> =>
+      original.isDeleted && !existsSync(basePathOf(this.#instancesPath, original.id))
+        ? ''
+        : await this.#fetch(original);
+    await makeDisk({ base, disk, fetchOriginal }, this.#options);
+    await this.images.delete(snapshot.id, this.#options);
+    return isPrepared;
+  }
+
+  async destroy(name: string): Promise<void> {
+    await rm(dirname(this.diskOf(name)), { recursive: true });
+  }
+
+  /** Runs the cache manager. With Infinity, it deletes all base files. */
+  async beginDay(day: number): Promise<void> {
+    for (const path of await listBaseFiles(this.#instancesPath)) {
+      const usedOnDay = this.#usedOnDay.get(path) ?? this.#day;
+      this.#usedOnDay.set(path, usedOnDay);
+      if (day - usedOnDay <= UNUSED_DAYS) continue;
+      await rm(path, { force: true });
+      this.#usedOnDay.delete(path);
+      this.#ownFiles.delete(basename(path));
+    }
+    this.#day = day;
+  }
+
+  async #createDirectory(name: string): Promise<string> {
+    const disk = this.diskOf(name);
+    await mkdir(dirname(disk), { recursive: true });
+    await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));
+    return disk;
+  }
+
+  /** Brings an image into `_base`, and resolves to its path. */
+  async #fetch(image: GlanceImage): Promise<string> {
+    const base = basePathOf(this.#instancesPath, image.id);
+    this.#usedOnDay.set(base, this.#day);
+    if (!image.isDeleted && !this.#ownFiles.has(basename(base))) this.#onNeeded(image.sizeBytes);
+    this.#ownFiles.add(basename(base));
+    await mkdir(dirname(base), { recursive: true });
+    await using _lock = await acquireLock(base, { clock, ...this.#options });
+    if (existsSync(base)) return base;
+    let receivedBytes = 0;
+    const onProgress = (bytes: number): void => {
+      receivedBytes = bytes;
+    };
+    await this.images.download(image.id, `${base}.part`, { ...this.#options, onProgress });
+    // If Quarry has written the raw file, the download is empty.
+    await acceptDownload(base, { isQcow2: receivedBytes > 0 }, this.#options);
+    return base;
+  }
+}

@@ -1,0 +1,156 @@
+/** What happens in a month. Hosts, seeders, projects, instances and base images are numbers from 0 on. */
+import { createSeededRandom } from '@quarry/runtime';
+import type { Random } from '@quarry/runtime';
+import { BASE_BYTES, CHANGED_BYTES } from './guest-disks.ts';
+
+export interface MonthOptions {
+  readonly seed: number;
+  readonly hosts: number;
+  readonly days: number;
+}
+
+export interface Instance {
+  readonly number: number;
+  readonly project: number;
+  readonly base: number;
+}
+
+export interface Placement {
+  readonly instance: Instance;
+  readonly host: number;
+}
+
+export interface Mishap {
+  /** `restart` stops the daemon with SIGTERM, `crash` with SIGKILL. */
+  readonly kind: 'restart' | 'crash' | 'reinstall';
+  readonly role: 'host' | 'seeder';
+  readonly machine: number;
+}
+
+/** A day begins at noon. Its fields are in the order of the events. */
+export interface PlannedDay {
+  /** From 1 on. */
+  readonly day: number;
+  /** The new base image comes before the boots, and the old one goes after them. */
+  readonly replacement: { readonly published: number; readonly retired: number } | undefined;
+  readonly boots: readonly Placement[];
+  /** All running instances. */
+  readonly shelves: readonly Placement[];
+  readonly mishaps: readonly Mishap[];
+  readonly unshelves: readonly Placement[];
+  /** Running or shelved instances that their users delete. */
+  readonly deletions: readonly Instance[];
+}
+
+export interface MonthPlan extends MonthOptions {
+  readonly seeders: number;
+  readonly projects: number;
+  /** The snapshots from before the installation, with their age on that day. */
+  readonly past: readonly (Placement & { readonly ageDays: number })[];
+  readonly schedule: readonly PlannedDay[];
+  readonly hostCacheBytes: number;
+  readonly seederCacheBytes: number;
+}
+
+/** The base images of the past. The first one is retired before the installation. */
+export const FIRST_BASES: readonly number[] = [0, 1, 2];
+const SEEDERS = 2;
+const PROJECTS = 3;
+const SHELVES_PER_HOST = 11 / 6;
+const COPIES = 2;
+const NIGHTS_OF_ROOM = 3;
+/** The part of `store.maxBytes` that pins may take. */
+const PINNED_PART = 0.8;
+/** What becomes of a shelved instance. The others stay shelved. */
+const FATES = { nextMorning: 0.7, later: 0.2, deleted: 0.04 };
+const MAX_LATER_DAYS = 10;
+const OLD_RETURNING_PART = 0.3;
+/** The part of the unshelved instances that their users delete on that day. */
+const DELETED_PART = 0.15;
+const REPLACE_EVERY_DAYS = 10;
+
+/** The same options give the same plan. */
+export function planMonth(options: MonthOptions): MonthPlan {
+  const { seed, hosts, days } = options;
+  const dice = createDice(createSeededRandom(seed));
+  const shelvesPerNight = Math.round(hosts * SHELVES_PER_HOST);
+  const nightsBytes = (NIGHTS_OF_ROOM * shelvesPerNight * COPIES * CHANGED_BYTES) / hosts;
+  const basesBytes = (FIRST_BASES.length + Math.ceil((days - 1) / REPLACE_EVERY_DAYS)) * BASE_BYTES;
+  let instances = 0;
+  const place = (instance: Instance): Placement => ({ instance, host: dice.below(hosts) });
+  const create = (base: number): Placement => place({ number: instances++, project: dice.below(PROJECTS), base });
+  const fates: { readonly instance: Instance; readonly day: number; readonly isDeleted: boolean }[] = [];
+
+  // The recent snapshots alone fill the caches.
+  const recent = Math.ceil((hosts * (nightsBytes + basesBytes - BASE_BYTES)) / (COPIES * CHANGED_BYTES));
+  const past = Array.from({ length: recent + shelvesPerNight }, (_, index) => ({
+    ...create(index % 10 === 0 ? 0 : 1 + dice.below(2)),
+    ageDays: index < recent ? 1 + dice.below(28) : 31 + dice.below(300),
+  }));
+  for (const { instance } of past)
+    if (dice.next() < OLD_RETURNING_PART) fates.push({ instance, day: 1 + dice.below(30), isDeleted: false });
+
+  const schedule: PlannedDay[] = [];
+  let bases = FIRST_BASES.slice(1);
+  let running: readonly Placement[] = [];
+  for (let day = 1; day <= days; day += 1) {
+    const [retired = 0] = bases;
+    const replacement = day % REPLACE_EVERY_DAYS === 2 ? { published: retired + bases.length, retired } : undefined;
+    if (replacement) bases = [...bases.slice(1), replacement.published];
+    const offered = bases.toReversed();
+    const boots = Array.from({ length: Math.max(1, shelvesPerNight - running.length) }, (_, index) =>
+      create(offered[index % offered.length] ?? 0),
+    );
+    const shelves = [...running, ...boots];
+    for (const { instance } of shelves) {
+      const { afterDays, isDeleted } = drawFate(dice);
+      fates.push({ instance, day: day + afterDays, isDeleted });
+    }
+    const due = fates.filter((fate) => fate.day === day);
+    const unshelves = due.filter(({ isDeleted }) => !isDeleted).map(({ instance }) => place(instance));
+    const staying = unshelves.filter(() => dice.next() >= DELETED_PART).slice(0, shelvesPerNight - 1);
+    const deletions = [
+      ...due.filter(({ isDeleted }) => isDeleted),
+      ...unshelves.filter((each) => !staying.includes(each)),
+    ].map(({ instance }) => instance);
+    schedule.push({ day, replacement, boots, shelves, mishaps: drawMishaps(day, hosts, dice), unshelves, deletions });
+    running = staying;
+  }
+  return {
+    ...options,
+    seeders: SEEDERS,
+    projects: PROJECTS,
+    past,
+    schedule,
+    hostCacheBytes: Math.ceil((nightsBytes + basesBytes) / PINNED_PART),
+    // Room for the public images, and for the changes of less than one night.
+    seederCacheBytes: (FIRST_BASES.length + 1) * BASE_BYTES + 4 * CHANGED_BYTES,
+  };
+}
+
+interface Dice extends Pick<Random, 'next'> {
+  /** A whole number from 0 on. */
+  below(end: number): number;
+}
+
+function createDice(random: Random): Dice {
+  return { next: () => random.next(), below: (end) => Math.floor(random.next() * end) };
+}
+
+function drawFate(dice: Dice): { readonly afterDays: number; readonly isDeleted: boolean } {
+  const { nextMorning, later, deleted } = FATES;
+  const drawn = dice.next();
+  if (drawn < nextMorning) return { afterDays: 0, isDeleted: false };
+  if (drawn >= nextMorning + later + deleted) return { afterDays: Infinity, isDeleted: false };
+  return { afterDays: 1 + dice.below(MAX_LATER_DAYS), isDeleted: drawn >= nextMorning + later };
+}
+
+/** The kinds take turns, so that the first four nights have all of them. */
+function drawMishaps(day: number, hosts: number, dice: Dice): readonly Mishap[] {
+  const kind = dice.next() < 0.5 ? 'restart' : 'crash';
+  const host = { role: 'host', machine: dice.below(hosts) } as const;
+  const seeder = { role: 'seeder', machine: Math.floor(day / 4) % SEEDERS } as const;
+  if (day % 4 === 2) return [{ kind, ...seeder }];
+  if (day % 4 === 3) return [{ kind: 'reinstall', ...host }];
+  return day % 4 === 0 ? [{ kind, ...host }] : [];
+}

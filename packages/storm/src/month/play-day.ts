@@ -1,0 +1,115 @@
+import { showShelved } from '@quarry/daemon';
+import { systemClock as clock } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { awaitRest } from './await-rest.ts';
+import { HOUR_MS, type Calendar } from './calendar.ts';
+import type { MonthCloud, Traffic } from './month-cloud.ts';
+import type { Machine, MonthCluster } from './month-cluster.ts';
+import { sumOf, type DayResult, type UnshelveResult } from './month-result.ts';
+import type { Mishap, Placement, PlannedDay } from './plan-month.ts';
+
+export interface MonthStage extends Abortable {
+  readonly calendar: Calendar;
+  readonly cloud: MonthCloud;
+  readonly cluster: MonthCluster;
+}
+
+const PAST_TENSE = { restart: 'restarted', crash: 'crashed', reinstall: 'reinstalled' };
+
+/** Plays from noon to noon. */
+export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<DayResult> {
+  const { calendar, cloud, cluster } = stage;
+  const { day, replacement, boots, shelves, mishaps, deletions } = planned;
+  const beganMs = clock.now();
+  await cloud.beginDay(day);
+  if (replacement) await cloud.publish(replacement.published);
+  const rests = [await awaitRest(cluster.machines, 'short', stage)];
+  await calendar.advance(12 * HOUR_MS);
+  rests.push(await awaitRest(cluster.machines, 'short', stage));
+  await Promise.all(boots.map((boot) => cloud.boot(boot)));
+  if (replacement) await cloud.retire(replacement.retired);
+  await Promise.all(shelves.map(({ instance }) => cloud.shelve(instance)));
+  rests.push(await awaitRest(cluster.machines, 'long', stage));
+
+  const events = replacement ? ['base image replaced'] : [];
+  for (const mishap of mishaps) events.push(await suffer(stage, mishap));
+  rests.push(...(await passNight(stage)));
+  const statuses = rests.at(-1)?.statuses ?? [];
+
+  const evening = cloud.takeTraffic();
+  const { unshelves, morning, cpuSeconds } = await playMorning(stage, planned, evening);
+  for (const instance of deletions) await cloud.delete(instance);
+  return {
+    day,
+    events,
+    shelves: shelves.length,
+    unshelves,
+    storeBytes: sumOf([...evening.storeBytes, ...morning.storeBytes], ([, bytes]) => bytes),
+    aloneBytes: evening.aloneBytes + morning.aloneBytes,
+    cpuSeconds,
+    cacheParts: Object.fromEntries(statuses.map(({ host, store }) => [host, store.presentBytes / store.maxBytes])),
+    isCutShort: rests.some(({ isReached }) => !isReached),
+    seconds: (clock.now() - beganMs) / 1000,
+  };
+}
+
+/** Twelve hours of the calendar, and eleven minutes of each daemon's own clock. */
+export async function passNight(stage: MonthStage): Promise<readonly Awaited<ReturnType<typeof awaitRest>>[]> {
+  const { calendar, cluster } = stage;
+  await calendar.advance(6 * HOUR_MS);
+  const midnight = await awaitRest(cluster.machines, 'long', stage);
+  await calendar.advance(6 * HOUR_MS);
+  return [midnight, await awaitRest(cluster.machines, 'long', stage)];
+}
+
+/** Resolves to a description. */
+async function suffer(stage: MonthStage, mishap: Mishap): Promise<string> {
+  const { cloud, cluster } = stage;
+  const machine = await cluster.suffer(mishap);
+  if (mishap.kind === 'reinstall') {
+    cloud.addHost(mishap.machine, machine.instancesPath);
+    cloud.useGateway(mishap.machine, machine.gatewayUrl);
+  }
+  await awaitRest(cluster.machines, 'short', stage);
+  return `${machine.name} ${PAST_TENSE[mishap.kind]}`;
+}
+
+/** All unshelves run at the same time. */
+async function playMorning({ cloud, cluster, signal }: MonthStage, planned: PlannedDay, evening: Traffic) {
+  const { snapshots: forecasts } = await cluster.seeders[0].daemon.client
+    .call(showShelved, {}, { signal });
+  const unshelve = async (placement: Placement) => {
+    const snapshot = cloud.snapshotOf(placement.instance);
+    return { ...placement, snapshot, isPrepared: await cloud.unshelve(placement) };
+  };
+  const cpuBefore = await cpuSecondsOf(cluster.machines);
+  const done = await Promise.all(planned.unshelves.map(unshelve));
+  const cpuSeconds = (await cpuSecondsOf(cluster.machines)) - cpuBefore;
+  const morning = cloud.takeTraffic();
+
+  const unshelves: UnshelveResult[] = [];
+  for (const { instance, host, snapshot, isPrepared } of done) {
+    const forecast = forecasts.find(({ image }) => image === snapshot.id);
+    const baseBytes = morning.storeBytes.get(cloud.baseOf(instance).id) ?? 0;
+    const baseUsers = done.filter((each) => each.instance.base === instance.base).length;
+    unshelves.push({
+      instance: instance.number,
+      snapshot: snapshot.id,
+      host: cluster.hosts[host]?.name ?? '',
+      isOfLastNight: planned.shelves.some((each) => each.instance === instance),
+      isRight: await cloud.isDiskRight(instance),
+      isPrepared,
+      imageBytes: snapshot.sizeBytes,
+      foretoldBytes: forecast?.storeBytes,
+      unready: forecast?.unready?.reason,
+      eveningBytes: evening.storeBytes.get(snapshot.id) ?? 0,
+      morningBytes: (morning.storeBytes.get(snapshot.id) ?? 0) + Math.round(baseBytes / baseUsers),
+    });
+  }
+  return { unshelves, morning, cpuSeconds };
+}
+
+async function cpuSecondsOf(machines: readonly Machine[]): Promise<number> {
+  const usages = await Promise.all(machines.flatMap(({ processes }) => processes).map((each) => each.usage()));
+  return sumOf(usages, ({ cpuSeconds }) => cpuSeconds);
+}

@@ -1,0 +1,94 @@
+import { mkdir, mkdtemp, realpath, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createLifecycle } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { StormError } from '../storm-error.ts';
+import { findCommand } from '../toolkit/processes.ts';
+import { makeDaemonBundle } from '../toolkit/start-daemon.ts';
+import { awaitRest } from './await-rest.ts';
+import { createCalendar } from './calendar.ts';
+import { findPrivateBytes } from './find-private-bytes.ts';
+import { MonthCloud } from './month-cloud.ts';
+import { createMonthCluster } from './month-cluster.ts';
+import type { DayResult, MonthResult } from './month-result.ts';
+import { FIRST_BASES, type MonthPlan } from './plan-month.ts';
+import { passNight, playDay, type MonthStage } from './play-day.ts';
+
+interface PlayOptions extends Abortable {
+  /** Directory for the logs of all daemons. Undefined: they are deleted. */
+  readonly logs: string | undefined;
+  readonly onDay: (result: DayResult) => void;
+}
+
+const PROGRAMS = ['qemu-img', 'qemu-io', 'openssl'];
+
+/**
+ * Plays the plan with real daemons, and removes all its files.
+ * @throws StormError, also if an action of Nova fails
+ */
+export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOptions): Promise<MonthResult> {
+  if (process.platform !== 'linux' || PROGRAMS.some((name) => findCommand(name) === undefined))
+    throw new StormError('STORM_IMPOSSIBLE_HERE', `the month needs Linux and these programs: ${PROGRAMS.join(', ')}`);
+  const directory = await realpath(await mkdtemp(join(tmpdir(), 'quarry-month-')));
+  const lifecycle = createLifecycle();
+  lifecycle.onClose('the files', () =>
+    rm(directory, { recursive: true, force: true, maxRetries: 3 }),
+  );
+  try {
+    const script = await makeDaemonBundle(join(directory, 'bundle'), { signal });
+    // The daemons watch this directory, so it has no other files.
+    await mkdir(join(directory, 'calendar'));
+    const calendar = await createCalendar(join(directory, 'calendar'));
+    const site = { directory, calendar, lifecycle, signal: AbortSignal.any([signal, lifecycle.signal]) };
+    const cloud = new MonthCloud(site);
+    const glance = { glanceUrl: await cloud.start(), token: cloud.token };
+    const cluster = await createMonthCluster({ ...site, ...glance, script, logs: logs ?? directory }, plan);
+    const stage = { calendar, cloud, cluster, signal };
+
+    await playPast(stage, plan);
+    await cluster.install();
+    for (const [host, { gatewayUrl }] of cluster.hosts.entries()) cloud.useGateway(host, gatewayUrl);
+    const days: DayResult[] = [];
+    for (const planned of plan.schedule) {
+      const result = await playDay(stage, planned);
+      days.push(result);
+      onDay(result);
+    }
+    const { seed, hosts, seeders, projects, past, hostCacheBytes, seederCacheBytes } = plan;
+    const sizes = { hosts, seeders, projects, oldSnapshots: past.length, hostCacheBytes, seederCacheBytes };
+    return { seed, ...sizes, days, privateBytes: await searchMachines(stage) };
+  } finally {
+    await lifecycle.close();
+  }
+}
+
+/** Nova alone shelves the old snapshots. Its base files stay on the hosts. */
+async function playPast({ cloud, cluster }: MonthStage, { past }: MonthPlan): Promise<void> {
+  for (const base of FIRST_BASES) await cloud.publish(base);
+  const playOn = async ({ instancesPath }: { readonly instancesPath: string }, host: number): Promise<void> => {
+    cloud.addHost(host, instancesPath);
+    for (const placement of past.filter((each) => each.host === host)) {
+      await cloud.boot(placement);
+      await cloud.shelve(placement.instance, placement.ageDays);
+    }
+  };
+  await Promise.all(cluster.hosts.map(playOn));
+  await cloud.retire(0);
+  cloud.takeTraffic();
+}
+
+/** The second search allows no exception, so it also finds what hides in a pack beside living data. */
+async function searchMachines(stage: MonthStage): Promise<MonthResult['privateBytes']> {
+  const { cloud, cluster } = stage;
+  const searchNextMorning = async () => {
+    await awaitRest(cluster.machines, 'short', stage);
+    await passNight(stage);
+    return await findPrivateBytes(cluster.machines, cloud.storeDirectory);
+  };
+  await cloud.deleteAll('running');
+  const atEnd = await searchNextMorning();
+  await cloud.deleteAll('shelved');
+  await cloud.beginDay(Infinity);
+  return { atEnd, afterDeletingAll: await searchNextMorning() };
+}

@@ -1,0 +1,34 @@
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { createCalendar, DAY_MS } from '../../src/month/calendar.ts';
+import { startProcess } from '../../src/toolkit/processes.ts';
+
+const PROGRAM = `
+  const { statSync, writeFileSync } = require('node:fs');
+  const daysAgo = (ms) => Math.round((Date.now() - ms) / ${DAY_MS});
+  const [, file] = process.argv;
+  const beganMs = Date.now();
+  writeFileSync(file + '.old', '');
+  clearTimeout(setTimeout(() => console.log('a cancelled timer'), 60_000));
+  setTimeout(() => console.log('a later timer'), 3_600_000);
+  setTimeout(() => {
+    writeFileSync(file + '.new', '');
+    const days = [beganMs, statSync(file + '.old').mtimeMs, statSync(file + '.new').mtimeMs].map(daysAgo);
+    console.log(require('node:os').hostname(), days.join(), performance.now() > 300_000);
+  }, 300_000);
+  console.log('waiting');`;
+
+test('a step moves the date, the timers and the times of files in a running program', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-calendar-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const calendar = await createCalendar(directory);
+  const { flags, env } = calendar.forMachine('compute-1');
+  const command = [process.execPath, ...flags, '--input-type=commonjs', '--eval', PROGRAM, join(directory, 'file')];
+  const program = startProcess('the program', command, { env });
+  onTestFinished(() => program.kill());
+  await program.findLine((line) => line === 'waiting');
+  await calendar.advance(3 * DAY_MS);
+  expect(await program.findLine((_, index) => index === 1)).toBe('compute-1 3,3,0 true');
+});

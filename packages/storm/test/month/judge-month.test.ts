@@ -1,0 +1,54 @@
+import { expect, test } from 'vitest';
+import { isGoodMonth, judgeMonth } from '../../src/month/judge-month.ts';
+import type { DayResult, MonthResult, UnshelveResult } from '../../src/month/month-result.ts';
+
+const unshelve: UnshelveResult = {
+  instance: 0,
+  snapshot: '',
+  host: 'compute-1',
+  isOfLastNight: true,
+  isRight: true,
+  isPrepared: true,
+  imageBytes: 100,
+  foretoldBytes: 0,
+  unready: undefined,
+  eveningBytes: 0,
+  morningBytes: 0,
+};
+const goodDay = { events: [], shelves: 1, unshelves: [unshelve], storeBytes: 0, aloneBytes: 100, cpuSeconds: 1 };
+const nothing = { leftBytes: 0, files: [], sharedBytes: 0, livingBytes: 1 };
+
+/** Fifteen good days, of which one is changed. */
+function monthWith(changedDay: number, change: Partial<DayResult>, atEnd = nothing): MonthResult {
+  const days = Array.from({ length: 15 }, (_, index) => ({
+    ...goodDay,
+    day: index + 1,
+    cacheParts: {},
+    isCutShort: false,
+    seconds: 1,
+    ...(index + 1 === changedDay && change),
+  }));
+  const sizes = { hosts: 6, seeders: 2, projects: 3, oldSnapshots: 0, hostCacheBytes: 1, seederCacheBytes: 1 };
+  return { seed: 1, ...sizes, days, privateBytes: { atEnd, afterDeletingAll: nothing } };
+}
+
+const withUnshelve = (change: Partial<UnshelveResult>) => ({ unshelves: [{ ...unshelve, ...change }] });
+
+test.each([
+  ['disks that are right', monthWith(2, withUnshelve({ isRight: false }))],
+  ['prepared disk', monthWith(2, withUnshelve({ isPrepared: false }))],
+  ['for them', monthWith(2, withUnshelve({ eveningBytes: 29 }))],
+  ['worst day', monthWith(2, { storeBytes: 100 })],
+  ['forecast', monthWith(2, withUnshelve({ isOfLastNight: false, morningBytes: 141 }))],
+  ['private bytes', monthWith(2, {}, { ...nothing, leftBytes: 1 })],
+  ['private bytes', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
+  ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],
+])('one fault misses only the row "%s"', (what, month) => {
+  expect(judgeMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);
+  expect(isGoodMonth(month)).toBe(false);
+});
+
+test('the first day may be slow, but its disks must be right', () => {
+  expect(isGoodMonth(monthWith(1, { storeBytes: 1000, ...withUnshelve({ isPrepared: false }) }))).toBe(true);
+  expect(isGoodMonth(monthWith(1, withUnshelve({ isRight: false })))).toBe(false);
+});

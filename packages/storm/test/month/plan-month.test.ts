@@ -1,0 +1,47 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { planMonth } from '../../src/month/plan-month.ts';
+
+const seeds = fc.nat(2 ** 32 - 1);
+const monthOf = (seed: number) => planMonth({ seed, hosts: 6, days: 30 });
+
+test('the plan depends only on its options', () => {
+  expect(monthOf(1)).toEqual(monthOf(1));
+  expect(monthOf(1).schedule).not.toEqual(monthOf(2).schedule);
+});
+
+test('each action fits the state of its instance and of its base image', () => {
+  fc.assert(
+    fc.property(seeds, (seed) => {
+      const { past, schedule } = monthOf(seed);
+      const shelved = new Set(past.map(({ instance }) => instance));
+      const running = new Map<unknown, number>();
+      const bases = new Set([1, 2]);
+      for (const { replacement, boots, shelves, unshelves, deletions } of schedule) {
+        if (replacement) expect(bases.add(replacement.published).delete(replacement.retired)).toBe(true);
+        expect(boots.every(({ instance }) => bases.has(instance.base))).toBe(true);
+        for (const { instance, host } of boots) running.set(instance, host);
+        expect(new Map(shelves.map(({ instance, host }) => [instance, host]))).toEqual(running);
+        running.clear();
+        for (const { instance } of shelves) shelved.add(instance);
+        expect(unshelves.every(({ instance }) => shelved.delete(instance))).toBe(true);
+        for (const { instance, host } of unshelves) running.set(instance, host);
+        expect(deletions.every((instance) => running.delete(instance) || shelved.delete(instance))).toBe(true);
+      }
+    }),
+    { numRuns: 20 },
+  );
+});
+
+test('a month has 300 shelves, old snapshots of both ages, and at most one reinstalled host in a night', () => {
+  fc.assert(
+    fc.property(seeds, (seed) => {
+      const { past, schedule } = monthOf(seed);
+      expect(schedule.flatMap(({ shelves }) => shelves).length).toBeGreaterThanOrEqual(300);
+      expect(new Set(past.map(({ ageDays }) => ageDays > 30)).size).toBe(2);
+      const counts = schedule.map(({ mishaps }) => mishaps.filter(({ kind }) => kind === 'reinstall').length);
+      expect(Math.max(...counts)).toBe(1);
+    }),
+    { numRuns: 20 },
+  );
+});

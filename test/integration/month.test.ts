@@ -1,0 +1,22 @@
+// The short form of `npm run storm -- month`. Its four nights have each kind of event.
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import type { Row } from '../../packages/storm/src/month/judge-month.ts';
+import { runQuarry } from './support/cluster.ts';
+
+test("last night's snapshots are ready in a cloud with a past, on full caches", { timeout: 900_000 }, async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-month-test-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const json = join(directory, 'month.json');
+  const report = join(directory, 'month.html');
+  const script = resolve(import.meta.dirname, '../../packages/storm/src/main.ts');
+  const words = ['month', '--days', '4', '--hosts', '4', '--json', json, '--report', report];
+  const { code, out, err } = await runQuarry(words, { script });
+  expect(code, err + out).toBe(0);
+  const { rows } = JSON.parse(await readFile(json, 'utf8')) as { readonly rows: readonly Row[] };
+  expect(rows.map(({ isMet }) => isMet)).toEqual(Array(6).fill(true));
+  expect(out, 'each cache must be full').not.toContain('NEVER');
+  expect((await readFile(report, 'utf8')).match(/<rect /g)).toHaveLength(2 * 4);
+});
