@@ -40,5 +40,5 @@ export async function awaitRest(
 }
 
 function isWorking({ activity, tracker }: DaemonStatus): boolean {
-  return activity.downloads.length + activity.reads.length > 0 || tracker?.isFallback !== false;
+  return activity.downloads.length + activity.reads.length > 0 || tracker === null || tracker.isFallback;
 }

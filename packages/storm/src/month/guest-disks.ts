@@ -1,7 +1,7 @@
 /** The content of the disks in a month. It follows from numbers, so a disk is compared without a saved copy. */
 import { createCipheriv, createHash } from 'node:crypto';
 
-export const CLUSTER_BYTES = 2 ** 16;
+export const CLUSTER_BYTES: number = 2 ** 16;
 export const DISK_BYTES: number = 64 * CLUSTER_BYTES;
 const BASE_CLUSTERS = 32;
 /** The guest writes these clusters. A few of them replace data of the base image. */

@@ -33,7 +33,7 @@ export function monthNotes(result: MonthResult): readonly string[] {
     return full[0] ? `${name} from day ${full[0].day} on ${full.length}` : `${name} NEVER`;
   });
   return [
-    `The month began with ${oldSnapshots} old snapshots. ${days.slice(0, 1).map(dayText)}.`,
+    `The month began with ${oldSnapshots} old snapshots. ${days.slice(0, 1).map(dayText).join('')}.`,
     `Hosts have ${formatBytes(hostCacheBytes)} of cache, and seeders ${formatBytes(seederCacheBytes)}.`,
     `Mornings with a full cache: ${fullness.join(', ')}.`,
     `The search found ${formatBytes(atEnd.livingBytes)} of living snapshots and base files, and ` +

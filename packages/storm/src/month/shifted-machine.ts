@@ -14,8 +14,10 @@ export interface CalendarStep {
   readonly uptimeAheadMs: number;
 }
 
-/** Shorter timers end soon by themselves, and many of them limit a call that runs now. */
+/** Shorter timers end soon by themselves. */
 const MIN_SHIFTED_TIMER_MS = 9000;
+/** A younger timer may limit a call that runs now, so it waits for the next step. In real time. */
+const MIN_TIMER_AGE_MS = 1500;
 
 const { MONTH_CALENDAR: file = '', MONTH_HOSTNAME: hostname = '' } = process.env;
 const real = { wallMs: Date.now, uptimeMs: performance.now.bind(performance), setTimeout, clearTimeout };
@@ -27,7 +29,7 @@ syncBuiltinESMExports();
 Date.now = () => real.wallMs() + (steps.at(-1)?.wallAheadMs ?? 0);
 performance.now = () => real.uptimeMs() + (steps.at(-1)?.uptimeAheadMs ?? 0);
 
-const timers = new Map<unknown, { readonly dueMs: number; readonly ring: () => void }>();
+const timers = new Map<unknown, { readonly setAtMs: number; readonly dueMs: number; readonly ring: () => void }>();
 
 function setShiftedTimeout(callback: (...args: unknown[]) => void, ms = 0, ...args: unknown[]): NodeJS.Timeout {
   if (ms < MIN_SHIFTED_TIMER_MS) return real.setTimeout(callback, ms, ...args);
@@ -36,7 +38,7 @@ function setShiftedTimeout(callback: (...args: unknown[]) => void, ms = 0, ...ar
     callback(...args);
   };
   const timer = real.setTimeout(ring, ms);
-  timers.set(timer, { dueMs: performance.now() + ms, ring });
+  timers.set(timer, { setAtMs: real.uptimeMs(), dueMs: performance.now() + ms, ring });
   return timer;
 }
 
@@ -48,7 +50,8 @@ globalThis.clearTimeout = (timer) => {
 
 watch(dirname(file), { persistent: false }, () => {
   steps = readSteps();
-  for (const { dueMs, ring } of timers.values()) if (dueMs <= performance.now()) ring();
+  for (const { setAtMs, dueMs, ring } of timers.values())
+    if (dueMs <= performance.now() && real.uptimeMs() - setAtMs >= MIN_TIMER_AGE_MS) ring();
 });
 
 /** The kernel writes real times into files. A time in the real future comes from `utimes`, and is shifted already. */

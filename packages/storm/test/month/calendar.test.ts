@@ -18,7 +18,8 @@ const PROGRAM = `
     const days = [beganMs, statSync(file + '.old').mtimeMs, statSync(file + '.new').mtimeMs].map(daysAgo);
     console.log(require('node:os').hostname(), days.join(), performance.now() > 300_000);
   }, 300_000);
-  console.log('waiting');`;
+  setTimeout(() => console.log('waiting'), 1600); // a step leaves younger timers alone
+`;
 
 test('a step moves the date, the timers and the times of files in a running program', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-calendar-'));
