@@ -46,6 +46,7 @@ export class MonthCloud {
   readonly #shelveCounts = new Map<Instance, number>();
   #traffic: Traffic = { storeBytes: new Map(), aloneBytes: 0 };
   #url = '';
+  #day = 0;
 
   constructor(site: CloudSite) {
     this.#site = site;
@@ -77,7 +78,8 @@ export class MonthCloud {
     const onNeeded = (bytes: number): void => {
       this.#traffic.aloneBytes += bytes;
     };
-    this.#hosts.set(host, new NovaHost(instancesPath, createImageClient(this.#url, this.token), onNeeded, this.#site));
+    const cloud = { onNeeded, today: () => this.#day, signal: this.#site.signal };
+    this.#hosts.set(host, new NovaHost(instancesPath, createImageClient(this.#url, this.token), cloud));
   }
 
   useGateway(host: number, url: string): void {
@@ -165,9 +167,10 @@ export class MonthCloud {
     for (const instance of (state === 'running' ? this.#running : this.#snapshots).keys()) await this.delete(instance);
   }
 
-  /** See `NovaHost.beginDay`. */
+  /** Runs Nova's cache managers. After day Infinity, no base file is left. */
   async beginDay(day: number): Promise<void> {
-    for (const nova of this.#hosts.values()) await nova.beginDay(day);
+    for (const nova of this.#hosts.values()) await nova.cleanBaseFiles(day);
+    this.#day = day;
   }
 
   async #deleteImage(image: GlanceImage): Promise<void> {

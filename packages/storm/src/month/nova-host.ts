@@ -16,6 +16,12 @@ export interface GlanceImage {
   isDeleted: boolean;
 }
 
+interface Cloud extends Abortable {
+  readonly today: () => number;
+  /** Gets the size of each download that Nova would make without Quarry. */
+  readonly onNeeded: (bytes: number) => void;
+}
+
 /** Nova's cache manager deletes a base file that no instance has used for a whole day. */
 const UNUSED_DAYS = 1;
 
@@ -32,19 +38,17 @@ export class NovaHost {
   images: ImageClient;
   readonly #instancesPath: string;
   readonly #options: Abortable;
-  readonly #onNeeded: (bytes: number) => void;
+  readonly #cloud: Cloud;
   /** By path: the day on which a base file was last used, or first seen. */
   readonly #usedOnDay = new Map<string, number>();
   /** The base files that this host would have without Quarry. */
   readonly #ownFiles = new Set<string>();
-  #day = 0;
 
-  /** `onNeeded` gets the size of each download that Nova would make without Quarry. */
-  constructor(instancesPath: string, images: ImageClient, onNeeded: (bytes: number) => void, { signal }: Abortable) {
+  constructor(instancesPath: string, images: ImageClient, cloud: Cloud) {
     this.images = images;
     this.#instancesPath = instancesPath;
-    this.#onNeeded = onNeeded;
-    this.#options = { signal };
+    this.#cloud = cloud;
+    this.#options = { signal: cloud.signal };
   }
 
   diskOf(name: string): string {
@@ -70,7 +74,7 @@ export class NovaHost {
     const path = `${disk}.snapshot`;
     await runToEnd(['qemu-img', 'convert', '-f', 'qcow2', '-O', 'qcow2', disk, path], this.#options);
     const id = await this.images.shelve({ name, path }, base.id, { ...this.#options, properties });
-    this.#usedOnDay.set(basePathOf(this.#instancesPath, base.id), this.#day);
+    this.#usedOnDay.set(basePathOf(this.#instancesPath, base.id), this.#cloud.today());
     await this.destroy(name);
     return id;
   }
@@ -94,17 +98,16 @@ export class NovaHost {
     await rm(dirname(this.diskOf(name)), { recursive: true });
   }
 
-  /** Runs the cache manager. With Infinity, it deletes all base files. */
-  async beginDay(day: number): Promise<void> {
+  /** Runs the cache manager, as at the beginning of this day. */
+  async cleanBaseFiles(day: number): Promise<void> {
     for (const path of await listBaseFiles(this.#instancesPath)) {
-      const usedOnDay = this.#usedOnDay.get(path) ?? this.#day;
+      const usedOnDay = this.#usedOnDay.get(path) ?? this.#cloud.today();
       this.#usedOnDay.set(path, usedOnDay);
       if (day - usedOnDay <= UNUSED_DAYS) continue;
       await rm(path, { force: true });
       this.#usedOnDay.delete(path);
       this.#ownFiles.delete(basename(path));
     }
-    this.#day = day;
   }
 
   async #createDirectory(name: string): Promise<string> {
@@ -117,8 +120,8 @@ export class NovaHost {
   /** Brings an image into `_base`, and resolves to its path. */
   async #fetch(image: GlanceImage): Promise<string> {
     const base = basePathOf(this.#instancesPath, image.id);
-    this.#usedOnDay.set(base, this.#day);
-    if (!image.isDeleted && !this.#ownFiles.has(basename(base))) this.#onNeeded(image.sizeBytes);
+    this.#usedOnDay.set(base, this.#cloud.today());
+    if (!image.isDeleted && !this.#ownFiles.has(basename(base))) this.#cloud.onNeeded(image.sizeBytes);
     this.#ownFiles.add(basename(base));
     await mkdir(dirname(base), { recursive: true });
     await using _lock = await acquireLock(base, { clock, ...this.#options });
