@@ -12,7 +12,7 @@ const MAX_POLLS = 150;
 export interface Rest {
   /** False if the daemons were still at work after the last poll. */
   readonly isReached: boolean;
-  /** Of the last poll, in the order of the machines. */
+  /** The answers to the last poll, in the order of the machines. */
   readonly statuses: readonly DaemonStatus[];
 }
 

@@ -1,4 +1,4 @@
-/** What a month has measured. `--json` prints it. */
+/** The measurements of a month. `--json` prints them. */
 import type { PrivateBytes } from './find-private-bytes.ts';
 import type { MonthOptions } from './plan-month.ts';
 
@@ -11,7 +11,7 @@ export interface UnshelveResult {
   readonly isPrepared: boolean;
   /** Size of the snapshot in Glance. Nova alone reads at least that. */
   readonly imageBytes: number;
-  /** What the seeder has foretold before the morning. Undefined: it did not list the snapshot. */
+  /** The forecast of the seeder before the morning. Undefined: it did not list the snapshot. */
   readonly foretoldBytes: number | undefined;
   /** Why the seeder did not call it ready. */
   readonly unready: string | undefined;
@@ -30,7 +30,7 @@ export interface DayResult {
   /** All image data that has left the store, and what Nova alone would have read. */
   readonly storeBytes: number;
   readonly aloneBytes: number;
-  /** Of all daemons and placers, during the unshelves. */
+  /** CPU time of all daemons and placers during the unshelves. */
   readonly cpuSeconds: number;
   /** Before the morning, by machine: the bytes of its chunks as a part of `store.maxBytes`. */
   readonly cacheParts: Readonly<Record<string, number>>;

@@ -76,8 +76,7 @@ async function suffer(stage: MonthStage, mishap: Mishap): Promise<string> {
 
 /** All unshelves run at the same time. */
 async function playMorning({ cloud, cluster, signal }: MonthStage, planned: PlannedDay, evening: Traffic) {
-  const { snapshots: forecasts } = await cluster.seeders[0].daemon.client
-    .call(showShelved, {}, { signal });
+  const { snapshots: forecasts } = await cluster.seeders[0].daemon.client.call(showShelved, {}, { signal });
   const unshelve = async (placement: Placement) => {
     const snapshot = cloud.snapshotOf(placement.instance);
     return { ...placement, snapshot, isPrepared: await cloud.unshelve(placement) };

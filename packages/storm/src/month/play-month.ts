@@ -32,9 +32,7 @@ export async function playMonth(plan: MonthPlan, { logs, onDay, signal }: PlayOp
     throw new StormError('STORM_IMPOSSIBLE_HERE', `the month needs Linux and these programs: ${PROGRAMS.join(', ')}`);
   const directory = await realpath(await mkdtemp(join(tmpdir(), 'quarry-month-')));
   const lifecycle = createLifecycle();
-  lifecycle.onClose('the files', () =>
-    rm(directory, { recursive: true, force: true, maxRetries: 3 }),
-  );
+  lifecycle.onClose('the files', () => rm(directory, { recursive: true, force: true, maxRetries: 3 }));
   try {
     const script = await makeDaemonBundle(join(directory, 'bundle'), { signal });
     // The daemons watch this directory, so it has no other files.
