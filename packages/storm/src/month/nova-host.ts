@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { systemClock as clock } from '@quarry/runtime';
+import { createKeyedSemaphore, systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import type { ImageClient } from '../glance/image-client.ts';
 import { instanceOf } from '../glance/nova-requests.ts';
@@ -43,6 +43,8 @@ export class NovaHost {
   readonly #usedOnDay = new Map<string, number>();
   /** The base files that this host would have without Quarry. */
   readonly #ownFiles = new Set<string>();
+  /** The lock of a file does not exclude the process that has it, so Nova has a second lock inside. */
+  readonly #oneAtATime = createKeyedSemaphore(1);
 
   constructor(instancesPath: string, images: ImageClient, cloud: Cloud) {
     this.images = images;
@@ -123,9 +125,14 @@ export class NovaHost {
     this.#usedOnDay.set(base, this.#cloud.today());
     if (!image.isDeleted && !this.#ownFiles.has(basename(base))) this.#cloud.onNeeded(image.sizeBytes);
     this.#ownFiles.add(basename(base));
+    await this.#oneAtATime(base, () => this.#downloadUnlessCached(image, base), this.#options);
+    return base;
+  }
+
+  async #downloadUnlessCached(image: GlanceImage, base: string): Promise<void> {
     await mkdir(dirname(base), { recursive: true });
     await using _lock = await acquireLock(base, { clock, ...this.#options });
-    if (existsSync(base)) return base;
+    if (existsSync(base)) return;
     let receivedBytes = 0;
     const onProgress = (bytes: number): void => {
       receivedBytes = bytes;
@@ -133,6 +140,5 @@ export class NovaHost {
     await this.images.download(image.id, `${base}.part`, { ...this.#options, onProgress });
     // If Quarry has written the raw file, the download is empty.
     await acceptDownload(base, { isQcow2: receivedBytes > 0 }, this.#options);
-    return base;
   }
 }
