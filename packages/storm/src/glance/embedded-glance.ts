@@ -14,6 +14,7 @@ import { json } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
+import { activate, newRecord, type ImageJson } from './image-json.ts';
 
 /** How reads of image data fail. `works`: they do not. */
 export type GlanceFailure = 'works' | 'errors' | 'hangs' | 'truncates';
@@ -64,8 +65,6 @@ const UNSHELVING = {
   flavor: { disk: 0 },
 };
 
-type ImageJson = Record<string, unknown> & { readonly id: string; size: number | null };
-
 export function createEmbeddedGlance(
   { clock }: { readonly clock: Pick<Clock, 'sleep' | 'wallMs'> },
   { token, storeDirectory, readDelayMs, hasRanges = true, onRead, stateOf, images }: EmbeddedGlanceOptions,
@@ -75,16 +74,10 @@ export function createEmbeddedGlance(
   /** A list may begin after an image that is deleted. That is how a seeder confirms a deletion. */
   const deleted = new Set<string>();
   const add = (id: string, properties: Readonly<Record<string, unknown>>): ImageJson => {
-    const at = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, 'Z');
-    const own = { id, self: `/v2/images/${id}`, file: `/v2/images/${id}/file`, schema: '/v2/schemas/image' };
-    const state = { status: 'queued', size: null, checksum: null, os_hash_algo: null, os_hash_value: null };
-    const defaults = { protected: false, min_ram: 0, min_disk: 0, os_hidden: false, tags: [], owner };
-    const record = { ...defaults, created_at: at, updated_at: at, ...state, ...properties, ...own };
+    const record = newRecord(id, clock.wallMs(), { owner, ...properties });
     records.set(id, record);
     return record;
   };
-  const activate = (record: ImageJson, size: number, sha512: string): void =>
-    void Object.assign(record, { status: 'active', size, os_hash_algo: 'sha512', os_hash_value: sha512 });
   for (const { id, name, visibility, sizeBytes, sha512, format = 'raw', md5: checksum = null, properties } of images) {
     const fields = { name, visibility, checksum, disk_format: format, container_format: 'bare', ...properties };
     activate(add(id, fields), sizeBytes, sha512);
@@ -155,12 +148,8 @@ export function createEmbeddedGlance(
       return answer(response, 200, { token: { expires_at: new Date(clock.wallMs() + TOKEN_LIFE_MS).toISOString() } });
     if (path === '/v2/schemas/image')
       return answer(response, 200, { name: 'image', properties: {}, additionalProperties: { type: 'string' } });
-    const [, instance = ''] = /^\/v2\.1\/servers\/([^/]+)$/.exec(path) ?? [];
-    const snapshot = instance && [...records.values()].findLast((record) => record['instance_uuid'] === instance);
-    if (snapshot)
-      return answer(response, 200, {
-        server: { id: instance, image: { id: snapshot.id }, ...UNSHELVING, ...stateOf?.(instance) },
-      });
+    const server = findServer(path, records, stateOf);
+    if (server) return answer(response, 200, { server });
     if (path === '/v2/images') {
       if (request.method === 'GET') return answerList(request, response, [...records.values()], deleted);
       const { id = randomUUID(), ...properties } = (await json(request)) as { id?: string };
@@ -193,6 +182,18 @@ export function createEmbeddedGlance(
     respond(request, response).catch(() => response.destroy()); // the client has gone, or the disk has failed
   });
   return glance;
+}
+
+/** The answer of the Nova API, if the path names an instance that has a snapshot. */
+function findServer(
+  path: string,
+  records: ReadonlyMap<string, ImageJson>,
+  stateOf: EmbeddedGlanceOptions['stateOf'],
+): object | undefined {
+  const [, id] = /^\/v2\.1\/servers\/([^/]+)$/.exec(path) ?? [];
+  if (id === undefined) return undefined;
+  const snapshot = [...records.values()].findLast((record) => record['instance_uuid'] === id);
+  return snapshot && { id, image: { id: snapshot.id }, ...UNSHELVING, ...stateOf?.(id) };
 }
 
 /** Of the filters of a list, only that for hidden images has an effect. */
