@@ -30,12 +30,12 @@ export function monthNotes(result: MonthResult): readonly string[] {
   const machines = Object.keys(days[0]?.cacheParts ?? {});
   const fullness = machines.map((name) => {
     const full = days.filter(({ cacheParts }) => (cacheParts[name] ?? 0) >= FULL_PART);
-    return full[0] ? `${name} from day ${full[0].day} on ${full.length}` : `${name} NEVER`;
+    return full[0] ? `${name} on ${full.length} (first on day ${full[0].day})` : `${name} NEVER`;
   });
   return [
     `The month began with ${oldSnapshots} old snapshots. ${days.slice(0, 1).map(dayText).join('')}.`,
     `Hosts have ${formatBytes(hostCacheBytes)} of cache, and seeders ${formatBytes(seederCacheBytes)}.`,
-    `Mornings with a full cache: ${fullness.join(', ')}.`,
+    `Full caches, of ${days.length} mornings: ${fullness.join(', ')}.`,
     `The search found ${formatBytes(atEnd.livingBytes)} of living snapshots and base files, and ` +
       `${formatBytes(atEnd.sharedBytes)} of deleted snapshots in packs that these use.`,
     ...[...new Set([...atEnd.files, ...afterDeletingAll.files])].map((path) => `Private bytes were left in ${path}`),

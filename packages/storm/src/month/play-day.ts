@@ -1,7 +1,7 @@
 import { showShelved } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
-import { awaitRest } from './await-rest.ts';
+import { awaitRest, type Rest } from './await-rest.ts';
 import { HOUR_MS, type Calendar } from './calendar.ts';
 import type { MonthCloud, Traffic } from './month-cloud.ts';
 import type { Machine, MonthCluster } from './month-cluster.ts';
@@ -32,8 +32,9 @@ export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<D
   rests.push(await awaitRest(cluster.machines, 'long', stage));
 
   const events = replacement ? ['base image replaced'] : [];
+  rests.push(await passHalfNight(stage));
   for (const mishap of mishaps) events.push(await suffer(stage, mishap));
-  rests.push(...(await passNight(stage)));
+  rests.push(await passHalfNight(stage));
   const statuses = rests.at(-1)?.statuses ?? [];
 
   const evening = cloud.takeTraffic();
@@ -53,13 +54,9 @@ export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<D
   };
 }
 
-/** Twelve hours of the calendar, and eleven minutes of each daemon's own clock. */
-export async function passNight(stage: MonthStage): Promise<readonly Awaited<ReturnType<typeof awaitRest>>[]> {
-  const { calendar, cluster } = stage;
-  await calendar.advance(6 * HOUR_MS);
-  const midnight = await awaitRest(cluster.machines, 'long', stage);
-  await calendar.advance(6 * HOUR_MS);
-  return [midnight, await awaitRest(cluster.machines, 'long', stage)];
+export async function passHalfNight(stage: MonthStage): Promise<Rest> {
+  await stage.calendar.advance(6 * HOUR_MS);
+  return await awaitRest(stage.cluster.machines, 'long', stage);
 }
 
 /** Resolves to a description. */

@@ -13,7 +13,7 @@ import { MonthCloud } from './month-cloud.ts';
 import { createMonthCluster } from './month-cluster.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
 import { FIRST_BASES, type MonthPlan } from './plan-month.ts';
-import { passNight, playDay, type MonthStage } from './play-day.ts';
+import { passHalfNight, playDay, type MonthStage } from './play-day.ts';
 
 interface PlayOptions extends Abortable {
   /** Directory for the logs of all daemons. Undefined: they are deleted. */
@@ -81,7 +81,8 @@ async function searchMachines(stage: MonthStage): Promise<MonthResult['privateBy
   const { cloud, cluster } = stage;
   const searchNextMorning = async () => {
     await awaitRest(cluster.machines, 'short', stage);
-    await passNight(stage);
+    await passHalfNight(stage);
+    await passHalfNight(stage);
     return await findPrivateBytes(cluster.machines, cloud.storeDirectory);
   };
   await cloud.deleteAll('running');
