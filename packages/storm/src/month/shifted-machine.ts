@@ -18,6 +18,8 @@ export interface CalendarStep {
 const MIN_SHIFTED_TIMER_MS = 9000;
 /** A younger timer may limit a call that runs now, so it waits for the next step. In real time. */
 const MIN_TIMER_AGE_MS = 1500;
+/** The kernel takes the times of files from a clock that moves only with its ticks. */
+const FILE_CLOCK_LAG_MS = 20;
 
 const { MONTH_CALENDAR: file = '', MONTH_HOSTNAME: hostname = '' } = process.env;
 const real = { wallMs: Date.now, uptimeMs: performance.now.bind(performance), setTimeout, clearTimeout };
@@ -57,7 +59,7 @@ watch(dirname(file), { persistent: false }, () => {
 /** The kernel writes real times into files. A time in the real future comes from `utimes`, and is shifted already. */
 function shiftFileTime(ms: number): number {
   if (ms > real.wallMs() + 1000) return ms;
-  return ms + (steps.findLast(({ sinceMs }) => sinceMs <= ms)?.wallAheadMs ?? 0);
+  return ms + (steps.findLast(({ sinceMs }) => sinceMs <= ms + FILE_CLOCK_LAG_MS)?.wallAheadMs ?? 0);
 }
 
 // The constructor of `fs.Stats` assigns these fields, so one setter covers each way to get them.
