@@ -1,6 +1,6 @@
 // A recent snapshot that no host has gets its copies from the store, if it has a place. Otherwise it has a reason.
 import type { ImageKey, ImageRef, PeerId } from '@quarry/content';
-import type { FoundManifest, SignAnswer } from '@quarry/download';
+import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
@@ -32,7 +32,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
   const requests: ImageRef[] = [];
   const reads: ImageRef[] = [];
   const adoptions: ImageRef[] = [];
-  const askSeeder = async (_: PeerId, { key: { ref } }: { key: { ref: ImageRef } }): Promise<SignAnswer> => {
+  const askSeeder = async (_: PeerId, { key: { ref } }: SignRequest): Promise<SignAnswer> => {
     const answer = { reason: '', workedBytes: 0 };
     const listed = glance.get(ref) as GlanceSnapshot;
     requests.push(ref);
@@ -43,6 +43,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
     glance.set(ref, { ...listed, stage: 'seeded', seeded: { atMs: clock.wallMs() } });
     return { ...answer, state: 'working' };
   };
+  const swarm = { seedersFor: () => [seeder.peer], askSeeder };
   const copies = new ShelvedCopies({
     ...seeder,
     ...WITHOUT_STORE,
@@ -51,7 +52,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
     listedHosts: () => nodes.map(({ peer }) => peer),
     snapshots: () => [...glance.values()],
     describe: (image) => glance.get(image),
-    swarm: { seedersFor: () => [seeder.peer], askSeeder },
+    swarm,
     noteShelvedOn: (ref, shelvedOn) => void glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), shelvedOn }),
     adopt: ({ ref }) => void adoptions.push(ref),
     isDeciding: () => true,
@@ -66,6 +67,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
   return {
     ...world,
     seeder,
+    swarm,
     adoptions,
     nodes,
     glance,
@@ -200,6 +202,20 @@ test('a refusal of the seeder is the reason until it ends, and is rarely asked f
   settings.refusal = undefined;
   await clock.advance(11 * MINUTE_MS);
   expect(hostsOf(web.record.ref)).toHaveLength(2);
+});
+
+test('a snapshot that was read before comes from the seeder that still has it, and that one may not read it', async () => {
+  const { clock, swarm, hostsOf } = await start([9], [1]);
+  const { askSeeder } = swarm;
+  const flags: unknown[] = [];
+  swarm.seedersFor = () => ['restarted', 'seeder'] as PeerId[];
+  swarm.askSeeder = async (peer, request) => {
+    if (peer === 'restarted') return { state: 'refused', reason: '', obstacle: 'read-before', workedBytes: 0 };
+    flags.push(request.wasReadUnasked);
+    return await askSeeder(peer, request);
+  };
+  await clock.advance(MINUTE_MS);
+  expect([hostsOf(web.record.ref), new Set(flags)]).toEqual([['n1'], new Set([true])]);
 });
 
 test('a copy that fails for lack of a sender goes on when the seeder has the snapshot again', async () => {

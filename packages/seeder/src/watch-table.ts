@@ -106,6 +106,9 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
   const lastTurn = new Map<string | undefined, number>();
   let turns = 0;
   let { markMs, listedAtMs } = initial;
+  const change = (known: WatchedImage | undefined, fields: Partial<WatchedImage>): void => {
+    if (known) put({ ...known, ...fields });
+  };
 
   return {
     list(listed, { isWhole, wallMs, areDeletionsConfirmed = false }) {
@@ -142,18 +145,12 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       const known = images.get(ref);
       if (known) put({ ...known, unaskedBytes: Math.min(known.imageBytes, (known.unaskedBytes ?? 0) + bytes) });
     },
-    noteShelvedOn(ref, shelvedOn) {
-      const known = images.get(ref);
-      if (known) put({ ...known, shelvedOn });
-    },
+    noteShelvedOn: (ref, shelvedOn) => change(images.get(ref), { shelvedOn }),
     late(ref, wallMs) {
       const known = queued.get(ref);
       if (known) put(afterLateOffer(known, wallMs));
     },
-    left(ref) {
-      const known = queued.get(ref);
-      if (known) put({ ...known, isAwaited: false });
-    },
+    left: (ref) => change(queued.get(ref), { isAwaited: false }),
 
     next(wallMs, slots) {
       const best = firstOf(queued, slots, { wallMs, lastTurn });

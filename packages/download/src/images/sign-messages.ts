@@ -27,7 +27,7 @@ export interface SignRequest {
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;
-  /** With `adopt`: the sender has read the image unasked, so no seeder may do that again. */
+  /** With `adopt` and `copy`: a seeder has read the image unasked, so no seeder may do that again. */
   readonly wasReadUnasked?: boolean | undefined;
 }
 

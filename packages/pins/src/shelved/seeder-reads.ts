@@ -1,6 +1,6 @@
 /** Asks the seeders for the chunks of one snapshot after another, so that hosts can copy them from there. */
 import type { ImageKey, ImageRef } from '@quarry/content';
-import type { SeederCalls } from '@quarry/download';
+import type { SeederCalls, SignAnswer } from '@quarry/download';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import type { Unready } from './forecast.ts';
@@ -91,15 +91,11 @@ export class SeederReads {
     return open.find(({ ref }) => ref === this.current) ?? open[0];
   }
 
-  /** Resolves to false while the seeder works. Only the first seeder is asked, so that only one reads the store. */
+  /** Resolves to false while the seeder works. */
   async #request(key: ImageKey, options: Abortable): Promise<boolean> {
-    const { swarm, reportRefusal, clock, logger } = this.#deps;
+    const { reportRefusal, clock } = this.#deps;
     const image = key.ref;
-    const [seeder] = swarm.seedersFor(image);
-    if (!seeder) return false;
-    const answer = await swarm
-      .askSeeder(seeder, { kind: 'copy', key }, options)
-      .catch((error: unknown) => logger.debug('a seeder did not answer about a copy', { image, peer: seeder, error }));
+    const answer = await this.#askSeeders(key, options);
     if (!answer || answer.state === 'working') return false;
     if (answer.state === 'signed') {
       this.#refusals.delete(image);
@@ -115,5 +111,24 @@ export class SeederReads {
       reportRefusal(refusal);
     }
     return true;
+  }
+
+  /**
+   * Only the first seeder may read the store. If the snapshot was read before, another one may still have it in its
+   * cache. Undefined if a seeder does not answer.
+   */
+  async #askSeeders(key: ImageKey, options: Abortable): Promise<SignAnswer | undefined> {
+    const { swarm, logger } = this.#deps;
+    let answer: SignAnswer | undefined;
+    try {
+      for (const [index, seeder] of swarm.seedersFor(key.ref).entries()) {
+        answer = await swarm.askSeeder(seeder, { kind: 'copy', key, wasReadUnasked: index > 0 }, options);
+        if (answer.obstacle !== 'read-before') break;
+      }
+      return answer;
+    } catch (error) {
+      logger.debug('a seeder did not answer about a copy', { image: key.ref, error });
+      return undefined;
+    }
   }
 }

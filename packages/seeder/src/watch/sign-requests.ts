@@ -73,8 +73,8 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const wasQueued = before?.stage === 'queued' && isOfImage(key)(before) && kind !== 'deleted';
     const refusal = wasQueued ? undefined : await ask(request, from);
     if (refusal) return refusal;
+    if (request.wasReadUnasked) table.readUnasked(ref, key.imageBytes);
     if (kind === 'copy') return await answerCopy(key);
-    if (kind === 'adopt' && request.wasReadUnasked) table.readUnasked(ref, key.imageBytes);
     if (table.find(ref)?.stage === 'seeded') await checkSeeded(kind, ref);
 
     const known = table.find(ref);
