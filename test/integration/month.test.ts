@@ -3,7 +3,7 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import type { Row } from '../../packages/storm/src/month/judge-month.ts';
+import type { Row } from '../../packages/storm/src/month/evaluate-month.ts';
 import { runQuarry } from './support/cluster.ts';
 
 test("last night's snapshots are ready in a cloud with a past, on full caches", { timeout: 900_000 }, async () => {

@@ -329,6 +329,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     cachingSeeders: () => [],
     hasRanges: true,
     hasWholeCopy: () => false,
+    describe: () => undefined,
     snapshots: () => [listedOf(web)],
     explain: () => ({ reason: 'copying' }),
     unaskedReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
@@ -432,6 +433,18 @@ describe('the count', async () => {
     expect(await count({ hasWholeCopy: () => true })).toEqual(ready);
     await node.store.evict(0);
     expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));
+  });
+
+  test('names a private base image that no host has, because Nova downloads it too', async () => {
+    const { seeder, node, count } = await startCounting();
+    const base = await imageOf('golden', [8]);
+    const withBase = {
+      snapshots: () => [{ ...listedOf(web), baseImage: base.record.ref }],
+      describe: () => listedOf(base),
+    };
+    expect(await count(withBase)).toEqual({ ...ready, caveat: expect.stringContaining('quarry prefetch golden') });
+    await Promise.all([seeder.download(base), node.download(base)]);
+    expect(await count(withBase)).toEqual(ready);
   });
 
   test('has a reason for each snapshot that is not ready, and its age is the first one', async () => {

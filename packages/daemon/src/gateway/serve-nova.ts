@@ -30,7 +30,10 @@ export function serveNova(
     const service = createGatewayImages(
       {
         ...deps,
-        reportUpload: swarm.reportUpload,
+        reportUpload(ref) {
+          core.storeBudget.noteUpload();
+          swarm.reportUpload(ref);
+        },
         noteCaller: core.swarm.noteCaller,
         onRequested(image) {
           labels.note(image.ref, image);

@@ -15,6 +15,7 @@ import type { Leases } from './leases.ts';
 export interface OffersDeps extends DownloadDeps {
   readonly signer: Signer;
   readonly leases: Pick<Leases, 'noteAccepted'>;
+  readonly storeBudget: { noteUpload(): void };
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
 }
 
@@ -102,6 +103,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     const reference = store.reference(manifest?.packs ?? []);
     try {
       const outcome = await inTurn(round);
+      if (outcome === 'signed' || outcome === 'working') deps.storeBudget.noteUpload();
       if (outcome === 'signed' || outcome === 'gone') return;
       if (outcome === 'working') deps.leases.noteAccepted(key);
       else reference.release();

@@ -1,5 +1,5 @@
 import { statfs } from 'node:fs/promises';
-import type { PackStore } from '@quarry/content';
+import type { EvictionReport, PackStore } from '@quarry/content';
 import { formatBytes } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
 import type { Warnings } from '../common/warnings.ts';
@@ -20,6 +20,8 @@ export interface DiskRoom {
 }
 
 const EVERY_MS = 10_000;
+/** Time after an upload or its offer in which a seeder pins the snapshot, and ends the copies that are worth less. */
+const DECISION_MS = 30_000;
 
 /** How many bytes the store may take now. */
 export function allowedBytes(storedBytes: number, { freeBytes, totalBytes }: DiskRoom, limits: StoreLimits): number {
@@ -29,7 +31,7 @@ export function allowedBytes(storedBytes: number, { freeBytes, totalBytes }: Dis
 /** Evicts images when the store takes more than its limit, or when others need room on its file system. */
 export function createStoreBudget(
   deps: {
-    readonly store: Pick<PackStore, 'usage' | 'evict'>;
+    readonly store: Pick<PackStore, 'usage' | 'evict' | 'evictable'>;
     readonly metrics: Metrics;
     readonly warnings: Warnings;
     readonly clock: Clock;
@@ -45,6 +47,17 @@ export function createStoreBudget(
   let isClosed = false;
   let cancelCheck = (): void => {};
   let checking: Promise<void> | undefined;
+  let decidedAtMs = -Infinity;
+
+  /** The cache evicts by last use, so one tenant's uploads would take the copies of all others. The seeder is fair. */
+  const evict = async (allowed: number, room: DiskRoom): Promise<EvictionReport> => {
+    const hasDiskRoom = room.freeBytes >= limits.minFree * room.totalBytes;
+    // With `only`, the store keeps the packs of weak pins.
+    if (hasDiskRoom && clock.now() < decidedAtMs)
+      return await store.evict(0, { only: new Set(store.evictable(allowed)) });
+    await deps.giveWay?.(allowed);
+    return await store.evict(allowed);
+  };
 
   const keep = async (): Promise<void> => {
     if (deps.storeLoss?.().aborted) return;
@@ -54,15 +67,14 @@ export function createStoreBudget(
     const minFreeBytes = limits.minFree * room.totalBytes;
     let { freeBytes } = room;
     if (storedBytes > allowed) {
-      await deps.giveWay?.(allowed);
-      const { evictedBytes, keptBytes, protectedBytes } = await store.evict(allowed);
+      const { evictedBytes, keptBytes, protectedBytes } = await evict(allowed, room);
       metrics.count('quarry_store_evicted_bytes_total', evictedBytes);
       if (evictedBytes > 0 && allowed < limits.maxBytes)
         logger.warn('other programs need disk space, so images that were not used recently were deleted', {
           evictedBytes,
           ...room,
         });
-      if (keptBytes > limits.maxBytes)
+      if (keptBytes > limits.maxBytes && clock.now() >= decidedAtMs)
         logger.warn('the store is larger than store.maxBytes, but no more images can be deleted', {
           keptBytes,
           protectedBytes,
@@ -88,6 +100,13 @@ export function createStoreBudget(
   };
   return {
     keep,
+    /**
+     * Call it every few seconds while this host cuts or offers a snapshot. Pins then stay although the cache is too
+     * large, unless guests need the disk.
+     */
+    noteUpload(): void {
+      decidedAtMs = clock.now() + DECISION_MS;
+    },
     /** Bytes that the store can take without evicting anything, if other files take `otherBytes` more of its disk. */
     async freeBytes(otherBytes = 0): Promise<number> {
       const { storedBytes } = store.usage();

@@ -74,6 +74,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         ...parts,
         // Nova's snapshots of disks in Ceph have no hash, and no host downloads them.
         snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
+        describe: (image: ImageRef) => watched.find(image),
         isMakingView: (image: ImageRef) => parts.viewMaker?.isMaking(image) === true,
         recentMs: parts.pinLimits.recentMs,
       };
@@ -106,7 +107,6 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
               role === 'node' && ['approved', 'waiting'].includes(state) ? peer : [],
             ),
         isExpelled: parts.operator.isExpelled,
-        describe: (image) => watched.find(image),
         noteShelvedOn: (image, shelvedOn) => watched.noteShelvedOn(image, shelvedOn),
         adopt: (key) => void swarm.askSeeder(self.peer, { kind: 'adopt', key }, lifecycle).catch(logFailure),
         isDeciding: () => swarm.tracker()?.peer === self.peer,

@@ -40,7 +40,10 @@ async function start() {
     run: async () => {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());
-      await startOffers({ ...host, swarm, trust: seeder.trust, leases: { noteAccepted() {} } }, lifecycle);
+      await startOffers(
+        { ...host, swarm, trust: seeder.trust, storeBudget: { noteUpload() {} }, leases: { noteAccepted() {} } },
+        lifecycle,
+      );
       return lifecycle;
     },
     untilEnded: async (): Promise<void> => {

@@ -1,3 +1,5 @@
+import { samplePack } from '@quarry/content/conformance';
+import { createMemoryPackStore } from '@quarry/content/memory';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createWarnings } from '../../src/common/warnings.ts';
@@ -29,6 +31,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
       readRoom: async () => ({ ...disk }),
       store: {
         usage: () => ({ packs: 1, presentBytes: storedBytes, storedBytes, pinnedPacks: 0 }),
+        evictable: () => [],
         async evict(maxBytes) {
           const evictedBytes = storedBytes - maxBytes;
           storedBytes = maxBytes;
@@ -57,4 +60,32 @@ test('images are evicted while other programs fill the disk, and a disk that sta
   await clock.advance(20_000);
   expect(warnings.all).toEqual([]);
   await budget.close();
+});
+
+test.for([
+  { until: 'a seeder has had time to decide', waitMs: 31_000, freeBytes: 900 },
+  { until: 'guests need the disk', waitMs: 0, freeBytes: 99 },
+])('an upload evicts no pinned copy until $until', async ({ waitMs, freeBytes }) => {
+  const clock = createVirtualClock();
+  const store = createMemoryPackStore();
+  const packs = [1, 2, 3].map((seed) => samplePack({ seed, chunkCount: 1, chunkBytes: () => 16_384 }));
+  for (const pack of packs) {
+    await store.addPack(pack.descriptor);
+    await store.writePiece(pack.piece(0));
+  }
+  const ids = packs.map(({ descriptor }) => descriptor.id);
+  await store.pin(ids.slice(0, 1), 'copy', { isWeak: true });
+  store.reference(ids.slice(2));
+  const disk = { freeBytes: 900, totalBytes: 1000 };
+  const parts = { clock, store, logger: silentLogger, metrics: createMetrics(), readRoom: async () => disk };
+  const budget = createStoreBudget({ ...parts, warnings: createWarnings(parts) }, { ...limits, maxBytes: 20_000 });
+  const kept = (): boolean[] => ids.map((id) => store.present(id) !== undefined);
+
+  budget.noteUpload();
+  await budget.keep();
+  expect(kept()).toEqual([true, false, true]);
+  disk.freeBytes = freeBytes;
+  await clock.advance(waitMs);
+  await budget.keep();
+  expect(kept()).toEqual([false, false, true]);
 });

@@ -1,12 +1,12 @@
 import type { ImageRef } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied } from '../cluster/find-uncopied.ts';
-import type { ReadinessDeps } from './readiness.ts';
-import { readNeeds } from './snapshots.ts';
+import type { GapDeps } from './find-gaps.ts';
+import { readNeeds, type SnapshotStore } from './snapshots.ts';
 
 /** Whether connected compute hosts have all private chunks of a signed image. Rejects like `Fetcher.holdings`. */
 export async function isOnHosts(
-  deps: Pick<ReadinessDeps, 'store' | 'catalog' | 'trust' | 'holdings' | 'nodes'>,
+  deps: SnapshotStore & Pick<GapDeps, 'holdings' | 'nodes'>,
   ref: ImageRef,
   options: Abortable,
 ): Promise<boolean> {

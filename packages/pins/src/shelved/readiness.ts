@@ -1,11 +1,12 @@
 /** Finds out what a mass unshelve would read from the store now. */
-import { possibleViewRef } from '@quarry/content';
+import { possibleViewRef, publicDomain } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, UsedChunks } from '@quarry/content';
-import { isTimeout, unlessAborted, within } from '@quarry/runtime';
+import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
-import { unionOf } from '../host/decide-space.ts';
+import { sumOf, unionOf } from '../host/decide-space.ts';
 import { findGaps, type Gap, type GapDeps } from './find-gaps.ts';
 import type { SnapshotForecast, UnaskedReads, Unready } from './forecast.ts';
+import { isOnHosts } from './is-on-hosts.ts';
 import { ageOf, readNeeds, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
 
 export interface Readiness {
@@ -35,6 +36,8 @@ export interface ReadinessDeps extends SnapshotStore, GapDeps {
   readonly explain: (image: ImageRef) => Unready;
   readonly unaskedReads: () => UnaskedReads;
   readonly recentMs: number;
+  /** Undefined: Glance does not list the image. */
+  readonly describe: (image: ImageRef) => GlanceSnapshot | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -69,7 +72,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
     const forecasts: SnapshotForecast[] = [];
-    const counted = new Map<PackId, ChunkSet>();
+    const shared = new Map<PackId, ChunkSet>();
     let forms: ReadonlySet<SnapshotForm> | undefined;
     let unreadSnapshots = 0;
     let storeBytes = 0;
@@ -78,7 +81,7 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     for await (const group of readGroups(deps, snapshots, options)) {
       if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
       const read = group.map((known) => ({ ...known, needs: needsIn(forms ?? new Set(), known) }));
-      for (const { snapshot, sharedBytes, ...gap } of await findGaps(deps, read, counted, options)) {
+      for (const { snapshot, sharedBytes, ...gap } of await findGaps(deps, read, shared, options)) {
         forecasts.push(forecastOf(deps, snapshot, gap));
         storeBytes += gap.storeBytes - sharedBytes;
       }
@@ -87,7 +90,11 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
       beganMs = clock.now();
     }
     const readySnapshots = forecasts.filter(({ unready }) => !unready).length;
-    const caveat = caveatOf(isListed, deps.hasRanges ? unreadSnapshots : 0);
+    const caveat = caveatOf(
+      isListed,
+      deps.hasRanges ? unreadSnapshots : 0,
+      await findAbsentBases(deps, snapshots, options),
+    );
     last = {
       snapshots: snapshots.length,
       readySnapshots,
@@ -107,8 +114,8 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
         logger.debug('cannot count the shelved snapshots that are ready', { error });
       })
       .finally(() => (counting = undefined));
-    const counted = counting;
-    await within(clock, WAIT_MS, undefined, (options) => unlessAborted(counted, options)).catch((error: unknown) => {
+    const running = counting;
+    await within(clock, WAIT_MS, undefined, (options) => unlessAborted(running, options)).catch((error: unknown) => {
       if (!isTimeout(error)) throw error;
     });
     return last;
@@ -129,8 +136,26 @@ function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): Use
   return unionOf([{ needs: file }, { needs: view }]);
 }
 
-function caveatOf(isListed: boolean, unreadSnapshots: number): string | undefined {
+/** A copy has all blocks of a private base image, but Nova still wants that image as the backing file of the disk. */
+async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSnapshot[], options: Abortable) {
+  const absent: GlanceSnapshot[] = [];
+  const recent = snapshots.filter((snapshot) => ageOf(snapshot, deps.clock.wallMs(), deps.recentMs).isRecent);
+  for (const ref of new Set(recent.flatMap(({ baseImage }) => baseImage ?? []))) {
+    const base = deps.describe(ref);
+    if (!base || base.domain === publicDomain) continue;
+    const forms = [ref, possibleViewRef(ref) ?? []].flat();
+    if (!(await Promise.all(forms.map((form) => isOnHosts(deps, form, options)))).includes(true)) absent.push(base);
+  }
+  return absent;
+}
+
+function caveatOf(isListed: boolean, unreadSnapshots: number, bases: readonly GlanceSnapshot[]): string | undefined {
   const sentences: string[] = [];
+  const baseBytes = sumOf(bases.map(({ imageBytes }) => imageBytes));
+  if (bases[0])
+    sentences.push(
+      `No cache has ${counted(bases.length, 'private base image')} (${formatBytes(baseBytes)}). A host without the base file reads it from the store, unless you run "quarry prefetch ${bases[0].ref} --replicas 2"`,
+    );
   if (unreadSnapshots > 0)
     sentences.push(`This seeder has not read ${unreadSnapshots} of them, and counts these with their whole size`);
   if (!isListed) sentences.push('Glance may have more snapshots: this seeder has no recent list (watch.everyMs)');

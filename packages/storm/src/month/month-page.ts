@@ -1,6 +1,6 @@
 /** The report of a month, as one HTML file without scripts. */
 import { formatBytes } from '@quarry/runtime';
-import { judgeMonth } from './judge-month.ts';
+import { evaluateMonth } from './evaluate-month.ts';
 import type { DayResult, MonthResult } from './month-result.ts';
 import { dayText, monthNotes, monthTitle } from './month-text.ts';
 
@@ -21,7 +21,7 @@ line { stroke: #e1e6eb }
 .met { color: #00714f } .missed { color: #b3261e; font-weight: bold }`;
 
 export function monthPage(result: MonthResult): string {
-  const rows = judgeMonth(result).map(({ what, measured, wanted, isMet }) => {
+  const rows = evaluateMonth(result).map(({ what, measured, wanted, isMet }) => {
     const cells = [what, measured, wanted].map((cell) => `<td>${escaped(cell)}`).join('');
     return `<tr>${cells}${isMet ? '<td class="met">ok' : '<td class="missed">missed'}`;
   });

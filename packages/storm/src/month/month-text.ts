@@ -1,5 +1,5 @@
 import { counted, formatBytes } from '@quarry/runtime';
-import { FULL_PART, isGoodMonth, judgeMonth } from './judge-month.ts';
+import { FULL_PART, isGoodMonth, evaluateMonth } from './evaluate-month.ts';
 import { sumOf, type DayResult, type MonthResult } from './month-result.ts';
 
 /** One line for a day that has ended. */
@@ -44,7 +44,7 @@ export function monthNotes(result: MonthResult): readonly string[] {
 
 export function monthText(result: MonthResult): string {
   const header = ['from the second day on', 'measured', 'wanted', ''];
-  const rows = judgeMonth(result).map((row) => [row.what, row.measured, row.wanted, row.isMet ? 'ok' : 'MISSED']);
+  const rows = evaluateMonth(result).map((row) => [row.what, row.measured, row.wanted, row.isMet ? 'ok' : 'MISSED']);
   const widths = header.map((_, column) => Math.max(...[header, ...rows].map((cells) => cells[column]?.length ?? 0)));
   const table = [header, ...rows].map((cells) => cells.map((cell, column) => cell.padEnd(widths[column] ?? 0)));
   const verdict = isGoodMonth(result) ? 'The month is good.' : 'The month has FAILED.';

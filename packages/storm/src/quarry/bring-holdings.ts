@@ -6,6 +6,7 @@ import { curl, curlArguments, shelveSnapshot } from '../glance/nova-requests.ts'
 import type { NovaRequest } from '../glance/nova-requests.ts';
 import { placeOf } from '../network/storm-network.ts';
 import { baseOf } from '../source-images.ts';
+import { chunksOf } from '../source-images.ts';
 import { StormError } from '../storm-error.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { awaitLogged } from './await-logged.ts';
@@ -144,9 +145,14 @@ async function checkStored(
   const wantedBytes = chunks * limits.fixedChunkBytes + (copiedBytes.get(node.nodeId) ?? 0);
   // The storm counts all tables of a qcow2 file, but a node does not store those that are empty or equal.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
+  // A copy also brings the chunks of its base image, if the host lacks them.
+  const hasCopies = hasShelved || copiedBytes.has(node.nodeId);
+  const bases = new Set(storm.images.map((_, image) => baseOf(storm, image)));
+  const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);
+  const maxBytes = wantedBytes + (hasCopies ? baseChunks * limits.fixedChunkBytes : 0);
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
     const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).store;
-    if (presentBytes === wantedBytes || (hasShelved && presentBytes < wantedBytes)) return undefined;
+    if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
     return `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`;
   });
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { isGoodMonth, judgeMonth } from '../../src/month/judge-month.ts';
+import { isGoodMonth, evaluateMonth } from '../../src/month/evaluate-month.ts';
 import type { DayResult, MonthResult, UnshelveResult } from '../../src/month/month-result.ts';
 
 const unshelve: UnshelveResult = {
@@ -44,7 +44,7 @@ test.each([
   ['private bytes', monthWith(2, {}, { ...nothing, livingBytes: 0 })],
   ['CPU time', monthWith(15, { cpuSeconds: 3.2 })],
 ])('one fault misses only the row "%s"', (what, month) => {
-  expect(judgeMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);
+  expect(evaluateMonth(month).filter(({ isMet }) => !isMet)).toMatchObject([{ what: expect.stringContaining(what) }]);
   expect(isGoodMonth(month)).toBe(false);
 });
 

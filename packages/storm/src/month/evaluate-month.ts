@@ -18,7 +18,7 @@ const MAX_CPU_GROWTH = 1.3;
 export const FULL_PART = 0.7;
 
 /** The first day does not count. A month of two weeks or less has no row for the CPU time. */
-export function judgeMonth({ days: [, ...days], privateBytes }: MonthResult): readonly Row[] {
+export function evaluateMonth({ days: [, ...days], privateBytes }: MonthResult): readonly Row[] {
   const unshelves = days.flatMap((day) => day.unshelves);
   const fresh = unshelves.filter(({ isOfLastNight }) => isOfLastNight);
   const right = unshelves.filter(({ isRight }) => isRight).length;
@@ -67,7 +67,7 @@ export function judgeMonth({ days: [, ...days], privateBytes }: MonthResult): re
 /** Whether each row is met, and the disks of the first day are right too. */
 export function isGoodMonth(result: MonthResult): boolean {
   const areDisksRight = result.days.every(({ unshelves }) => unshelves.every(({ isRight }) => isRight));
-  return areDisksRight && judgeMonth(result).every(({ isMet }) => isMet);
+  return areDisksRight && evaluateMonth(result).every(({ isMet }) => isMet);
 }
 
 function judgeWorstDay(days: readonly DayResult[]): Row {
