@@ -31,6 +31,7 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
   const settings = { copies: 2, refusal: undefined as Partial<SignAnswer> | undefined };
   const requests: ImageRef[] = [];
   const reads: ImageRef[] = [];
+  let ticks = 0;
   const adoptions: ImageRef[] = [];
   const askSeeder = async (_: PeerId, { key: { ref } }: SignRequest): Promise<SignAnswer> => {
     const answer = { reason: '', workedBytes: 0 };
@@ -55,6 +56,8 @@ async function start(rooms: readonly number[], agesInDays: readonly number[]) {
     swarm,
     noteShelvedOn: (ref, shelvedOn) => void glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), shelvedOn }),
     adopt: ({ ref }) => void adoptions.push(ref),
+    // A real clock goes on during a round.
+    clock: { ...clock, wallMs: () => clock.wallMs() + (ticks += 0.001) },
     isDeciding: () => true,
     reportOffer() {},
     wantedCopies: () => settings.copies,
@@ -104,6 +107,16 @@ test('the store sends only the newest snapshots that fit, and more room of the n
     await stop();
   });
   await fc.assert(property, { numRuns: 15 });
+});
+
+test('snapshots of the same second do not push each other out', async () => {
+  const { clock, glance, requests, hostsOf } = await start([2], [2, 2, 2, 2, 2, 2]);
+  await clock.advance(3 * MINUTE_MS);
+  const [before, asked] = [Array.from(glance.keys(), hostsOf), requests.length];
+  expect(before.flat()).toHaveLength(2);
+  await clock.advance(30 * MINUTE_MS);
+  expect([Array.from(glance.keys(), hostsOf), requests.length]).toEqual([before, asked]);
+  expect(new Set(requests).size).toBe(2);
 });
 
 test('only approved hosts get a copy from the store', async () => {

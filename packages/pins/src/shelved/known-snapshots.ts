@@ -1,7 +1,6 @@
 /** Collects the facts of the decision about each snapshot that has a pin or a sender. */
 import { imageKeyOf } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef } from '@quarry/content';
-import type { Clock } from '@quarry/runtime';
 import { findHome, renewedHome, type HostGroups } from '../groups.ts';
 import type { ShelvedOn, WantedPin } from '../pin.ts';
 import type { Snapshot } from './copy-facts.ts';
@@ -17,12 +16,13 @@ export interface KnownSnapshotsDeps {
   /** Has `describe` return this from now on, also after a restart. */
   readonly noteShelvedOn: (image: ImageRef, shelvedOn: ShelvedOn) => void;
   readonly recentMs: number;
-  readonly clock: Clock;
 }
 
 /** What the running loop knows. */
 export interface RoundFacts {
   readonly table: SnapshotTable;
+  /** One time for all ages. Glance has whole seconds, and snapshots of equal age must keep their order. */
+  readonly wallMs: number;
   /** The group of a copy from the store. */
   readonly storeGroup: string | undefined;
   /** The offer can be older than the entry of the image on this seeder. */
@@ -37,7 +37,7 @@ export async function findKnownSnapshots(
   pinsByImage: ReadonlyMap<ImageRef, readonly ListedPin[]>,
   round: RoundFacts,
 ): Promise<KnownSnapshot[]> {
-  const { describe, hostList, recentMs, clock } = deps;
+  const { describe, hostList, recentMs } = deps;
   const hasSeveralGroups = hostList.allGroups().size > 1;
   const storeHome = round.storeGroup === undefined ? undefined : { host: '', group: round.storeGroup };
 
@@ -66,7 +66,7 @@ export async function findKnownSnapshots(
   for (const [image, pins] of pinsByImage) {
     const glance = describe(image);
     if (!glance) continue;
-    const age = ageOf(glance, clock.wallMs(), recentMs);
+    const age = ageOf(glance, round.wallMs, recentMs);
     const found = await round.table.find(
       image,
       pins.map(({ pin }) => pin),

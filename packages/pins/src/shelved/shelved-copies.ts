@@ -19,7 +19,7 @@ import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
 import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
 import { findSigned, isShelvedName, type SnapshotStore } from './snapshots.ts';
-import { StoreCopies, type StoreCopiesDeps } from './store-copies.ts';
+import { StoreCopies, type ClusterFacts, type StoreCopiesDeps } from './store-copies.ts';
 
 export interface ShelvedCopiesDeps
   extends Omit<ListingsDeps, 'isKnown'>,
@@ -171,11 +171,12 @@ export class ShelvedCopies {
 
     const rooms = listings.map(roomOf);
     const hasSeenHosts = this.#hasSeenHosts();
-    const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, hasSeenHosts));
+    const wallMs = clock.wallMs();
+    const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, { hasSeenHosts, wallMs }));
     const beganAtMs = clock.now();
     const changes = isDeciding() ? decideCopies(known, rooms, wantedCopies()) : [];
     const findUnable = (image: ImageRef): ReadonlySet<string> => this.#requested.get(image) ?? new Set();
-    await this.#fromStore.plan({ known, hosts: rooms, hasSeenHosts, findUnable }, { mayRead: isDeciding() });
+    await this.#fromStore.plan({ known, wallMs, hosts: rooms, hasSeenHosts, findUnable }, { mayRead: isDeciding() });
     if (changes.length === 0)
       this.#restUntilMs = clock.now() + Math.min(REST.maxMs, REST.factor * (clock.now() - beganAtMs));
     if (!isDeciding()) return;
@@ -198,7 +199,10 @@ export class ShelvedCopies {
     return this.#hasSeenAll;
   }
 
-  #findSnapshots(listings: readonly Listing[], hasSeenHosts: boolean): Promise<KnownSnapshot[]> {
+  #findSnapshots(
+    listings: readonly Listing[],
+    { hasSeenHosts, wallMs }: Pick<ClusterFacts, 'hasSeenHosts' | 'wallMs'>,
+  ): Promise<KnownSnapshot[]> {
     const all = listings.flatMap((listing) => Array.from(listing.pins.values(), (pin) => ({ listing, pin })));
     const byImage = Map.groupBy(all, ({ pin }) => pin.image);
     const unpinned = this.#offers.values().flatMap(({ image, isPinned }) => (isPinned ? [] : image));
@@ -207,6 +211,7 @@ export class ShelvedCopies {
     this.#table.retain((image) => this.#deps.describe(image) !== undefined);
     return findKnownSnapshots(this.#deps, byImage, {
       table: this.#table,
+      wallMs,
       storeGroup: this.#fromStore.findGroup(),
       findOffer: (image) => this.#offers.get(image)?.shelvedOn,
       findRecent: (image) => {

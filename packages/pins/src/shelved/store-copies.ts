@@ -26,6 +26,8 @@ export interface StoreCopiesDeps extends SeederReadsDeps {
 export interface ClusterFacts {
   /** The snapshots that have a pin or an offer, or that a seeder holds for their hosts. */
   readonly known: readonly KnownSnapshot[];
+  /** The time of their ages. */
+  readonly wallMs: number;
   readonly hosts: readonly HostRoom[];
   /** False while hosts with a copy may exist that this seeder has not seen since its start. */
   readonly hasSeenHosts: boolean;
@@ -78,7 +80,7 @@ export class StoreCopies {
 
   /** Finds the reasons. If `mayRead`, it also has the seeders read the snapshots that have a place. */
   async plan(facts: ClusterFacts, { mayRead }: { readonly mayRead: boolean }): Promise<void> {
-    const { snapshots, hostList, wantedCopies, recentMs, pinnedPart, clock } = this.#deps;
+    const { snapshots, hostList, wantedCopies, recentMs, pinnedPart } = this.#deps;
     const byImage = new Map(facts.known.flatMap((one) => (one.wanted ? [[one.image, one]] : [])));
     const group = this.findGroup();
     const findObstacle = this.#createObstacleCheck(facts);
@@ -89,7 +91,7 @@ export class StoreCopies {
     for (const glance of snapshots()) {
       const { ref } = glance;
       const known = byImage.get(ref);
-      const age = ageOf(glance, clock.wallMs(), recentMs);
+      const age = ageOf(glance, facts.wallMs, recentMs);
       if (!age.isRecent) continue;
       if (known && !lacksSource(known)) {
         reasons.set(ref, explainCopies(known));
