@@ -160,6 +160,19 @@ test('the first snapshot that shares nothing with its base image corrects the es
   expect(reads).toHaveLength(1);
 });
 
+test.for([
+  ['raw', 1],
+  ['qcow2', 0],
+] as const)('a %s snapshot that looks four times too large is read %i times', async ([format, count]) => {
+  const { clock, seeder, glance, reads } = await start([2], [2]);
+  const linux = await imageOf('linux', [0]);
+  await seeder.download(linux);
+  for (const [ref, listed] of glance)
+    glance.set(ref, { ...listed, format, baseImage: linux.record.ref, imageBytes: 8 * PACK_BYTES });
+  await clock.advance(MINUTE_MS);
+  expect(reads).toHaveLength(count);
+});
+
 test('more room is no remedy for a snapshot that was read before, and has left all caches', async () => {
   const { clock, seeder, nodes, glance, copies, hostsOf } = await start([1], [2]);
   const { ref, imageBytes } = web.record;

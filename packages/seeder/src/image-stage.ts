@@ -92,6 +92,7 @@ export function evaluated(
   const base: WatchedImage = {
     ...facts,
     baseImage: listed.baseImage,
+    format: listed.format,
     createdAtMs: listed.createdAtMs,
     minRoomBytes: isSame ? known.minRoomBytes : undefined,
     stage: 'skipped',

@@ -22,6 +22,8 @@ export interface ListedImage {
   readonly lacksHash?: boolean | undefined;
   /** As in OriginImage. */
   readonly baseImage?: ImageRef | undefined;
+  /** As in OriginImage. */
+  readonly format?: string | undefined;
   /** Undefined if the store does not know the owner. */
   readonly domain: Domain | undefined;
   /** `public`, `community`, `shared` or `private`. Undefined if the store does not know it. */
@@ -68,6 +70,7 @@ export interface WatchedImage {
   readonly visibility: string | undefined;
   readonly owner?: string | undefined;
   readonly baseImage?: ImageRef | undefined;
+  readonly format?: string | undefined;
   readonly createdAtMs?: number | undefined;
   readonly updatedAtMs: number | undefined;
   /** The version that this host has, which may be older than that of the store. */

@@ -18,7 +18,7 @@ export interface SizedRecord {
  * The size of a snapshot that no seeder has read. Glance does not say how much of a file is compressed, zeros or
  * unchanged. So the signed snapshot of the same base image that is closest in size serves as a sample.
  */
-export type Estimate = (snapshot: Pick<GlanceSnapshot, 'imageBytes' | 'baseImage'>) => Promise<SnapshotSize>;
+export type Estimate = (snapshot: Pick<GlanceSnapshot, 'imageBytes' | 'baseImage' | 'format'>) => Promise<SnapshotSize>;
 
 export interface SnapshotTable {
   /** Prefers the record whose manifest is pinned. Undefined if this seeder has none, or lacks its descriptors. */
@@ -62,14 +62,15 @@ export function createSnapshotTable(
     find,
     createEstimate() {
       const samples = Map.groupBy(rows.values(), ({ record }) => deps.describe(record.ref)?.baseImage);
-      return async ({ imageBytes, baseImage }) => {
+      return async ({ imageBytes, baseImage, format }) => {
         const base = baseImage && (await find(baseImage, []));
         const sample = closestTo(imageBytes, (baseImage && samples.get(baseImage)) ?? []);
         // A retired base image has no record, but the sample still has its packs.
         const { basePacks = new Map<PackId, number>(), baseBytes = 0 } = (base ?? sample)?.size ?? {};
-        const part = sample
-          ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes)
-          : Math.max(MIN_CHANGED_PART, 1 - baseBytes / imageBytes);
+        // A raw snapshot has the size of its flavor's disk, and is mostly zeros. If not, it becomes the next sample.
+        const isSparse = format === 'raw' && base !== undefined;
+        const guessedPart = Math.max(MIN_CHANGED_PART, isSparse ? 0 : 1 - baseBytes / imageBytes);
+        const part = sample ? Math.min(MAX_GROWTH, sample.size.bytes / sample.record.imageBytes) : guessedPart;
         return { bytes: Math.ceil(part * imageBytes), basePacks, baseBytes };
       };
     },

@@ -13,6 +13,8 @@ export interface GlanceSnapshot {
   readonly hash?: ImageHash | undefined;
   readonly domain: Domain | undefined;
   readonly baseImage?: ImageRef | undefined;
+  /** The `disk_format` in Glance. */
+  readonly format?: string | undefined;
   /** Unix time from Glance. Users cannot change it. */
   readonly createdAtMs?: number | undefined;
   /** See `ShelvedCopiesDeps.noteShelvedOn`. */
