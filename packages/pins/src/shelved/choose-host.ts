@@ -18,18 +18,23 @@ const ZONE_CANDIDATES = 8;
 export function chooseHost({ snapshot, tier, taken }: NewCopy, bins: readonly Bin[]): Bin | undefined {
   const { copies, unable } = snapshot;
   const seed = seedOf(snapshot.secret);
+  const scoreOf = (bin: Bin): number => {
+    const lot = drawLot(seed, bin.seed);
+    const addsZone = lot < ZONE_CANDIDATES / bins.length && !taken.some(({ host }) => host.zone === bin.host.zone);
+    return addsZone ? lot - 1 : lot;
+  };
   let best: { readonly bin: Bin; readonly harm: number; readonly score: number } | undefined;
   for (const bin of bins) {
+    // The lot comes first where it decides alone, because the base packs take longer to compare.
+    if (best?.harm === -Infinity && scoreOf(bin) >= best.score) continue;
     if (!bin.hasRoom(snapshot)) continue;
     const victim = bin.findVictim(snapshot);
     // Spare copies would otherwise chase each other from host to host.
     if (victim && tier >= tiers.recentSpare && victim.tier <= tier) continue;
     const harm = harmOf(victim);
     if (best && harm > best.harm) continue;
-    const { peer, zone } = bin.host;
-    const lot = drawLot(seed, bin.seed);
-    const addsZone = lot < ZONE_CANDIDATES / bins.length && !taken.some(({ host }) => host.zone === zone);
-    const score = addsZone ? lot - 1 : lot;
+    const { peer } = bin.host;
+    const score = scoreOf(bin);
     if (harm === best?.harm && score >= best.score) continue;
     if (!unable.has(peer) && !taken.includes(bin) && !copies.some(({ host }) => host === peer))
       best = { bin, harm, score };
