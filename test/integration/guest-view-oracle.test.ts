@@ -85,6 +85,12 @@ function patched(bytes: Buffer, at: number, text: string): Buffer {
   return copy;
 }
 
+/** qemu-img writes a descriptor twice, each time with a random CID. Nova refuses the rest of a longer first one. */
+function withoutOldDescriptor(vmdk: Buffer): Buffer {
+  const end = vmdk.indexOf(0, 512);
+  return vmdk.fill(0, end, end + 8);
+}
+
 describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
   let root: string;
   let seeder: SeederWithViews;
@@ -144,8 +150,8 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
       ['zlib', 'qcow2', await convert(disk, 'qcow2', '-c')],
       ['zstd', 'qcow2', await convert(disk, 'qcow2', '-c', '-o', 'compression_type=zstd')],
       ['version-2', 'qcow2', await convert(disk, 'qcow2', '-o', 'compat=0.10,cluster_size=512')],
-      ['vmdk', 'vmdk', await convert(disk, 'vmdk')],
-      ['stream', 'vmdk', await convert(disk, 'vmdk', '-o', 'subformat=streamOptimized')],
+      ['vmdk', 'vmdk', withoutOldDescriptor(await convert(disk, 'vmdk'))],
+      ['stream', 'vmdk', withoutOldDescriptor(await convert(disk, 'vmdk', '-o', 'subformat=streamOptimized'))],
       ['vdi', 'vdi', await convert(disk, 'vdi')],
       ['vhdx', 'vhdx', await convert(disk, 'vhdx', '-o', 'block_size=1M')],
     ];
