@@ -1,5 +1,6 @@
 /** The laboratory: tools for tests and benchmarks with real processes, links of limited speed and test images. */
-export { memoryOf, usageOfTree } from './toolkit/process-usage.ts';
+export { memoryOf, usageOfThreads, usageOfTree } from './toolkit/process-usage.ts';
+export type { ThreadUsage } from './toolkit/process-usage.ts';
 export { findCommand, nodeCommand, runToEnd, startProcess } from './toolkit/processes.ts';
 export type { RunningProcess } from './toolkit/processes.ts';
 export { daemonEnvironment, daemonFlags, makeDaemonBundle, startDaemon } from './toolkit/start-daemon.ts';

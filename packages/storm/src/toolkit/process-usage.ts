@@ -23,6 +23,34 @@ async function usageOf(pid: number): Promise<Usage> {
   return { cpuSeconds: (user + system) / TICKS_PER_SECOND, peakRssMiB };
 }
 
+/** What one thread has used since it began. */
+export interface ThreadUsage {
+  readonly id: number;
+  /** `main` for the first thread. Otherwise the name in the kernel, which has at most 15 characters. */
+  readonly name: string;
+  readonly cpuSeconds: number;
+  /** From files and sockets, also from the page cache. A clone or `sendfile` counts as a read and as a write. */
+  readonly readBytes: number;
+  readonly writtenBytes: number;
+}
+
+/** The threads of a process that run now. See proc_pid_io(5), and `schedstat` in the kernel's sched-stats.rst. */
+export async function usageOfThreads(pid: number): Promise<readonly ThreadUsage[]> {
+  const ids = await readdir(`/proc/${pid}/task`).catch(() => []); // the process has ended
+  const reading = ids.map(async (id) => {
+    const read = (file: string): Promise<string> => readUnlessEnded(`/proc/${pid}/task/${id}/${file}`);
+    const [name, times, io] = await Promise.all([read('comm'), read('schedstat'), read('io')]);
+    return {
+      id: Number(id),
+      name: Number(id) === pid ? 'main' : name.trim(),
+      cpuSeconds: Number(times.split(' ')[0]) / 1e9,
+      readBytes: fieldOf(io, 'rchar'),
+      writtenBytes: fieldOf(io, 'wchar'),
+    };
+  });
+  return await Promise.all(reading);
+}
+
 /** The most memory that a process has used so far. 0 if it has ended. */
 export async function peakRssMiBOf(pid: number): Promise<number> {
   return fieldOf(await readUnlessEnded(`/proc/${pid}/status`), 'VmHWM') / 1024;
