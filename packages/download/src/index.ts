@@ -34,5 +34,6 @@ export type { SignAnswer, SignRequest } from './images/sign-messages.ts';
 export { addPacks, addPublicPacks, getDescriptors, listImage } from './resolving/descriptors.ts';
 export { findImage, fits, type FindImageDeps, type FoundManifest } from './resolving/find-image.ts';
 export { isTrusted, usableRecords, type Trust } from './resolving/usable-records.ts';
+export { fillFromBytes } from './file/fill-from-bytes.ts';
 export { fillFromCopy } from './file/fill-from-copy.ts';
 export type { GlanceTokens } from './images/sign-messages.ts';

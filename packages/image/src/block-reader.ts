@@ -1,18 +1,18 @@
-// The only way from a manifest and the store to the bytes of an image.
-import { addChunk, chunkDigest, chunkOffset, createChunkSet, digestEquals, digestOf } from '@quarry/content';
-import { hasChunk, isZero, limits } from '@quarry/content';
+// From a manifest and the store to the bytes of an image in memory. `range-reader.ts` leaves them in their files.
+import { addChunk, chunkOffset, createChunkSet, digestOf, findDiffering, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
 import { ImageError, storeFailure } from './image-error.ts';
 import { packsIn } from './image-layout.ts';
 import { imageSteps, type ImageRange, type StepPart, type VerifiedStep } from './image-steps.ts';
+import type { ChunkTest } from './select-chunks.ts';
 import type { Compute } from './threads/compute.ts';
 
 export interface BlockReaderDeps {
-  readonly store: Pick<PackStore, 'present' | 'readable' | 'readChunks' | 'dropChunks'>;
+  readonly store: Pick<PackStore, 'present' | 'readable' | 'readChunks' | 'dropChunks' | 'chunkFiles'>;
   readonly logger: Logger;
-  /** Threads that hash blocks in shared memory. Default: the calling thread. */
-  readonly compute?: Pick<Compute, 'digests' | 'blocks'> | undefined;
+  /** Threads that hash. Default: the calling thread. */
+  readonly compute?: Pick<Compute, 'digests' | 'digestRanges' | 'blocks'> | undefined;
 }
 
 export interface BlockReaderOptions extends AbortOptions {
@@ -38,13 +38,10 @@ export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefine
 export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
   const { store } = deps;
   const { ranges, descriptorOf, allocate, signal } = options;
-  const before = new Map(packsIn(manifest, ranges).map((pack) => [pack, store.present(pack)]));
+  const isOld = selectOldChunks(store, packsIn(manifest, ranges));
 
-  const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean => {
-    const set = before.get(descriptor.id);
-    // A pack that the store did not list may have been discarded, and can return with its old chunks.
-    return set === undefined || chunksFrom(firstChunk, count).some((chunk) => hasChunk(set, chunk));
-  };
+  const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean =>
+    chunksFrom(firstChunk, count).some((chunk) => isOld(descriptor.id, chunk));
   const readPart = async (part: StepPart, block: Uint8Array): Promise<void> => {
     const { descriptor, firstChunk, count, at, length } = part;
     const into = block.subarray(at, at + length);
@@ -102,27 +99,40 @@ export async function findBadChunks(
   const chunks = numbers.map((chunk) => bytes.subarray(offsetOf(chunk), offsetOf(chunk + 1)));
   const isShared = bytes.buffer instanceof SharedArrayBuffer;
   const digests = compute && isShared ? await compute.digests(chunks) : Buffer.concat(chunks.map(digestOf));
-  return numbers.filter((chunk, i) => {
-    const digest = digests.subarray(i * limits.digestBytes, (i + 1) * limits.digestBytes);
-    // A thread returns zeros for a chunk of zeros. That is no digest, but a false descriptor could contain it.
-    return isZero(digest) || !digestEquals(digest, chunkDigest(descriptor, chunk));
-  });
+  return findDiffering(descriptor, numbers, digests);
 }
 
 /** Deletes the chunks from the store that do not match their digests, and throws if there are any. */
-async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, { signal }: AbortOptions) {
-  const { store, logger } = deps;
-  const { descriptor } = part;
+async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, options: AbortOptions) {
   const bad = await findBadChunks(deps, part, bytes);
   if (bad.length === 0) return;
+  await dropDamaged(deps, part.descriptor, bad, options);
+  throw badChunks(part.descriptor, bad);
+}
 
-  logger.warn('chunks in the store are damaged', { pack: descriptor.id, chunks: bad });
+/** Logs damaged chunks, and makes them absent. @throws ImageError IMAGE_STORE_FAILED */
+export async function dropDamaged(
+  { store, logger }: BlockReaderDeps,
+  descriptor: PackDescriptor,
+  chunks: readonly number[],
+  { signal }: AbortOptions,
+): Promise<void> {
+  logger.warn('chunks in the store are damaged', { pack: descriptor.id, chunks });
   const dropped = createChunkSet(descriptor.chunkCount);
-  for (const chunk of bad) addChunk(dropped, chunk);
+  for (const chunk of chunks) addChunk(dropped, chunk);
   await store.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
     throw storeFailure('damaged chunks were deleted', error, signal);
   });
-  throw badChunks(descriptor, bad);
+}
+
+/** Selects the chunks that may be in the store now. All others are compared with their digests when they arrive. */
+export function selectOldChunks(store: Pick<PackStore, 'present'>, packs: readonly PackId[]): ChunkTest {
+  const sets = new Map(packs.map((pack) => [pack, store.present(pack)]));
+  return (pack, chunk) => {
+    const set = sets.get(pack);
+    // A pack that the store did not list may have been discarded, and can return with its old chunks.
+    return set === undefined || hasChunk(set, chunk);
+  };
 }
 
 function chunksFrom(first: number, count: number): number[] {

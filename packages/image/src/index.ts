@@ -3,12 +3,15 @@
  * - ingest/ cuts an image into chunks, stores them and publishes the image.
  * - file/ creates the files of images: in the store, and at a path that a user names.
  * - block-reader.ts reads the chunks of a range from the store, and verifies them.
+ * - range-reader.ts does the same, and leaves the bytes in their files.
  * - threads/ hashes and writes on other threads.
  */
-export { findBadChunks, openBlockReader, type BlockReader, type BlockReaderDeps } from './block-reader.ts';
+export { findBadChunks, openBlockReader, selectOldChunks } from './block-reader.ts';
+export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
 export { checkDestination, checkRoom } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';
+export { digestRangesOf, imageChunks, type ImageChunk } from './image-chunks.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
 export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
@@ -20,6 +23,7 @@ export { publishView } from './ingest/publish-view.ts';
 export type { IngestDeps, IngestOptions, IngestProgress, IngestResult, IngestedData } from './ingest/ingest-image.ts';
 export type { ImageSource, IngestReport } from './ingest/ingest-port.ts';
 export { imageDefaults } from './options.ts';
+export { openBatch, type FileBatch } from './range-reader.ts';
 export {
   packsUsedOnlyBy,
   removeImage,

@@ -35,6 +35,10 @@ export const imageDefaults = {
   /** Bytes per message to the thread that hashes a whole image, and how many are under way for each thread. */
   hashBlockBytes: (1 * MIB) as number,
   unhashedBlocksPerThread: 4,
+  /** Chunks that a thread reads and hashes in one task: about 4 MiB. */
+  rangesPerTask: 64,
+  /** Chunks that are located in files, checked and passed on together: about 16 MiB. */
+  chunksPerBatch: 256,
   /** A read takes at most this many bytes from the store at once. */
   stepBytes: (1 * MIB) as number,
   /**

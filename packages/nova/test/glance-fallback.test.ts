@@ -1,7 +1,6 @@
 // A snapshot whose chunks only Glance has. Its store has no ranges, and its file has the clusters in reverse order.
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { buffer } from 'node:stream/consumers';
 import { domain, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
 import { findGuestView, openImageFile } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
@@ -11,6 +10,7 @@ import { createDiskStore } from '@quarry/store';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { noise } from '../../image/test/support/any-image.ts';
 import { connect, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
+import { readBatches } from '../../image/test/support/read-batches.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import { reorderChunks } from '../../seeder/src/views/reorder-chunks.ts';
@@ -94,15 +94,11 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
 
 const ONE_COPY = { requests: 1, limitedBytes: fileBytes.length };
 
-async function* copiesOf(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
-  for await (const part of parts) yield Buffer.from(part);
-}
-
 test.for([true, false])('a disk takes one request within the limit. The cache has room: %s', async (hasRoom) => {
   const { deps, prepare, counts } = await start({ room: hasRoom ? {} : { reserveInCache: async () => undefined } });
-  await prepare(async ({ isLazy }, { bytes }) => {
+  await prepare(async ({ isLazy }, { batches }) => {
     expect(isLazy).toBe(hasRoom);
-    expect((await buffer(copiesOf(bytes))).subarray(4 * CLUSTERS).equals(disk)).toBe(true);
+    expect((await readBatches(batches)).equals(disk)).toBe(true);
   });
   expect(counts).toEqual(ONE_COPY);
   if (!hasRoom) expect(deps.store.usage().storedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);

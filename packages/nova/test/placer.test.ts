@@ -19,6 +19,7 @@ import type { NewDisk, Placer } from '../src/placer/placer.ts';
 import { createPlacerServer } from '../src/placer/placer-server.ts';
 import {
   createNovaHost,
+  batchesOf,
   flatDiskOf,
   instance,
   original,
@@ -68,6 +69,10 @@ afterEach(async () => {
   await host.remove();
 });
 
+type Batches = ReturnType<typeof batchesOf>;
+const NONE = new Uint32Array();
+const noBatches = (): Batches => batchesOf(new Uint8Array());
+
 const placeWith = async (
   changes: Partial<NewDisk>,
   bytes: Buffer = raw,
@@ -92,10 +97,6 @@ async function passRebase(): Promise<void> {
   await open({}, clock);
   const findMarks = async () => (await host.files()).filter((path) => path.includes('disk.quarry'));
   await expect.poll(() => clock.advance(600_000).then(findMarks)).toEqual([]);
-}
-
-async function* streamOf(...parts: readonly (Uint8Array | Uint32Array)[]): AsyncGenerator<Uint8Array> {
-  for (const { buffer, byteOffset, byteLength } of parts) yield new Uint8Array(buffer, byteOffset, byteLength);
 }
 
 describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => {
@@ -192,14 +193,14 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
       await writeFile(`${path}.info`, JSON.stringify({ [path]: 'qcow2' }));
       await host.lock(image);
       const own = Buffer.alloc(2 ** 19, `the disk of instance ${number} `);
-      async function* bytes(): AsyncGenerator<Uint8Array> {
+      async function* batches(): Batches {
         let parts = 0;
-        for await (const each of flatDiskOf(own).bytes) {
-          if ((parts += 1) === 4) await pause;
+        for await (const each of batchesOf(own)) {
+          if ((parts += 1) === 2) await pause;
           yield each;
         }
       }
-      const disk = { ...flatDiskOf(own), instance: id, bytes: bytes() };
+      const disk = { ...flatDiskOf(own), instance: id, batches: batches() };
       const onBuilt = (): void => void writeFile(`${host.base(image)}.part`, '');
       await placer.place({ ...(await placementOf(host.nova, own, `${number}.taken`)), image, disk }, { onBuilt });
       expect((await readFile(path)).equals(qcow2Of(own))).toBe(true);
@@ -217,37 +218,36 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   });
 
   test('is refused if another download begins meanwhile, and that download is left alone', async () => {
-    async function* bytes(): AsyncGenerator<Uint8Array> {
-      yield* flatDiskOf(raw).bytes;
+    async function* batches(): Batches {
+      yield* batchesOf(raw);
       await writeFile(part, 'of Nova');
     }
-    await expect(placeWith({ bytes: bytes() })).rejects.toThrow('another download');
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('another download');
     await lookAtBase();
     expect(await readFile(part, 'utf8')).toBe('of Nova');
   });
 
   test('is not there if its data ends early, and the error of the data is the one that is thrown', async () => {
-    const short = raw.subarray(0, -1);
-    async function* bytes(): AsyncGenerator<Uint8Array> {
-      yield* flatDiskOf(short).bytes;
+    const short = raw.subarray(0, 4 * 65536);
+    async function* batches(): Batches {
+      yield* batchesOf(short);
       throw new Error('no peer has the rest');
     }
-    await expect(placeWith({ bytes: bytes() })).rejects.toThrow('no peer has the rest');
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('no peer has the rest');
     await expectNothingLeft();
-    await expect(placeWith({ bytes: flatDiskOf(short).bytes })).rejects.toThrow('ends too early');
+    await expect(placeWith({ batches: batchesOf(short) })).rejects.toThrow('ends too early');
     await expectNothingLeft();
   });
 
-  const cluster = raw.subarray(0, 65536);
   test.for([
-    ['clusters in another order', 2, [Uint32Array.of(1, 0), cluster, cluster]],
-    ['a cluster twice', 2, [Uint32Array.of(1, 1), cluster, cluster]],
-    ['a cluster outside of the disk', 1, [Uint32Array.of(48), cluster]],
-    ['more clusters than the disk has', 2 ** 32, []],
-    ['a count that is no number', Number.NaN, []],
-    ['too much data', 1, [Uint32Array.of(0), cluster, Uint8Array.of(1)]],
-  ] as const)('is not made from a request with %s', async ([, dataCount, parts]) => {
-    const placing = placeWith({ dataCount, bytes: streamOf(...parts) });
+    ['clusters in another order', Uint32Array.of(1, 0), 2 * 65536],
+    ['a cluster twice', Uint32Array.of(1, 1), 2 * 65536],
+    ['a cluster outside of the disk', Uint32Array.of(48), 65536],
+    ['more clusters than the disk has', new Uint32Array(49), 0],
+    ['too much data', Uint32Array.of(0), 65537],
+    ['a range that ends within a cluster', Uint32Array.of(0), 65535],
+  ] as const)('is not made from a request with %s', async ([, data, bytes]) => {
+    const placing = placeWith({ data, batches: batchesOf(raw.subarray(0, bytes)) });
     await expect(placing).rejects.toMatchObject({ code: 'PLACER_BAD_REQUEST' });
     await expectNothingLeft();
   });
@@ -257,11 +257,14 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expectNothingLeft();
   });
 
-  test('is not placed if an early sync lost data, although the last sync succeeds', async () => {
+  test('is not placed if its sync fails', async () => {
     await using handle = await openFile(host.nova.instancesPath);
-    using datasync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'datasync');
-    datasync.mockRejectedValueOnce(new Error('EIO'));
-    await expect(placeWith({}, Buffer.alloc(20 * 2 ** 20, 1))).rejects.toThrow('EIO');
+    using sync = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, 'sync');
+    async function* batches(): Batches {
+      yield* batchesOf(raw);
+      sync.mockRejectedValueOnce(new Error('EIO'));
+    }
+    await expect(placeWith({ batches: batches() })).rejects.toThrow('EIO');
     await expectNothingLeft();
   });
 
@@ -295,7 +298,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   test("names its backing file by Nova's path, and loses it although the placer has another one", async () => {
     await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
     await writeFile(host.base(original), raw);
-    await placeWith({ original, dataCount: 0, bytes: streamOf() });
+    await placeWith({ original, data: NONE, batches: noBatches() });
     await worker.close();
     const backing = `backing file: /in/container/_base/${basename(host.base(original))}\n`;
     expect(qemuImg('info', host.disk)).toContain(backing);
@@ -345,7 +348,7 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     'keeps the backing file that its user has named only if Nova rebases it: %s',
     async (isRebased) => {
       await writeFile(host.base(original), raw);
-      await placeWith({ original, dataCount: 0, bytes: streamOf() });
+      await placeWith({ original, data: NONE, batches: noBatches() });
       await worker.close();
       await rename(part, host.base(snapshot));
       execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
@@ -360,8 +363,8 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
 
 describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon names', () => {
   beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(original), raw)]));
-  const expectRefusal = async (bytes = streamOf()): Promise<void> => {
-    await expect(placeWith({ original, dataCount: 0, bytes })).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+  const expectRefusal = async (batches = noBatches()): Promise<void> => {
+    await expect(placeWith({ original, data: NONE, batches })).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
     expect(await host.files()).toEqual([`_base/${basename(host.base(original))}`, `${instance}/disk.info`, 'socket']);
   };
 
@@ -380,12 +383,12 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
   });
 
   test('is refused if the daemon delays its request until the unshelve has ended', async () => {
-    async function* bytes(): AsyncGenerator<Uint8Array> {
-      yield new Uint8Array();
+    async function* batches(): Batches {
+      yield [];
       await expect.poll(() => existsSync(`${host.disk}.quarry`)).toBe(true);
       showInstance = async () => ({ ...unshelving, vmState: 'active' });
     }
-    await expectRefusal(bytes());
+    await expectRefusal(batches());
   });
 
   test('has the same content without a backing file if the placer cannot ask Nova', async () => {
@@ -393,8 +396,8 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
     const changed = Buffer.from(raw)
       .fill(7, 0, 65536)
       .fill(0, 65536, 2 * 65536);
-    const bytes = streamOf(Uint32Array.of(0), Uint32Array.of(1), changed.subarray(0, 65536));
-    await placeWith({ original, dataCount: 1, zeroedCount: 1, bytes }, changed);
+    const batches = batchesOf(changed.subarray(0, 65536));
+    await placeWith({ original, data: Uint32Array.of(0), zeroed: Uint32Array.of(1), batches }, changed);
     expect(qemuImg('info', host.disk)).not.toContain('backing file');
     qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
     expect(qemuImg('compare', host.disk, part)).toContain('identical');

@@ -9,6 +9,13 @@ export interface FileHole {
   readonly length: number;
 }
 
+/** Bytes of an open file. All threads of a process can use the descriptor. */
+export interface FileRange {
+  readonly fd: number;
+  readonly position: number;
+  readonly length: number;
+}
+
 /**
  * Prints start and end of each data run of file descriptor 3. Node.js cannot call lseek(2) with SEEK_DATA, but perl
  * can, and Debian always has it. lseek fails with ENXIO (6) after the last data.

@@ -19,7 +19,7 @@ export {
   openFileLimit,
   syncDirectory,
 } from './files.ts';
-export type { FileHole } from './files.ts';
+export type { FileHole, FileRange } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
 export { hostAuthoritiesWith, readAuthorities, trustHostAuthorities } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';

@@ -8,6 +8,7 @@ import type { PackStoreParts } from './store-parts.ts';
 import { asWriter } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
 import type { KnownPack, ThreadHandle } from './known-pack.ts';
+import { openChunks } from './open-chunks.ts';
 import { addPresent } from './present-chunks.ts';
 import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
@@ -46,6 +47,16 @@ export function createChunkFiles(parts: Parts, calls: Calls): ChunkFiles {
   return {
     read: (id, run, read) =>
       calls.run(undefined, () => using(known.get(id), run, (target) => readChunks(parts, target, read))),
+    open: (id, chunks, { signal } = {}) =>
+      calls.run(signal, () => {
+        const pack = known.getAny(id);
+        return lifecycle.using(pack, async () => {
+          const descriptor = await lifecycle.descriptorOf(pack);
+          if (!descriptor) throw unknownPackError(pack.id);
+          known.touch(pack);
+          return await openChunks(parts, pack, descriptor, chunks);
+        });
+      }),
     fill: (id, wanted, write, { signal } = {}) =>
       calls.run(signal, () =>
         using(known.get(id), wanted, async (target) => {

@@ -1,18 +1,21 @@
 // The bytes of an image file: writes those that did not arrive in it, and compares a file with its image.
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { addChunk, createChunkSet, isZero, limits } from '@quarry/content';
-import type { CommonRange, ImageRun, PackId, StoredImage } from '@quarry/content';
-import { allocateBlock } from '@quarry/runtime';
+import { addChunk, createChunkSet, digestRangesSync, findDiffering, isEmpty, isZero, limits } from '@quarry/content';
+import type { ImageRun, PackId, StoredImage } from '@quarry/content';
+import { allocateBlock, errorCode, type FileRange } from '@quarry/runtime';
+import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
 import { StoreError } from './errors.ts';
-import { readFully, writeFully } from './handle-pool.ts';
-import { findDamaged, readChecked } from './pack-reader.ts';
-import { bytesBetween, bytesOfRun, placesOf, splitAtPieces } from './pack-source.ts';
+import { readFully } from './handle-pool.ts';
+import { openChunks, type OpenParts } from './open-chunks.ts';
+import { findDamaged } from './pack-reader.ts';
+import { bytesBetween, bytesOfRun, chunksOfRun, placesOf, splitAtPieces } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import type { KnownPack } from './known-pack.ts';
 import { firstAbsent } from './present-chunks.ts';
-import { packFile } from './store-directory.ts';
-import type { PackStoreParts } from './store-parts.ts';
+
+/** Number of chunks that are checked and copied together. */
+const BATCH_CHUNKS = 256;
 
 /** A call that works on the file of an image. */
 export interface ImageJob {
@@ -72,53 +75,67 @@ export function lostChunksError({ image: { name } }: ImageJob): StoreError {
 }
 
 /**
- * Copies the chunks that lie elsewhere into the file, and compares each with its digest. Unless `isVerified`, also
- * compares the chunks that arrived in the file. Goes on after a damaged chunk, so that one call finds all of them.
+ * Copies or clones the chunks that lie elsewhere into the file, and compares each with its digest. Unless `isVerified`,
+ * also compares the chunks that arrived in the file. Goes on after a damaged chunk, so that one call finds all of them.
  * @throws StoreError STORE_CHUNK_ABSENT if a chunk that it reads is absent or damaged. It is absent afterwards
  */
 export async function completeImage(
-  { reader, marks, directory }: Pick<PackStoreParts, 'reader' | 'marks' | 'directory'>,
+  parts: OpenParts,
   job: ImageJob,
   { path, file, isVerified }: { readonly path: string; readonly file: FileHandle; readonly isVerified: boolean },
 ): Promise<void> {
-  const buffer = allocateBlock(limits.maxPieceBytes);
-  const copied = new Map<string, CommonRange[]>();
+  const { digestRanges = async (ranges) => digestRangesSync(ranges) } = job.image;
+  const copier = createRangeCopier();
   let hasLostChunks = false;
-  for (const step of stepsOf(job)) {
-    const { pack, descriptor, place, offset } = step;
-    if (isVerified && isInPlace(step, path)) continue;
+  /** Resolves to false if a chunk is absent or damaged. */
+  const take = async (steps: readonly Step[]): Promise<boolean> => {
+    const { pack, descriptor } = steps[0] as Step;
+    const chunks = steps.flatMap(chunksOfRun);
+    await using opened = await openChunks(parts, pack, descriptor, chunks).catch(ignoreAbsent);
+    if (!opened) return false;
+    const damaged = createChunkSet(descriptor.chunkCount);
+    for (const chunk of findDiffering(descriptor, chunks, await digestRanges(opened.ranges))) addChunk(damaged, chunk);
+    if (!isEmpty(damaged)) await parts.marks.drop(pack, descriptor, damaged);
+    else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
+    return isEmpty(damaged) && opened.isIntact();
+  };
+  for (const steps of batchesOf(stepsOf(job).filter((step) => !isVerified || !isInPlace(step, path)))) {
     job.check();
-    const bytes = buffer.subarray(0, bytesOfRun(descriptor, step));
-    const damaged = await readChecked(reader, pack, descriptor, step, bytes);
-    if (damaged.length > 0) {
-      const chunks = createChunkSet(descriptor.chunkCount);
-      for (const chunk of damaged) addChunk(chunks, chunk);
-      await marks.drop(pack, descriptor, chunks);
-      hasLostChunks = true;
-    }
-    if (hasLostChunks || isInPlace(step, path)) continue;
-    await writeFully(file, bytes, offset);
-    const from = place.source?.path ?? packFile(directory.packs, pack.id);
-    if (!copied.has(from)) copied.set(from, []);
-    addRange(copied.get(from) as CommonRange[], { from: place.position, to: offset, bytes: bytes.length });
+    for (const ofPack of Map.groupBy(steps, ({ pack }) => pack).values())
+      if (!(await take(ofPack))) hasLostChunks = true;
   }
   if (hasLostChunks) throw lostChunksError(job);
-  for (const [from, ranges] of copied) await share(job.image, from, file, ranges);
 }
 
-/** Extends the last range if the new one continues it in both files. */
-function addRange(ranges: CommonRange[], range: CommonRange): void {
-  const last = ranges.at(-1);
-  if (last && last.from + last.bytes === range.from && last.to + last.bytes === range.to)
-    ranges[ranges.length - 1] = { ...last, bytes: last.bytes + range.bytes };
-  else ranges.push(range);
+function ignoreAbsent(error: unknown): undefined {
+  if (errorCode(error) !== 'STORE_CHUNK_ABSENT') throw error;
+  return undefined;
 }
 
-/** Frees the blocks of the copies, if the file system can let two files share them. */
-async function share(image: StoredImage, from: string, to: FileHandle, ranges: readonly CommonRange[]): Promise<void> {
-  if (!image.shareBlocks) return;
-  await using original = await open(from).catch(() => undefined); // if it is gone, the copy is the only one
-  if (original) await image.shareBlocks(original.fd, to.fd, ranges);
+function* batchesOf(steps: Iterable<Step>): Generator<Step[]> {
+  let batch: Step[] = [];
+  let chunkCount = 0;
+  for (const step of steps) {
+    batch.push(step);
+    chunkCount += step.count;
+    if (chunkCount < BATCH_CHUNKS) continue;
+    yield batch;
+    batch = [];
+    chunkCount = 0;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** `ranges` has one range for each chunk of the steps. */
+function copiesOf(steps: readonly Step[], ranges: readonly FileRange[], path: string): RangeCopy[] {
+  const sources = ranges.values();
+  return steps.flatMap((step) => {
+    const copies = chunksOfRun(step).map((chunk) => ({
+      ...(sources.next().value as FileRange),
+      to: step.offset + bytesBetween(step.descriptor, step.first, chunk),
+    }));
+    return isInPlace(step, path) ? [] : copies;
+  });
 }
 
 /** Whether a file of the right size has exactly the bytes of the image. Reads all of it, also the zeros. */

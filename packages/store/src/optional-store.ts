@@ -169,6 +169,7 @@ function optionalPacks(slot: Slot, opened: () => DiskStore, { observe, limit }: 
     },
     chunkFiles: {
       read: async (...args) => observe(packs().chunkFiles.read(...args)),
+      open: async (...args) => observe(packs().chunkFiles.open(...args)),
       fill: async (...args) => observe(packs().chunkFiles.fill(...args)),
     },
     sync: async () => observe(packs().sync()),

@@ -3,7 +3,6 @@ import { execFileSync } from 'node:child_process';
 import { chmod, copyFile, link, mkdir, open, readdir, readFile, rename, rm, stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
-import type { CommonRange } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import type { SamplePack } from '@quarry/content/conformance';
 import { afterEach, beforeEach, expect, test } from 'vitest';
@@ -191,15 +190,4 @@ test('packs of one file are evicted together', async () => {
   await packs.evict(one.bytes.length);
   expect(packs.usage()).toMatchObject({ packs: 0, storedBytes: 0 });
   expect(await imageFiles()).toEqual([]);
-});
-
-test('copies are offered to the file system in as few ranges as possible, so that it can share their blocks', async () => {
-  await write(two);
-  await fetchAll();
-  const shared: CommonRange[] = [];
-  await subject.store.packs.linkImage({ ...image, shareBlocks: async (_from, _to, ranges) => shared.push(...ranges) });
-  expect(shared).toEqual([
-    { from: 0, to: 0, bytes: two.run(0, 12).length },
-    { from: two.run(0, 13).length, to: two.run(0, 12).length + GAP, bytes: two.run(13, 12).length },
-  ]);
 });

@@ -26,7 +26,7 @@ export async function acquireLock(
   await mkdir(dirname(path), { recursive: true });
   await using opened = new AsyncDisposableStack();
   const file = opened.use(await open(path, 'a'));
-  while (!tryLock(file.fd)) await clock.sleep(LOCK_POLL_MS, { signal });
+  while (!tryLock(file.fd, 'process')) await clock.sleep(LOCK_POLL_MS, { signal });
   return opened.move();
 }
 

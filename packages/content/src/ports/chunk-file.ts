@@ -1,4 +1,4 @@
-import type { Abortable, AbortOptions } from '@quarry/runtime';
+import type { Abortable, AbortOptions, FileRange } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
 import type { PackId } from '../ids.ts';
 
@@ -36,6 +36,17 @@ export interface WriteTarget extends ChunkFile {
 }
 
 /**
+ * Chunks of one pack, in files that are open only for reading. The descriptors can be sent to another process. They
+ * stay valid until the disposal, whatever the store does, and the store never writes other bytes to these ranges.
+ */
+export interface OpenChunks extends AsyncDisposable {
+  /** One range for each chunk. Its digest was not checked. */
+  readonly ranges: readonly FileRange[];
+  /** Whether the store has lost none of the chunks since they were opened. A copy counts only if this holds after it. */
+  isIntact(): boolean;
+}
+
+/**
  * Lets another thread read and write the files of a store. A file remains open, and its pack is not removed, until the
  * result of the callback has settled. The signal of the callback aborts when the store needs the file back.
  */
@@ -45,6 +56,8 @@ export interface ChunkFiles {
    * missing or has changed. Rejects with STORE_PACK_UNKNOWN.
    */
   read(pack: PackId, run: PieceRun, use: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
+  /** Opens chunks in any order. Rejects as `PackStore.readChunks`, and works for the same packs. */
+  open(pack: PackId, chunks: readonly number[], options?: AbortOptions): Promise<OpenChunks>;
   /**
    * Calls `write` with a target for the absent chunks of a run that are in `chunks`, unless there are none.
    * The written chunks become present as by `writePiece`: at each announcement, and when `write` settles or rejects.

@@ -1,5 +1,6 @@
 import type { AbortOptions } from '@quarry/runtime';
 import type { ChunkSet } from '../chunk-set.ts';
+import type { DigestRanges } from '../digest-ranges.ts';
 import type { Domain, PackId } from '../ids.ts';
 import type { PackAccess, PackDescriptor } from '../pack-descriptor.ts';
 import type { VerifiedPiece } from '../verified-piece.ts';
@@ -195,10 +196,8 @@ export interface StoredImage {
   readonly runs: readonly ImageRun[];
   /** An absolute path on any file system. Default: a directory of the store. */
   readonly directory?: string | undefined;
-  /** Lets two open files share the blocks of ranges that are equal, if the file system can. Never rejects. */
-  readonly shareBlocks?:
-    | ((fromFd: number, toFd: number, ranges: readonly CommonRange[]) => Promise<unknown>)
-    | undefined;
+  /** Checks the chunks that are copied into the file. Default: on the calling thread. */
+  readonly digestRanges?: DigestRanges | undefined;
 }
 
 /** Consecutive chunks of a pack, which begin at the byte `offset` of an image. */
@@ -207,13 +206,6 @@ export interface ImageRun {
   readonly first: number;
   readonly count: number;
   readonly offset: number;
-}
-
-/** The offsets of the same bytes in two files. */
-export interface CommonRange {
-  readonly from: number;
-  readonly to: number;
-  readonly bytes: number;
 }
 
 /** The position of a chunk that the file does not contain. */

@@ -14,7 +14,6 @@ import type { ImageRecord, ImageRef, Origin } from '@quarry/content';
 import { limitedOrigin, type FoundManifest } from '@quarry/download';
 import { groupByPeer } from '@quarry/network';
 import type { Lifecycle, AbortOptions } from '@quarry/runtime';
-import { shareBlocks } from '@quarry/runtime/linux';
 import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { explainConnection } from '../cluster/explain-connection.ts';
 import { createTokenCheck } from '../images/check-tokens.ts';
@@ -107,7 +106,6 @@ export async function openImages(
     ...reading,
     storeBudget,
     stayWithinBudget,
-    shareBlocks,
     images,
     leases,
     labels,

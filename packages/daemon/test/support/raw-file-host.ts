@@ -6,7 +6,6 @@ import type { ImageRecord, Manifest } from '@quarry/content';
 import { openImageFile } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
-import { shareBlocks } from '@quarry/runtime/linux';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { collect, streamOf } from '../../../image/test/support/streams.ts';
@@ -77,7 +76,7 @@ export async function openRawFileHost(
   const bare = { ...createTestNode(), clock: systemClock };
   const store = await createDiskStore(bare, { directory: join(root, 'store'), reserveBytes: 0 });
   const node = { ...createTestNode(), store: store.packs, catalog: store.images };
-  const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock, shareBlocks };
+  const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock };
   return {
     store,
     directory,

@@ -1,6 +1,6 @@
 import type { DownloadProgress, ImageCatalog, OriginImage, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import type { Swarm } from '@quarry/content';
-import type { BlockReaderDeps, ImageRange, StoreFileOptions } from '@quarry/image';
+import type { BlockReaderDeps, ChunkTest, FileBatch, ImageRange } from '@quarry/image';
 import type { AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import type { DownloadNumbers } from '../options.ts';
@@ -30,6 +30,11 @@ export interface ImageFile extends FoundManifest {
    * of a range in one buffer. The caller must not change the buffers.
    */
   read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
+  /**
+   * Like `read`, but the bytes stay in the files of the store, which must have files. The descriptors are valid until
+   * the caller requests the next batch. What it has copied counts only if that request succeeds.
+   */
+  readFiles(ranges: readonly ImageRange[], options?: FileReadOptions): AsyncGenerator<FileBatch, void, undefined>;
   /** Resolves when each chunk of the ranges was in the store once. Default: the whole file. */
   fill(ranges?: readonly ImageRange[], options?: FillOptions): Promise<ChunkCounts>;
   /**
@@ -53,7 +58,7 @@ export interface ImageFile extends FoundManifest {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-export interface ImageFileDeps extends BlockReaderDeps, Pick<StoreFileOptions, 'shareBlocks'> {
+export interface ImageFileDeps extends BlockReaderDeps {
   readonly store: PackStore;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'putManifest' | 'putRecord'>;
   readonly swarm: Pick<Swarm, 'fetch' | 'findDescriptor' | 'reportNoSource'>;
@@ -100,6 +105,11 @@ export interface FetchListener extends SwarmListener {
 export interface FillOptions extends AbortOptions, FetchListener {
   /** No reader waits for the chunks, so all other fetches of this host come first. */
   readonly isBackground?: boolean | undefined;
+}
+
+export interface FileReadOptions extends Omit<ReadOptions, 'isUrgent'> {
+  /** From an earlier `selectOldChunks`, so that chunks which have arrived since are not hashed again. */
+  readonly isOld?: ChunkTest | undefined;
 }
 
 export interface ReadOptions extends AbortOptions, FetchListener {

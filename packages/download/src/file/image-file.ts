@@ -1,18 +1,25 @@
 /** See `ImageFile`. The idea is that of desync's sparse file, and of the blobs of stargz-snapshotter. */
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
-import { imageDefaults, isAllPresent, linkStoreFile, openBlockReader } from '@quarry/image';
-import { packsIn, rangeOf, type ImageRange, type VerifiedStep } from '@quarry/image';
+import { imageDefaults, ImageError, isAllPresent, linkStoreFile, openBatch, openBlockReader } from '@quarry/image';
+import { packsIn, rangeOf, selectOldChunks, type FileBatch, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
 import type { FoundManifest } from '../resolving/find-image.ts';
 import { createFileFetches, type FileFetches } from './file-fetches.ts';
 import { createFilePacks, type FilePacks } from './file-packs.ts';
-import type { FillOptions, ImageFile, ImageFileDeps, ImageFileOptions, ReadOptions } from './file-port.ts';
+import type {
+  FileReadOptions,
+  FillOptions,
+  ImageFile,
+  ImageFileDeps,
+  ImageFileOptions,
+  ReadOptions,
+} from './file-port.ts';
 import { createFileProgress } from './file-progress.ts';
 import { OriginPass } from './origin-pass.ts';
 import { predictReads, type Run } from './predict-reads.ts';
-import { readRanges } from './read-ranges.ts';
+import { readRanges, type RangeReadDeps } from './read-ranges.ts';
 import { readUnstored, untilLoss } from './read-unstored.ts';
 import { rememberDescriptors } from './remember-descriptors.ts';
 
@@ -65,6 +72,25 @@ class OpenFile implements ImageFile {
     }
   }
 
+  async *readFiles(
+    ranges: readonly ImageRange[],
+    { isOld: givenOld, ...options }: FileReadOptions = {},
+  ): AsyncGenerator<FileBatch, void, undefined> {
+    const { signal } = this.#untilClosed(options);
+    const { descriptorOf } = this.#packs;
+    const batches = this.#readWith(ranges, { ...options, signal }, () => {
+      const isOld = givenOld ?? selectOldChunks(this.#deps.store, packsIn(this.manifest, ranges));
+      return (range, following) =>
+        openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
+    });
+    for await (const opened of batches) {
+      await using batch = opened;
+      yield batch;
+      if (!batch.isIntact())
+        throw new ImageError('IMAGE_CHUNK_BAD', 'the cache has lost chunks while they were copied. Check its disk');
+    }
+  }
+
   fill(ranges = this.#all(), { isBackground, ...options }: FillOptions = {}) {
     const priority = isBackground ? 'background' : 'normal';
     return this.#track(this.#fetches.fetch(ranges, priority, { ...options, ...this.#untilClosed(options) }));
@@ -73,7 +99,7 @@ class OpenFile implements ImageFile {
   async link(options: AbortOptions = {}): Promise<string> {
     const { storeFile } = this.#options;
     if (!storeFile) throw new TypeError('only a file with the option storeFile has a name');
-    const linking = { ...storeFile, shareBlocks: this.#deps.shareBlocks, ...this.#untilClosed(options) };
+    const linking = { ...storeFile, digestRanges: this.#deps.compute?.digestRanges, ...this.#untilClosed(options) };
     for (let attempt = 1; ; attempt += 1) {
       await this.fill(this.#all(), options);
       try {
@@ -110,20 +136,28 @@ class OpenFile implements ImageFile {
     return this.close();
   }
 
-  async *#readBlocks(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep> {
+  #readBlocks(ranges: readonly ImageRange[], options: ReadOptions & Abortable): AsyncGenerator<VerifiedStep, void> {
+    const { signal } = options;
+    const reading = { ranges, descriptorOf: this.#packs.descriptorOf, allocate: this.#buffers.allocate, signal };
+    return this.#readWith(ranges, options, () => openBlockReader(this.#deps, this.manifest, reading));
+  }
+
+  /** Calls `openReader` when the store knows the packs of the ranges. */
+  async *#readWith<Block extends { readonly length: number }>(
+    ranges: readonly ImageRange[],
+    options: ReadOptions & Abortable,
+    openReader: () => RangeReadDeps<Block>['readBlock'],
+  ): AsyncGenerator<Block, void> {
     const { isUrgent, isFilled = false, signal, ...listener } = options;
-    const { descriptorOf } = this.#packs;
-    const { allocate } = this.#buffers;
     const isMiss = !ranges.every((range) => this.has(range));
     await this.#track<unknown>(isMiss ? this.#packs.describe(ranges, { signal }) : this.#packs.list({ signal }));
-    const reader = openBlockReader(this.#deps, this.manifest, { ranges, descriptorOf, allocate, signal });
+    const reader = openReader();
     const priority = isUrgent ? 'urgent' : 'normal';
-    const deps = {
+    const deps: RangeReadDeps<Block> = {
       store: this.#deps.store,
       packs: new Set(packsIn(this.manifest, ranges)),
-      readBlock: (range: ImageRange) => this.#track(reader(range)),
-      fetch: (rest: readonly ImageRange[], fetching: Abortable) =>
-        this.#track(this.#fetches.fetch(rest, priority, { ...listener, ...fetching })),
+      readBlock: (range, following) => this.#track(reader(range, following)),
+      fetch: (rest, fetching) => this.#track(this.#fetches.fetch(rest, priority, { ...listener, ...fetching })),
     };
     yield* readRanges(deps, ranges, { isMiss, isFilled, signal });
   }
@@ -176,6 +210,11 @@ class OpenFile implements ImageFile {
     this.#calls.add(call);
     return call.finally(() => this.#calls.delete(call));
   }
+}
+
+function* chain(first: ImageRange, following: Iterable<ImageRange>): Generator<ImageRange> {
+  yield first;
+  yield* following;
 }
 
 /**

@@ -1,13 +1,17 @@
 /** One read of an `ImageFile`: it takes the next block from the store, or waits until that block has arrived. */
 import type { PackId, PackStore } from '@quarry/content';
 import { ImageError, imageDefaults } from '@quarry/image';
-import type { BlockReader, ImageRange, VerifiedStep } from '@quarry/image';
+import type { ImageRange } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, type Abortable } from '@quarry/runtime';
 
-export interface RangeReadDeps {
+export interface RangeReadDeps<Block> {
   readonly store: Pick<PackStore, 'onPresent'>;
   readonly packs: ReadonlySet<PackId>;
-  readonly readBlock: BlockReader;
+  /**
+   * Reads the start of `range`, and may go on into the `following` ranges. Undefined if it needs absent chunks.
+   * Rejects with IMAGE_CHUNK_BAD if the first 1 MiB has damaged chunks, which are absent afterwards.
+   */
+  readonly readBlock: (range: ImageRange, following: Iterable<ImageRange>) => Promise<Block | undefined>;
   /** Resolves when the chunks of the ranges are in the store. */
   readonly fetch: (ranges: readonly ImageRange[], options: Abortable) => Promise<unknown>;
 }
@@ -25,11 +29,11 @@ type FetchState = { readonly name: 'none' | 'running' } | { readonly name: 'fail
 const MAX_FETCHES = 2;
 
 /** Yields the blocks of the ranges in order. When it ends, its fetch has ended too. */
-export async function* readRanges(
-  deps: RangeReadDeps,
+export async function* readRanges<Block extends { readonly length: number }>(
+  deps: RangeReadDeps<Block>,
   ranges: readonly ImageRange[],
   options: RangeReadOptions,
-): AsyncGenerator<VerifiedStep, void, undefined> {
+): AsyncGenerator<Block, void, undefined> {
   const ending = new AbortController();
   const signal = AbortSignal.any([options.signal, ending.signal]);
   let wake = (): void => {};
@@ -47,12 +51,12 @@ export async function* readRanges(
       (error: unknown) => end({ name: 'failed', error }),
     );
   };
-  const nextBlock = async (range: ImageRange, index: number): Promise<VerifiedStep> => {
+  const nextBlock = async (range: ImageRange, index: number): Promise<Block> => {
     for (let fetches = 0; ; ) {
       signal.throwIfAborted();
       const changed = new Promise<void>((resolve) => (wake = resolve));
       const stateBefore = state;
-      const block = await readOrRepair(deps, range, { signal });
+      const block = await readOrRepair(deps, range, rangesFrom(ranges, index + 1), { signal });
       if (block) return block;
       if (stateBefore.name === 'failed') throw stateBefore.error;
       if (stateBefore.name === 'none' && !options.isFilled) {
@@ -68,12 +72,16 @@ export async function* readRanges(
   signal.addEventListener('abort', stopListening);
   try {
     if (options.isMiss && !options.isFilled) beginFetch(ranges);
-    for (const [index, { from, to }] of ranges.entries())
-      for (let at = from; at < to; ) {
-        const block = await nextBlock({ from: at, to }, index);
-        at += block.length;
+    /** The bytes that were yielded, counted from the start of the current range. */
+    let doneBytes = 0;
+    for (const [index, { from, to }] of ranges.entries()) {
+      while (from + doneBytes < to) {
+        const block = await nextBlock({ from: from + doneBytes, to }, index);
+        doneBytes += block.length;
         yield block;
       }
+      doneBytes -= to - from;
+    }
     // The fetch reports its last counts a moment after the last chunk is present.
     await fetching;
   } finally {
@@ -83,17 +91,23 @@ export async function* readRanges(
   }
 }
 
+/** Unlike `slice`, this costs nothing for the ranges that a block does not reach. */
+function* rangesFrom(ranges: readonly ImageRange[], first: number): Generator<ImageRange> {
+  for (let index = first; index < ranges.length; index += 1) yield ranges[index] as ImageRange;
+}
+
 /** The reason for all aborts. The default reason would record a stack trace for each read. */
 const ENDED = new Error('the read has ended');
 
 /** Fetches damaged chunks again, once. A second bad copy means that this host is at fault. */
-async function readOrRepair(
-  { readBlock, fetch }: RangeReadDeps,
+async function readOrRepair<Block>(
+  { readBlock, fetch }: RangeReadDeps<Block>,
   range: ImageRange,
+  following: Iterable<ImageRange>,
   { signal }: Abortable,
-): Promise<VerifiedStep | undefined> {
+): Promise<Block | undefined> {
   try {
-    return await readBlock(range);
+    return await readBlock(range, following);
   } catch (error) {
     if (errorCode(error) !== 'IMAGE_CHUNK_BAD') throw error;
     const block = { from: range.from, to: Math.min(range.to, range.from + imageDefaults.stepBytes) };
@@ -102,7 +116,7 @@ async function readOrRepair(
       const message = `the store has damaged data, and its download has failed: ${messageOf(cause)}`;
       throw new ImageError('IMAGE_CHUNK_BAD', message, { details: { offset: range.from }, cause, canRetry: true });
     });
-    return await readBlock(block);
+    return await readBlock(block, []);
   }
 }
 

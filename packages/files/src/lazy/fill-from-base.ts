@@ -1,7 +1,7 @@
 /** No host may have a snapshot's own chunks for the clusters that its guest has not changed. Its base image has them. */
 import { constants } from 'node:fs';
 import { open } from 'node:fs/promises';
-import { fillFromCopy, openImageFile, type ImageFile, type ImageFileDeps } from '@quarry/download';
+import { fillFromBytes, openImageFile, type ImageFile, type ImageFileDeps } from '@quarry/download';
 import { findAbsentRanges, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import type { BaseImage, IdleOptions } from './lazy-port.ts';
@@ -35,7 +35,7 @@ export async function fillFromBase(
 
 async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
   await using copy = await open(path, constants.O_NOFOLLOW);
-  await fillFromCopy(deps, file, { copy, ranges: findAbsentRanges(deps.store, file.manifest, [range]) }, { signal });
+  await fillFromBytes(deps, file, { copy, ranges: findAbsentRanges(deps.store, file.manifest, [range]) }, { signal });
 }
 
 async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImage, options: FillOptions) {
@@ -51,5 +51,5 @@ async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImag
     const parts = await Array.fromAsync(source.read([{ from, to: from + length }], { isUrgent, signal }));
     buffer.set(Buffer.concat(parts), at);
   };
-  await fillFromCopy(deps, file, { copy: { read }, ranges }, { signal });
+  await fillFromBytes(deps, file, { copy: { read }, ranges }, { signal });
 }

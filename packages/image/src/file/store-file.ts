@@ -4,7 +4,7 @@ import { errorCode, messageOf, type AbortOptions } from '@quarry/runtime';
 import { ImageError, storeFailure } from '../image-error.ts';
 import { checkExtent, checkUse } from '../image-steps.ts';
 
-export interface StoreFileOptions extends AbortOptions, Pick<StoredImage, 'directory' | 'shareBlocks'> {}
+export interface StoreFileOptions extends AbortOptions, Pick<StoredImage, 'directory' | 'digestRanges'> {}
 
 interface StoreFileDeps {
   readonly store: Pick<PackStore, 'beginImage' | 'linkImage'>;
@@ -64,5 +64,5 @@ function describeImage(manifest: Manifest, descriptorOf: DescriptorOf, options: 
     checkExtent(manifest, descriptor, { index, first, count, length });
     runs.push({ descriptor, first, count, offset });
   }
-  return { name: manifest.id, imageBytes, runs, directory: options.directory, shareBlocks: options.shareBlocks };
+  return { name: manifest.id, imageBytes, runs, directory: options.directory, digestRanges: options.digestRanges };
 }

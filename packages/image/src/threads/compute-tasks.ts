@@ -1,9 +1,11 @@
 import { writeSync } from 'node:fs';
 import { digestOf, isZero } from '@quarry/content/chunk-bytes';
+import { digestRangesSync } from '@quarry/content/digest-ranges';
+import type { FileRange } from '@quarry/runtime';
 import { imageDefaults } from '../options.ts';
 
 /** A task for another thread. The thread reads shared memory without a copy. */
-export type ComputeTask = DigestTask | WriteTask;
+export type ComputeTask = DigestTask | RangesTask | WriteTask;
 
 export interface DigestTask {
   readonly kind: 'digest';
@@ -12,8 +14,15 @@ export interface DigestTask {
   readonly lengths: readonly number[];
 }
 
+/** See `DigestRanges`. For other threads: it waits for the disk. */
+export interface RangesTask {
+  readonly kind: 'ranges';
+  readonly ranges: readonly FileRange[];
+}
+
 export interface ComputeReplies {
   readonly digest: Uint8Array;
+  readonly ranges: Uint8Array | WriteFailure;
   readonly write: WriteFailure | undefined;
 }
 
@@ -24,6 +33,8 @@ export function perform(task: ComputeTask): ComputeReplies[ComputeTask['kind']] 
   switch (task.kind) {
     case 'digest':
       return digestEach(task);
+    case 'ranges':
+      return digestOrFail(task);
     case 'write':
       return writeViews(task);
   }
@@ -39,6 +50,15 @@ function digestEach({ bytes, lengths }: DigestTask): Uint8Array {
     at += length;
   }
   return digests;
+}
+
+function digestOrFail({ ranges }: RangesTask): Uint8Array | WriteFailure {
+  try {
+    return digestRangesSync(ranges);
+  } catch (error) {
+    const { code = '', message } = error as NodeJS.ErrnoException;
+    return { code, message };
+  }
 }
 
 /** Bytes in shared memory to be written one after another. For other threads: it waits for the disk. */

@@ -1,5 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { Worker } from 'node:worker_threads';
+import { digestRangesSync, type DigestRanges } from '@quarry/content';
 import {
   createBufferAllocator,
   createThreadPool,
@@ -23,6 +24,8 @@ export interface Compute {
   readonly blocks: BufferAllocator;
   /** The digests of the chunks one after another, 32 bytes each, all zero for a chunk of zeros. */
   digests(chunks: readonly Uint8Array[]): Promise<Uint8Array>;
+  /** Always runs on other threads, which read the ranges themselves, unless `maxThreads` is 0. */
+  readonly digestRanges: DigestRanges;
   /** Whether a thread runs. */
   readonly isThreaded: boolean;
   /** Writes shared memory to a file. Requires `isThreaded`, because it blocks. Rejects with the system's error. */
@@ -81,6 +84,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
       }
       return digests;
     },
+    digestRanges: async (ranges) => (pool ? await digestOnThreads(pool, ranges) : digestRangesSync(ranges)),
     get isThreaded() {
       return pool?.isReady ?? false;
     },
@@ -92,6 +96,22 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
     warmUp: async () => pool?.warmUp(),
     close: async () => pool?.close(),
   };
+}
+
+/** All tasks end before an error is passed on, because the caller then closes the files. */
+async function digestOnThreads(pool: ThreadPool, ranges: Parameters<DigestRanges>[0]): Promise<Uint8Array> {
+  const { rangesPerTask } = imageDefaults;
+  const digests = new Uint8Array(ranges.length * DIGEST_BYTES);
+  const digestPart = async (_: unknown, part: number): Promise<void> => {
+    const first = part * rangesPerTask;
+    const task = { kind: 'ranges', ranges: ranges.slice(first, first + rangesPerTask) };
+    const reply = (await pool.run(task)) as ComputeReplies['ranges'];
+    if (!(reply instanceof Uint8Array)) throw Object.assign(new Error(reply.message), { code: reply.code });
+    digests.set(reply, first * DIGEST_BYTES);
+  };
+  const parts = Array.from({ length: Math.ceil(ranges.length / rangesPerTask) }, digestPart);
+  for (const result of await Promise.allSettled(parts)) if (result.status === 'rejected') throw result.reason;
+  return digests;
 }
 
 /** Counts recent bytes. Without a clock, it counts all bytes. */

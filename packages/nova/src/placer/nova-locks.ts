@@ -1,6 +1,5 @@
 import { mkdir, open, readFile, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import process from 'node:process';
 import { tryLock } from '@quarry/runtime/linux';
 import { FILE_MODE, ignoreMissing, type NovaPaths } from './instance-files.ts';
 
@@ -10,6 +9,8 @@ type Host = Pick<NovaPaths, 'instancesPath'>;
 const WRITE_LOCK = /^\d+: \w+ +\w+ +WRITE +(-?\d+) ([0-9a-f]+):([0-9a-f]+):(\d+) /gm;
 /** The kernel returns its list page by page. If a lock ends between two pages, the reader misses another lock. */
 const MAX_READS = 8;
+/** The list shows no process for the placer's own locks. */
+const NO_PROCESS = '-1';
 
 /**
  * The other process that holds Nova's lock of a base file. Nova holds it while it fetches that file. Taking
@@ -21,20 +22,21 @@ export async function findLockHolder(nova: Host, base: string): Promise<string |
   if (!file) return undefined;
   for (let reads = 0; reads < MAX_READS; reads += 1) {
     const holder = holderIn(await readFile('/proc/locks', 'latin1'), file);
-    if (holder !== undefined) return holder === `${process.pid}` ? undefined : holder;
+    if (holder !== undefined) return holder === NO_PROCESS ? undefined : holder;
   }
   return undefined;
 }
 
 /**
- * Runs `work` with Nova's lock of a base file. Resolves to undefined at once if Nova has the lock. The lock belongs to
- * the process, so the caller runs only one call for a file at a time.
+ * Runs `work` with Nova's lock of a base file. Resolves to undefined at once if Nova has the lock. The caller runs only
+ * one call for a file at a time.
  */
 export async function withNovaLock<T>(nova: Host, base: string, work: () => Promise<T>): Promise<T | undefined> {
   const path = lockPathOf(nova, base);
   await mkdir(dirname(path), { recursive: true });
   await using file = await open(path, 'a', FILE_MODE);
-  return tryLock(file.fd) ? await work() : undefined;
+  // The daemon could end a lock of the process, by sending a descriptor of this file that the placer then closes.
+  return tryLock(file.fd, 'descriptor') ? await work() : undefined;
 }
 
 export function lockPathOf({ instancesPath }: Host, base: string): string {

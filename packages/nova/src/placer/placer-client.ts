@@ -1,73 +1,66 @@
+import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import type { ClientRequest, IncomingMessage } from 'node:http';
+import { closeSync } from 'node:fs';
+import type { ClientRequest, IncomingMessage, OutgoingHttpHeaders } from 'node:http';
+import type { Socket } from 'node:net';
 import process from 'node:process';
-import { formatDuration, messageOf, unlessAborted } from '@quarry/runtime';
-import { BUILT, PlacerError, SILENCE_MS } from './placer.ts';
-import type { PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
+import { formatDuration, messageOf, unlessAborted, type Abortable, type AbortOptions } from '@quarry/runtime';
+import { detachSocket, sendMessage } from '@quarry/runtime/linux';
+import { CHANNEL_PROTOCOL, encodeBatch } from './disk-messages.ts';
+import { BUILT, NEXT, PlacerError, SILENCE_MS } from './placer.ts';
+import type { NewDisk, PlaceOptions, Placer, PlacerErrorCode } from './placer.ts';
 
 /** An `import` would load Node's own undici. */
 const http = process.getBuiltinModule('node:http');
 
 type Parts = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+/** `next` resolves when the placer has sent one more line `NEXT`, and rejects when the call has ended. */
+type Body = (next: () => Promise<void>) => Parts;
+
+interface Connection {
+  readonly socketPath: string;
+  readonly silenceMs: number;
+}
 
 /**
  * Calls the process `quarry placer` through its unix socket. systemd starts it with the first request.
  * If the bytes to write cannot be read, their error is thrown.
  */
 export function createPlacerClient(settings: { readonly socketPath: string; readonly silenceMs?: number }): Placer {
-  const { socketPath, silenceMs = SILENCE_MS } = settings;
+  const connection = { socketPath: settings.socketPath, silenceMs: settings.silenceMs ?? SILENCE_MS };
   const call = async <Result>(
     path: string,
     fields: Readonly<Record<string, string | number | boolean | undefined>>,
     { signal, onBuilt }: PlaceOptions = {},
-    bytes?: Parts,
-  ) => {
-    signal?.throwIfAborted();
+    body: Body = () => [],
+  ): Promise<Result> => {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(fields)) if (value !== undefined) query.set(name, String(value));
     // The connection stays open after an early answer, or the answer could be lost with the rest of the body.
-    const headers = { host: 'placer', connection: 'keep-alive' };
-    const request = http.request({
-      socketPath,
-      method: 'POST',
-      path: `${path}?${query.toString()}`,
-      headers,
-      agent: false,
-    });
-    request.on('error', () => {}); // `answerOf` reports errors before the answer, and later ones do not matter
-    const stop = (): void => void request.destroy(signal?.reason);
-    signal?.addEventListener('abort', stop, { once: true });
-    // Nova waits only for calls with a signal. The others may wait for a placer that restarts.
-    const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
-    if (signal) request.setTimeout(silenceMs, onSilence);
+    const head = { path: `${path}?${query.toString()}`, headers: { connection: 'keep-alive' } };
     let unreadable: { readonly error: unknown } | undefined;
-    send(request, bytes).catch((error: unknown) => {
-      unreadable = { error };
-      request.destroy();
-    });
-    try {
-      return await answerOf<Result>(request, onBuilt);
-    } catch (error) {
-      signal?.throwIfAborted();
-      if (unreadable) throw unreadable.error;
-      if (error instanceof PlacerError) throw error;
-      const message = messageOf(error);
-      throw new PlacerError('PLACER_UNREACHABLE', `quarry placer does not answer at ${socketPath}: ${message}`, {
-        cause: error,
+    const exchange = async (request: ClientRequest, ending: Abortable): Promise<Result> => {
+      const turns = createTurns(ending);
+      send(request, body(turns.take), ending).catch((error: unknown) => {
+        if (!ending.signal.aborted) unreadable = { error };
+        request.destroy();
       });
-    } finally {
-      signal?.removeEventListener('abort', stop);
-      request.destroy();
-    }
+      return await answerOf<Result>(request, { [BUILT]: onBuilt, [NEXT]: turns.give });
+    };
+    return await withRequest(connection, head, exchange, { signal }).catch((error: unknown) => {
+      throw unreadable && !signal?.aborted ? unreadable.error : error;
+    });
   };
   return {
     lookAtDisks: (download, abortOptions) => call('/look-at-disks', { ...download }, abortOptions),
     setAside: (instance, tokens, abortOptions) => call('/set-aside', { ...tokens, instance }, abortOptions),
     lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
-    place({ disk, tokens, ...placement }, options) {
-      if (!disk) return call('/place', placement, options);
-      const { bytes, ...fields } = disk;
-      return call('/place', { ...tokens, ...placement, ...fields }, options, bytes);
+    async place({ disk, tokens, ...placement }, options = {}) {
+      if (!disk) return await call('/place', placement, options);
+      const { data, zeroed, instance, original } = disk;
+      using channel = await openChannel(connection, options);
+      const fields = { instance, original, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
+      await call('/place', { ...tokens, ...placement, ...fields }, options, (next) => bodyOf(disk, channel, next));
     },
     lookAtOriginal: (original, abortOptions) => call('/look-at-original', original, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
@@ -76,35 +69,133 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
     abandonLink: (link, abortOptions) => call('/abandon-link', { ...link }, abortOptions),
     removeDeadLinks: (abortOptions) => call('/remove-dead-links', {}, abortOptions),
     shareDirectory: (uid, abortOptions) => call('/share-directory', { uid }, abortOptions),
-    changeName: ({ content, ...change }, abortOptions) => call('/change-name', change, abortOptions, content),
+    changeName: ({ content = [], ...change }, options) => call('/change-name', change, options, () => content),
     findInstances: (image, abortOptions) => call('/find-instances', { image }, abortOptions),
     checkApi: (abortOptions) => call('/check-api', {}, abortOptions),
     status: (abortOptions) => call('/status', {}, abortOptions),
   };
 }
 
-/** Sends the bytes until the placer answers, which it also does to refuse them. Rejects if they cannot be read. */
-async function send(request: ClientRequest, bytes: Parts = []): Promise<void> {
-  const controller = new AbortController();
-  const { signal } = controller;
-  for (const event of ['response', 'close']) request.once(event, () => controller.abort());
-  for await (const part of bytes) {
-    if (signal.aborted) return;
-    // The wait rejects only when the request has ended.
-    await unlessAborted(new Promise((resolve) => request.write(part, resolve)), { signal }).catch(() => {});
-    if (signal.aborted) return; // the socket may still have the buffer, so it must not be reused
+/**
+ * Runs `exchange` with a request, and destroys that afterwards. The signal of `exchange` aborts then.
+ * @throws PlacerError; the signal's reason
+ */
+async function withRequest<Result>(
+  { socketPath, silenceMs }: Connection,
+  { path, headers }: { readonly path: string; readonly headers: OutgoingHttpHeaders },
+  exchange: (request: ClientRequest, ending: Abortable) => Promise<Result>,
+  { signal }: AbortOptions,
+): Promise<Result> {
+  signal?.throwIfAborted();
+  const ended = new AbortController();
+  const options = { socketPath, method: 'POST', path, headers: { host: 'placer', ...headers }, agent: false };
+  const request = http.request(options);
+  request.on('error', () => {}); // `exchange` reports errors before the answer, and later ones do not matter
+  const stop = (): void => void request.destroy(signal?.reason);
+  signal?.addEventListener('abort', stop, { once: true });
+  // Nova waits only for calls with a signal. The others may wait for a placer that restarts.
+  const onSilence = (): void => void request.destroy(new Error(`it was silent for ${formatDuration(silenceMs)}`));
+  if (signal) request.setTimeout(silenceMs, onSilence);
+  try {
+    return await exchange(request, { signal: ended.signal });
+  } catch (cause) {
+    signal?.throwIfAborted();
+    throw cause instanceof PlacerError ? cause : unreachable({ socketPath }, cause);
+  } finally {
+    signal?.removeEventListener('abort', stop);
+    ended.abort();
+    request.destroy();
   }
+}
+
+function unreachable({ socketPath }: Pick<Connection, 'socketPath'>, cause: unknown): PlacerError {
+  const message = `quarry placer does not answer at ${socketPath}: ${messageOf(cause)}`;
+  return new PlacerError('PLACER_UNREACHABLE', message, { cause });
+}
+
+/** The connection that carries the descriptors of one disk. See `disk-messages.ts`. */
+interface Channel extends Disposable {
+  readonly name: string;
+  /** @throws Error after the disposal; PlacerError PLACER_UNREACHABLE */
+  send(fd: number): void;
+}
+
+async function openChannel(connection: Connection, options: AbortOptions): Promise<Channel> {
+  const name = randomUUID();
+  const head = { path: `/${name}`, headers: { connection: 'upgrade', upgrade: CHANNEL_PROTOCOL } };
+  const upgrade = (request: ClientRequest): Promise<number> =>
+    new Promise<Socket>((resolve, reject) => {
+      request.on('upgrade', (_, socket) => resolve(socket)).on('error', reject);
+      request.on('response', () => reject(new Error('it has an older version. Restart quarry-placer.service')));
+      request.end();
+    }).then(detachSocket);
+  const socketFd = await withRequest(connection, head, upgrade, options);
+  let isOpen = true;
+  return {
+    name,
+    send(fd) {
+      // The number of a closed descriptor soon names another connection.
+      if (!isOpen) throw new Error('the request has ended');
+      try {
+        sendMessage(socketFd, { data: Buffer.alloc(1), fd });
+      } catch (cause) {
+        throw unreachable(connection, cause);
+      }
+    },
+    [Symbol.dispose]() {
+      isOpen = false;
+      closeSync(socketFd);
+    },
+  };
+}
+
+/** Requests the first batch at once, so that its fetch runs while the placer checks the base file. */
+async function* bodyOf(disk: NewDisk, channel: Channel, next: () => Promise<void>): AsyncGenerator<Uint8Array> {
+  for (const { buffer, byteOffset, byteLength } of [disk.data, disk.zeroed])
+    yield new Uint8Array(buffer, byteOffset, byteLength);
+  let isRequested = false;
+  for await (const ranges of disk.batches) {
+    const { fds, table } = encodeBatch(ranges);
+    if (!isRequested) await next();
+    for (const fd of fds) channel.send(fd);
+    yield table;
+    await next();
+    isRequested = true;
+  }
+}
+
+/** Counts the lines `NEXT` that the body has not used yet. */
+function createTurns(ending: Abortable): { readonly give: () => void; readonly take: () => Promise<void> } {
+  let count = 0;
+  let wake = (): void => {};
+  return {
+    give() {
+      count += 1;
+      wake();
+    },
+    async take() {
+      if (count === 0) await unlessAborted(new Promise<void>((resolve) => (wake = resolve)), ending);
+      count -= 1;
+    },
+  };
+}
+
+/** Sends the bytes until the call ends. Rejects if they cannot be read. */
+async function send(request: ClientRequest, bytes: Parts, ending: Abortable): Promise<void> {
+  for await (const part of bytes) await unlessAborted(new Promise((resolve) => request.write(part, resolve)), ending);
   request.end();
 }
 
-async function answerOf<Result>(request: ClientRequest, onBuilt: (() => void) | undefined): Promise<Result> {
+/** Calls the listener of each line before the last one, which has the result. */
+async function answerOf<Result>(
+  request: ClientRequest,
+  listeners: Readonly<Record<string, (() => void) | undefined>>,
+): Promise<Result> {
   const [response] = (await once(request, 'response')) as [IncomingMessage];
   let text = '';
   for await (const part of response.setEncoding('utf8')) {
     text += String(part);
-    if (!text.startsWith(`${BUILT}\n`)) continue;
-    text = text.slice(BUILT.length + 1);
-    onBuilt?.();
+    for (let line; (line = /^ *(\w+)\n/.exec(text)); text = text.slice(line[0].length)) listeners[line[1] ?? '']?.();
   }
   const { result, error } = JSON.parse(text) as {
     readonly result: Result;

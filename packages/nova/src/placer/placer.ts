@@ -1,6 +1,6 @@
 import type { AbandonedLink, LinkState } from '@quarry/files';
 import { CodedError } from '@quarry/runtime';
-import type { AbortOptions } from '@quarry/runtime';
+import type { AbortOptions, FileRange } from '@quarry/runtime';
 import type { Tokens } from '../nova-api.ts';
 
 /**
@@ -110,14 +110,15 @@ export interface NewDisk {
   readonly instance: string;
   /** The image whose base file is the backing file. Undefined: the disk has none. */
   readonly original: string | undefined;
-  /** Numbers of clusters with data, and of those that hide data of the backing file. */
-  readonly dataCount: number;
-  readonly zeroedCount: number;
+  /** The clusters with data, and those that hide data of the backing file. Both in ascending order. */
+  readonly data: Uint32Array;
+  readonly zeroed: Uint32Array;
   /**
-   * Both lists of clusters in ascending order, each as a Uint32Array. The data follows, in which only the last cluster
-   * of the disk may be short. The caller may reuse a buffer when the next one is requested.
+   * The bytes of `data` in their order, as ranges of regular files. Each range has whole clusters, except at the end of
+   * the disk. The placer gets descriptors and never paths, so it reads only what its caller can read. It has copied a
+   * batch when it requests the next one.
    */
-  readonly bytes: AsyncIterable<Uint8Array>;
+  readonly batches: AsyncIterable<readonly FileRange[]>;
 }
 
 export type OriginalState =
@@ -164,6 +165,8 @@ export const LIMITED_DOWNLOADS =
 
 /** The line that stands for `onBuilt` in an answer. */
 export const BUILT = 'built';
+/** The line with which an answer requests the next batch of a disk. */
+export const NEXT = 'next';
 
 export interface PlacerStatus {
   readonly instancesPath: string;

@@ -1,13 +1,13 @@
 import { execFile } from 'node:child_process';
+import { constants, fstat } from 'node:fs';
 import { open, type FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { CLUSTER_BYTES, encodeDisk } from '@quarry/qcow2';
-import { createWriteBehind, type AbortOptions } from '@quarry/runtime';
+import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
+import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
 import { FILE_MODE } from './instance-files.ts';
 import { badRequest, refused, type NewDisk } from './placer.ts';
 
-/** Bytes in one write. From 512 KiB on, the kernel allocates pages so large that a write takes longer. */
-const WRITE_BYTES = 7 * CLUSTER_BYTES;
 const SECTOR_BYTES = 512;
 /** The limit of `encodeDisk`, and of ext4 for a raw file. */
 const MAX_DISK_BYTES = 16 * 2 ** 40;
@@ -20,6 +20,12 @@ export interface DiskFile {
   readonly backingFile: string | undefined;
 }
 
+/** The part of a qcow2 file that has the guest's data, as positions in the file. */
+interface DataArea {
+  readonly from: number;
+  readonly to: number;
+}
+
 /**
  * Creates and syncs a qcow2 file. Its header and tables are made here, so the daemon chooses only the content. If it
  * rejects, the caller must delete the file.
@@ -27,33 +33,91 @@ export interface DiskFile {
  */
 export async function writeDisk(
   { path, virtualBytes, backingFile }: DiskFile,
-  { dataCount, zeroedCount, bytes }: NewDisk,
-  { signal }: AbortOptions,
+  { data, zeroed, batches }: NewDisk,
+  options: AbortOptions,
 ): Promise<void> {
-  if (virtualBytes % SECTOR_BYTES !== 0 || virtualBytes > MAX_DISK_BYTES)
-    throw refused(`a disk cannot have ${virtualBytes} bytes`);
-  const body = createReader(bytes);
-  const clusterCount = Math.ceil(virtualBytes / CLUSTER_BYTES);
-  const data = await readClusterList(body, dataCount, clusterCount);
-  const zeroed = await readClusterList(body, zeroedCount, clusterCount);
+  const clusterCount = countClusters(virtualBytes);
+  for (const clusters of [data, zeroed]) checkClusters(clusters, clusterCount);
   const { head, fileBytes } = encodeDisk({ virtualBytes, backingFile, data, zeroed });
   const paddingBytes = data.at(-1) === clusterCount - 1 ? clusterCount * CLUSTER_BYTES - virtualBytes : 0;
+  const area = { from: fileBytes - data.length * CLUSTER_BYTES, to: fileBytes - paddingBytes };
 
   await using file = await open(path, 'wx', FILE_MODE);
   for (const part of head) await file.writeFile(part);
-  const behind = createWriteBehind(file);
-  const buffer = new Uint8Array(WRITE_BYTES);
-  for (let leftBytes = dataCount * CLUSTER_BYTES - paddingBytes; leftBytes > 0; leftBytes -= WRITE_BYTES) {
-    signal?.throwIfAborted();
-    const block = buffer.subarray(0, leftBytes);
-    await body.fill(block);
-    await file.writeFile(block);
-    behind.wrote(block.length);
-  }
-  if (await body.hasMore()) throw badRequest('the request has more data than the disk');
   await file.truncate(fileBytes);
-  await behind.settle();
+  await using direct = await openDirect(path);
+  await copyData({ file, direct }, area, batches, options);
   await backdateAndSync(file);
+}
+
+/** @throws PlacerError PLACER_REFUSED if no disk can have this size */
+export function countClusters(virtualBytes: number): number {
+  if (virtualBytes % SECTOR_BYTES !== 0 || virtualBytes > MAX_DISK_BYTES)
+    throw refused(`a disk cannot have ${virtualBytes} bytes`);
+  return Math.ceil(virtualBytes / CLUSTER_BYTES);
+}
+
+function checkClusters(clusters: Uint32Array, clusterCount: number): void {
+  if (!clusters.every((cluster, i) => cluster > (clusters[i - 1] ?? -1) && cluster < clusterCount))
+    throw badRequest('the clusters are not in ascending order, or lie outside of the disk');
+}
+
+/** QEMU does not read the disk from the page cache, so a copy there only costs time. Undefined: it is unavoidable. */
+function openDirect(path: string): Promise<FileHandle | undefined> {
+  return open(path, constants.O_WRONLY | constants.O_DIRECT).catch((error: unknown) => {
+    if (errorCode(error) !== 'EINVAL') throw error;
+    return undefined;
+  });
+}
+
+async function copyData(
+  { file, direct }: { readonly file: FileHandle; readonly direct: FileHandle | undefined },
+  area: DataArea,
+  batches: NewDisk['batches'],
+  options: AbortOptions,
+): Promise<void> {
+  const copier = createRangeCopier({ isDirect: direct !== undefined });
+  let { from } = area;
+  for await (const ranges of batches) {
+    const { whole, tail, end } = planCopies(ranges, { from, to: area.to });
+    await checkSources(ranges);
+    await copier.copy((direct ?? file).fd, whole, options);
+    // A direct write cannot end within a block of the disk.
+    if (tail) await createRangeCopier().copy(file.fd, [tail], options);
+    from = end;
+  }
+  if (from < area.to) throw badRequest('the data of the disk ends too early');
+}
+
+/**
+ * Puts the ranges one after another at the start of the area. The caller names no position in the disk, so it cannot
+ * reach the header or a table. `tail` is the short cluster at the end of the disk.
+ */
+function planCopies(ranges: readonly FileRange[], area: DataArea) {
+  const whole: RangeCopy[] = [];
+  let tail: RangeCopy | undefined;
+  let end = area.from;
+  for (const { fd, position, length } of ranges) {
+    if (![position, length].every((bytes) => Number.isSafeInteger(bytes) && bytes >= 0))
+      throw badRequest(`a file has no range of ${length} bytes at ${position}`);
+    if (end + length > area.to) throw badRequest('the request has more data than the disk');
+    const tailBytes = length % CLUSTER_BYTES;
+    const wholeBytes = length - tailBytes;
+    if (tailBytes > 0 && end + length < area.to) throw badRequest('a range ends within a cluster');
+    whole.push({ fd, position, length: wholeBytes, to: end });
+    if (tailBytes > 0) tail = { fd, position: position + wholeBytes, length: tailBytes, to: end + wholeBytes };
+    end += length;
+  }
+  return { whole, tail, end };
+}
+
+/** A pipe or a device could block a thread. A file in /proc, whose size is 0, could show what only Nova may read. */
+async function checkSources(ranges: readonly FileRange[]): Promise<void> {
+  for (const [fd, ofFile] of Map.groupBy(ranges, (range) => range.fd)) {
+    const stats = await promisify(fstat)(fd);
+    if (!stats.isFile() || ofFile.some(({ position, length }) => position + length > stats.size))
+      throw badRequest('a range does not lie in a regular file');
+  }
 }
 
 /** Like `flatten`, for a file of `writeDisk` that Nova does not know yet. Syncs it again. */
@@ -78,43 +142,4 @@ async function backdateAndSync(file: FileHandle): Promise<void> {
   const { atime, mtimeMs } = await file.stat();
   await file.utimes(atime, new Date(mtimeMs - BACKDATED_MS));
   await file.sync();
-}
-
-async function readClusterList(body: Reader, count: number, clusterCount: number): Promise<Uint32Array> {
-  if (!(Number.isInteger(count) && count >= 0 && count <= clusterCount))
-    throw badRequest(`a disk of ${clusterCount} clusters has no list of ${count}`);
-  const clusters = new Uint32Array(count);
-  await body.fill(new Uint8Array(clusters.buffer));
-  if (clusters.every((cluster, i) => cluster > (clusters[i - 1] ?? -1) && cluster < clusterCount)) return clusters;
-  throw badRequest('the clusters are not in ascending order, or lie outside of the disk');
-}
-
-interface Reader {
-  hasMore(): Promise<boolean>;
-  fill(target: Uint8Array): Promise<void>;
-}
-
-function createReader(bytes: AsyncIterable<Uint8Array>): Reader {
-  const parts = bytes[Symbol.asyncIterator]();
-  let rest: Uint8Array = new Uint8Array();
-  const hasMore = async (): Promise<boolean> => {
-    while (rest.length === 0) {
-      const next = await parts.next();
-      if (next.done) return false;
-      rest = next.value;
-    }
-    return true;
-  };
-  return {
-    hasMore,
-    async fill(target) {
-      for (let filled = 0; filled < target.length; ) {
-        if (!(await hasMore())) throw badRequest('the data of the disk ends too early');
-        const part = rest.subarray(0, target.length - filled);
-        target.set(part, filled);
-        filled += part.length;
-        rest = rest.subarray(part.length);
-      }
-    },
-  };
 }

@@ -68,6 +68,21 @@ export function compareDisks(disk: DiskDigests, backing: DiskDigests): Differenc
   return { data: data.clusters, zeroed: zeroed.clusters, shared: shared.clusters };
 }
 
+/** The digest of one cluster. Undefined: it has only zeros. */
+export function digestAt(disk: DiskDigests, cluster: number): Uint8Array | undefined {
+  let low = 0;
+  let high = disk.length;
+  while (high - low > 1) {
+    const middle = (low + high) >> 1;
+    if ((disk[middle] as DigestRun).first <= cluster) low = middle;
+    else high = middle;
+  }
+  const run = disk[low];
+  if (!run || run.first > cluster) return undefined;
+  const at = (cluster - run.first) * digestBytes;
+  return at < run.digests.length ? run.digests.subarray(at, at + digestBytes) : undefined;
+}
+
 /** Joins clusters that follow each other. */
 export function rangesOf(clusters: Uint32Array, diskBytes: number): ImageRange[] {
   const ranges: { from: number; to: number }[] = [];

@@ -7,49 +7,45 @@ import type { DigestRun, DiskDigests } from './compare-disks.ts';
 
 /** Smaller holes are read. */
 const MIN_HOLE_BYTES = 2 ** 20;
-/** Blocks that are read or hashed at the same time. */
-const BLOCKS_UNDER_WAY = 4;
+/** The threads divide a block among them. */
+const BLOCK_BYTES = 16 * 2 ** 20;
+/** With a second block, no thread waits for the slowest one. */
+const BLOCKS_UNDER_WAY = 2;
 
-/** Reads a raw disk, and returns the digests of its clusters. @throws the system's errors; the signal's reason */
+/**
+ * Returns the digests of the clusters of a raw disk. Other threads read and hash it.
+ * @throws Error if the file becomes shorter; the system's errors; the signal's reason
+ */
 export async function digestFile(
-  compute: Pick<Compute, 'blocks' | 'digests'>,
+  compute: Pick<Compute, 'digestRanges'>,
   file: FileHandle,
   { signal, onPosition }: Abortable & { readonly onPosition?: (offset: number) => void },
 ): Promise<DiskDigests> {
   const { size } = await file.stat();
-  const pool = compute.blocks.openPool();
-  const blocks = blocksBetween(await findHoles(file, { signal, minBytes: MIN_HOLE_BYTES }), size, pool.bufferBytes);
+  const blocks = blocksBetween(await findLargeHoles(file, { signal }), size, BLOCK_BYTES);
   const runs: DigestRun[] = [];
   const digestBlocks = async (): Promise<void> => {
-    const buffer = pool.take();
-    try {
-      for (const { offset, length } of blocks) {
-        signal.throwIfAborted();
-        onPosition?.(offset);
-        const block = await readFully(file, buffer.subarray(0, length), offset);
-        const clusters = Array.from({ length: Math.ceil(length / CLUSTER_BYTES) }, (_, i) =>
-          block.subarray(i * CLUSTER_BYTES, (i + 1) * CLUSTER_BYTES),
-        );
-        runs.push(...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digests(clusters) }));
-      }
-    } finally {
-      pool.give(buffer);
+    for (const { offset, length } of blocks) {
+      signal.throwIfAborted();
+      onPosition?.(offset);
+      const clusters = Array.from({ length: Math.ceil(length / CLUSTER_BYTES) }, (_, i) => ({
+        fd: file.fd,
+        position: offset + i * CLUSTER_BYTES,
+        length: Math.min(CLUSTER_BYTES, length - i * CLUSTER_BYTES),
+      }));
+      runs.push(...withoutZeros({ first: offset / CLUSTER_BYTES, digests: await compute.digestRanges(clusters) }));
     }
   };
   // All reads end before the caller closes the file.
   for (const result of await Promise.allSettled(Array.from({ length: BLOCKS_UNDER_WAY }, digestBlocks)))
     if (result.status === 'rejected') throw result.reason;
+  if ((await file.stat()).size < size) throw new Error('its base image in _base has become shorter');
   return runs.sort((a, b) => a.first - b.first);
 }
 
-/** Fills `bytes`, and returns them. */
-async function readFully(file: FileHandle, bytes: Uint8Array, offset: number): Promise<Uint8Array> {
-  for (let filled = 0; filled < bytes.length; ) {
-    const { bytesRead } = await file.read(bytes, filled, bytes.length - filled, offset + filled);
-    if (bytesRead === 0) throw new Error('its original image in _base has become shorter');
-    filled += bytesRead;
-  }
-  return bytes;
+/** The holes that `digestFile` does not read. */
+export function findLargeHoles(file: FileHandle, { signal }: Abortable): Promise<readonly FileHole[]> {
+  return findHoles(file, { signal, minBytes: MIN_HOLE_BYTES });
 }
 
 /** The clusters that do not lie wholly in a hole, in blocks of at most `maxBytes`. */
@@ -62,7 +58,7 @@ function* blocksBetween(holes: readonly FileHole[], size: number, maxBytes: numb
   }
 }
 
-/** `Compute.digests` returns zeros for a cluster of zeros. */
+/** `DigestRanges` returns zeros for a cluster of zeros. */
 function* withoutZeros({ first, digests }: DigestRun): Generator<DigestRun> {
   const { digestBytes } = limits;
   let from = 0;

@@ -1,11 +1,11 @@
 /** Divides the clusters of a snapshot by the place from which its disk and its base file get them. */
-import { findGuestView, openImageFile, type ImageFile } from '@quarry/download';
+import type { Manifest } from '@quarry/content';
+import { findGuestView, openImageFile } from '@quarry/download';
 import type { BaseImage } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import { chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { compareDisks, digestsOfView, rangesOf, type Differences, type DiskDigests } from './compare-disks.ts';
-import type { BackingFile } from './originals.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
@@ -19,17 +19,21 @@ export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
   readonly outsideBase: readonly ImageRange[];
 }
 
-/** @throws as `ImageFile.describe` and `digestsOfView` */
+/** The raw image of a snapshot. */
+export interface Snapshot {
+  readonly manifest: Manifest;
+  readonly digests: DiskDigests;
+}
+
+/** `backing` has the digests of the base file of `original`. Rejects only with the signal's reason. */
 export async function findChanges(
   deps: PreparerDeps,
-  snapshot: ImageFile,
+  { manifest, digests }: Snapshot,
   original: GlanceImage | undefined,
-  backing: BackingFile | undefined,
+  backing: DiskDigests,
   { signal }: Abortable,
 ): Promise<Changes> {
-  const { manifest } = snapshot;
-  const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
-  const { data, zeroed, shared } = compareDisks(digests, backing?.digests ?? []);
+  const { data, zeroed, shared } = compareDisks(digests, backing);
   const unchanged = rangesOf(shared, manifest.imageBytes);
   const absent = findAbsentRanges(deps.store, manifest, unchanged);
   const base = original && absent.length > 0 ? await findBase(deps, original, digests, { signal }) : undefined;
@@ -44,8 +48,11 @@ export async function findChanges(
   };
 }
 
-/** Compares the snapshot with the signed view, because Nova may have made the backing file, and it may be damaged. */
-async function findBase(
+/**
+ * Compares the snapshot with the signed view, because Nova may have made the backing file, and it may be damaged.
+ * Undefined if this host cannot get that view.
+ */
+export async function findBase(
   deps: PreparerDeps,
   original: GlanceImage,
   snapshot: DiskDigests,

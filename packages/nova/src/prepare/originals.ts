@@ -1,14 +1,12 @@
 /** The original images of unshelved instances, as the backing files of their disks. */
-import { constants } from 'node:fs';
-import { open } from 'node:fs/promises';
 import type { ImageRef } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
+import { statBase, type BaseDigests } from './base-digests.ts';
 import { digestsOfView, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
-import { digestFile } from './digest-file.ts';
 import { awaitView } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
@@ -16,19 +14,24 @@ import { provideBaseFile } from './provide-base-file.ts';
 /** What QEMU reads from a base file. */
 export interface BackingFile {
   readonly rawBytes: number;
-  readonly digests: DiskDigests;
+  /**
+   * The digests, or else the path of the file that needs a pass. Those of a complete file come from its bytes, so a
+   * damaged cluster never counts as that of a snapshot. An incomplete lazy file verifies each read.
+   */
+  readonly content: { readonly digests: DiskDigests } | { readonly unread: string };
   /** In `_base`. Undefined for a lazy file. */
   readonly path: string | undefined;
 }
 
 export interface Originals {
   /**
-   * Adds the base file of an image if the host lacks it, and describes that file. The digests of a complete file come
-   * from its bytes, so a damaged cluster never counts as that of a snapshot. An incomplete one verifies each read.
-   * Calls for one image that overlap share this work. Rejects with the reason why no disk can lie on the image.
+   * Adds the base file of an image if the host lacks it, and describes that file. Calls for one image that overlap
+   * share this work. Rejects with the reason why no disk can lie on the image.
    */
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
 }
+
+type OriginalsDeps = PreparerDeps & { readonly baseDigests: BaseDigests };
 
 interface FileOptions extends Abortable {
   /** Size of the disk, which the flavor can hold. A user can name any image, so a larger one is not fetched or read. */
@@ -57,7 +60,7 @@ function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
 /** Pause between two looks while Nova has the lock of the image. */
 const LOCKED_PAUSE_MS = 200;
 
-export function createOriginals(deps: PreparerDeps): Originals {
+export function createOriginals(deps: OriginalsDeps): Originals {
   const flights = createSingleFlight<BackingFile>();
   const waiting = new Set<ImageRef>();
   const share = async (image: GlanceImage, options: FileOptions): Promise<BackingFile> => {
@@ -81,11 +84,11 @@ export function createOriginals(deps: PreparerDeps): Originals {
   };
 }
 
-async function provide(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
+async function provide(deps: OriginalsDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
   const { placer, clock } = deps;
   for (let hasAdded = false; ; ) {
     const state = await placer.lookAtOriginal({ image: image.ref, diskFormat: image.diskFormat }, options);
-    if (state.kind === 'file') return await describeFile(deps, state.path, options);
+    if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
     else if (hasAdded) throw new Error('its original image does not stay in _base');
@@ -112,28 +115,26 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
 }
 
-async function describeFile({ compute }: PreparerDeps, path: string, options: FileOptions): Promise<BackingFile> {
-  await using file = await open(path, constants.O_NOFOLLOW);
-  const { size: rawBytes } = await file.stat();
-  checkSize(rawBytes, options);
-  return { path, rawBytes, digests: await digestFile(compute, file, options) };
+async function describeFile({ baseDigests }: OriginalsDeps, path: string): Promise<BackingFile> {
+  const stats = await statBase(path);
+  return { path, rawBytes: Number(stats.size), content: baseDigests.recall(stats) ?? { unread: path } };
 }
 
 async function describeLazyFile(
-  deps: PreparerDeps,
+  deps: OriginalsDeps,
   image: GlanceImage,
   name: string,
   options: FileOptions,
 ): Promise<BackingFile> {
   // The link leads to this file as soon as it exists.
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
-  if (await exists(complete)) return { ...(await describeFile(deps, complete, options)), path: undefined };
+  if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
   const view = await viewOf(deps, image, options);
   const { manifest } = view;
   if (manifest.id !== name) throw new Error('the lazy file of its original image has another manifest');
   await using file = openImageFile(deps, view);
   const digests = digestsOfView(manifest, await file.describe(undefined, options));
-  return { path: undefined, rawBytes: manifest.imageBytes, digests };
+  return { path: undefined, rawBytes: manifest.imageBytes, content: { digests } };
 }
 
 async function viewOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {

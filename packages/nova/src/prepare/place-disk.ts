@@ -1,13 +1,15 @@
 /** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the original image. */
-import { constants } from 'node:fs';
-import { open } from 'node:fs/promises';
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
-import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
-import { codesOf, type Abortable } from '@quarry/runtime';
+import { bytesInRanges, chunksInImage, findAbsentRanges, selectOldChunks, selectRanges } from '@quarry/image';
+import type { ChunkTest, ImageRange } from '@quarry/image';
+import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { asErrorOfBaseImage } from '../slow/causes.ts';
+import { openBase, type BaseDigests } from './base-digests.ts';
+import { digestsOfView, type DiskDigests } from './compare-disks.ts';
+import { fetchEarly } from './fetch-early.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
 import type { BackingFile, Originals } from './originals.ts';
@@ -21,6 +23,8 @@ interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
   readonly onNoBase?: () => void;
 }
 
+type DiskDeps = PreparerDeps & { readonly originals: Originals; readonly baseDigests: BaseDigests };
+type Running = Abortable & { readonly download: RunningDownload };
 type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
 
 /** The chunks of a whole base file lie in that file, so they need no room in the cache. */
@@ -34,11 +38,13 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
  * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export async function placeDisk(
-  deps: PreparerDeps & { readonly originals: Originals },
+  services: DiskDeps,
   unshelve: Unshelve,
   place: Place,
   { signal }: Abortable,
 ): Promise<number> {
+  // So a chunk that is copied from the base file is not hashed again.
+  const deps = { ...services, compute: { ...services.compute, digestRanges: services.baseDigests.digestRanges } };
   const { image, view, origin } = unshelve;
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, view);
@@ -46,18 +52,19 @@ export async function placeDisk(
   const original = backing && unshelve.original;
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
-    const changes = await findChanges(deps, snapshot, original, backing, { signal });
+    const { manifest } = view;
+    const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
+    const isOld = selectOldChunks(deps.store, manifest.packs);
+    const { below, lazyObstacle } = await readBacking(deps, { ...unshelve, digests, backing }, { download, signal });
+    const changes = await findChanges(deps, { manifest, digests }, original, below, { signal });
     const { unchanged, base } = changes;
     const copy = backing?.path;
-    const isSpared =
-      copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(view.manifest, unchanged);
+    const isSpared = copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
     download.follow(fallback);
     try {
-      await placeChanges({ ...deps, swarm: fallback.swarm }, { ...unshelve, original, changes, copy }, place, {
-        download,
-        signal,
-      });
+      const found = { ...unshelve, original, lazyObstacle, changes, copy, isOld };
+      await placeChanges({ ...deps, swarm: fallback.swarm }, found, place, { download, signal });
     } catch (error) {
       // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
       if (fallback.hasRead())
@@ -73,7 +80,7 @@ export async function placeDisk(
  * the second case Nova downloads the base image, and rebases the disk.
  */
 async function provideBacking(
-  { originals, hasSeeder, logger }: PreparerDeps & { readonly originals: Originals },
+  { originals, hasSeeder, logger }: DiskDeps,
   { image, view, original, lazyObstacle, onNoBase }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
@@ -90,13 +97,37 @@ async function provideBacking(
   }
 }
 
+/** Resolves to the digests of the backing file. If that needs a pass, the fetch begins meanwhile. */
+async function readBacking(
+  deps: DiskDeps,
+  unshelve: Unshelve & { readonly digests: DiskDigests; readonly backing: BackingFile | undefined },
+  { download, signal }: Running,
+): Promise<Pick<Unshelve, 'lazyObstacle'> & { readonly below: DiskDigests }> {
+  const { view, digests, original, backing, lazyObstacle } = unshelve;
+  if (!backing || !original) return { below: [], lazyObstacle };
+  if ('digests' in backing.content) return { below: backing.content.digests, lazyObstacle };
+  const path = backing.content.unread;
+  const passed = new AbortController();
+  const early = { view, digests, original, path, isWhole: lazyObstacle !== undefined };
+  const fetching = fetchEarly(deps, early, { ...download, signal: AbortSignal.any([signal, passed.signal]) });
+  const reading = deps.baseDigests.read(path, { signal }).finally(() => passed.abort());
+  await Promise.allSettled([reading, fetching]);
+  try {
+    const file = await reading;
+    if (file.rawBytes !== backing.rawBytes) throw new Error('its file in _base has changed its size');
+    return { below: file.digests, lazyObstacle: (await fetching) ? lazyObstacle : NO_ROOM };
+  } catch (error) {
+    throw signal.aborted ? error : asErrorOfBaseImage(error);
+  }
+}
+
 async function placeChanges(
   deps: PreparerDeps,
-  unshelve: Unshelve & { readonly changes: Changes; readonly copy: string | undefined },
+  unshelve: Unshelve & { readonly changes: Changes; readonly copy: string | undefined; readonly isOld: ChunkTest },
   place: Place,
-  { download, signal }: Abortable & { readonly download: RunningDownload },
+  { download, signal }: Running,
 ): Promise<void> {
-  const { image, view, instance, original, changes, copy } = unshelve;
+  const { image, view, instance, original, changes, copy, isOld } = unshelve;
   const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
   const { manifest } = view;
   await using snapshot = download.follow(openImageFile(deps, view));
@@ -110,11 +141,14 @@ async function placeChanges(
     await snapshot.fill(selectRanges(manifest, isInHead, changed), { signal });
   }
 
-  const disk = { instance, original: original?.ref, dataCount: data.length, zeroedCount: zeroed.length };
+  const disk = { instance, original: original?.ref, data, zeroed };
   const prefill = (whole: ImageFile): Promise<void> =>
     takeFromCopy(deps, whole, { copy, ranges: unchanged }, { signal });
   const wanted = { image, view, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
-  const placeBoth = (file: BaseFile) => place(file, { ...disk, bytes: readDisk(snapshot, changes, { signal }) });
+  async function* readChanges(): AsyncGenerator<readonly FileRange[], void, undefined> {
+    for await (const { ranges } of snapshot.readFiles(changed, { isOld, signal })) yield ranges;
+  }
+  const placeBoth = (file: BaseFile) => place(file, { ...disk, batches: readChanges() });
   await provideBaseFile(deps, wanted, placeBoth, { signal });
 }
 
@@ -126,20 +160,6 @@ async function takeFromCopy(
   options: Abortable,
 ): Promise<void> {
   if (copy === undefined) return;
-  await using opened = await open(copy, constants.O_NOFOLLOW);
-  await fillFromCopy(deps, file, { copy: opened, ranges }, options);
-}
-
-/** Yields `NewDisk.bytes`. A buffer is valid until the next one is requested. */
-async function* readDisk(
-  snapshot: ImageFile,
-  { data, zeroed, changed }: Changes,
-  options: Abortable,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  yield new Uint8Array(data.buffer, 0, data.byteLength);
-  yield new Uint8Array(zeroed.buffer, 0, zeroed.byteLength);
-  for await (const bytes of snapshot.read(changed, options)) {
-    yield bytes;
-    snapshot.recycle(bytes);
-  }
+  await using opened = await openBase(copy);
+  await fillFromCopy(deps, file, { fd: opened.fd, ranges }, options);
 }

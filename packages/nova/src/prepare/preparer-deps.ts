@@ -14,7 +14,7 @@ export type PreparerDeps = ImageFileDeps &
     readonly swarm: Pick<Swarm, 'awaitSignature'>;
     /** Whether this host can ask a seeder for the image now. */
     readonly hasSeeder: (image: ImageRef) => boolean;
-    readonly compute: Pick<Compute, 'blocks' | 'digests'>;
+    readonly compute: Pick<Compute, 'blocks' | 'digests' | 'digestRanges'>;
     readonly downloads: Downloads;
     readonly reads: ImageReads;
     readonly room: PreparerRoom;

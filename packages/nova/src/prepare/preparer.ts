@@ -10,6 +10,7 @@ import { slowByError } from '../slow/causes.ts';
 import type { PlanTrace } from '../slow/decide-cause.ts';
 import { notePlan, withStoreReads, withTrace } from './note-plan.ts';
 import type { UnshelveNotes } from '../slow/unshelve-notes.ts';
+import { createBaseDigests } from './base-digests.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
 import { createDeclines, type Declines } from './declines.ts';
 import { createHostLoad, type HostLoad } from './host-load.ts';
@@ -78,7 +79,8 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
 
 function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
   const { placer, observer, clock } = deps;
-  const originals = createOriginals(deps);
+  const baseDigests = createBaseDigests(deps);
+  const originals = createOriginals({ ...deps, baseDigests });
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
   const failures = createRecentFailures(clock);
   /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
@@ -98,7 +100,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
           await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
         };
         const { origin } = options;
-        const timed = { ...deps, originals, planMs: counted.timeoutMs() };
+        const timed = { ...deps, originals, baseDigests, planMs: counted.timeoutMs() };
         if (disk) {
           const onNoBase = (): void => notes.noteNoBase(image.ref);
           const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle, onNoBase }, place, placing);

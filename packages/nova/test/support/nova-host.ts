@@ -1,11 +1,11 @@
 import { spawn } from 'node:child_process';
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { chmod, mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises';
+import { chmod, mkdir, mkdtemp, open, readdir, rm, writeFile } from 'node:fs/promises';
 import { hostname, tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { encodeDisk } from '@quarry/qcow2';
-import { silentLogger, systemClock } from '@quarry/runtime';
+import { silentLogger, systemClock, type FileRange } from '@quarry/runtime';
 import type { NovaInstance } from '../../src/nova-api.ts';
 import type { PlacerDeps } from '../../src/placer/open-placer.ts';
 import type { NewDisk, Placement } from '../../src/placer/placer.ts';
@@ -108,12 +108,25 @@ function allClustersOf(raw: Buffer): Uint32Array<ArrayBuffer> {
 
 /** A disk that has all of `raw` in itself. */
 export function flatDiskOf(raw: Buffer): NewDisk {
-  const clusters = allClustersOf(raw);
-  async function* bytes(): AsyncGenerator<Uint8Array> {
-    yield new Uint8Array(clusters.buffer);
-    for (let at = 0; at < raw.length; at += 100_000) yield raw.subarray(at, at + 100_000);
+  return {
+    instance,
+    original: undefined,
+    data: allClustersOf(raw),
+    zeroed: new Uint32Array(),
+    batches: batchesOf(raw),
+  };
+}
+
+/** Yields the bytes in batches of three clusters. Each lies in a deleted file of its own, after three other bytes. */
+export async function* batchesOf(bytes: Uint8Array): AsyncGenerator<FileRange[]> {
+  for (let at = 0; at < bytes.length; at += 3 * CLUSTER) {
+    const part = bytes.subarray(at, at + 3 * CLUSTER);
+    const path = join(tmpdir(), `quarry-batch-${randomUUID()}`);
+    await writeFile(path, [Buffer.from('abc'), part]);
+    await using file = await open(path);
+    await rm(path);
+    yield [{ fd: file.fd, position: 3, length: part.length }];
   }
-  return { instance, original: undefined, dataCount: clusters.length, zeroedCount: 0, bytes: bytes() };
 }
 
 /** Writes the complete base file of the snapshot as the daemon does. Returns the request to place it with its disk. */

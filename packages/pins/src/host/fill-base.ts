@@ -7,12 +7,10 @@ import { missingChunksOf, segmentsOf, totalBytesOf, wholeSegmentsOf, type PinNee
 import type { FillDeps, FillPolicy } from './fill-work.ts';
 import { rangesInPacks } from './pin-work.ts';
 
-type RawFile = Parameters<typeof fillFromCopy>[2]['copy'];
-
 export type BaseDeps = FillDeps &
   ManifestDeps & {
     /** Opens Nova's base file of an image. Undefined if this host has no complete one that it may read. */
-    readonly openBaseFile: (image: ImageRef) => Promise<(RawFile & AsyncDisposable) | undefined>;
+    readonly openBaseFile: (image: ImageRef) => Promise<({ readonly fd: number } & AsyncDisposable) | undefined>;
   };
 
 export interface WantedBase {
@@ -89,7 +87,7 @@ async function takeFromBaseFile(deps: BaseDeps, { baseImage }: WantedBase, packs
     const view = await findPublicView(deps, baseImage, options);
     if (!view) return;
     await using file = openImageFile(deps, view);
-    await fillFromCopy(deps, file, { copy, ranges: rangesInPacks(view.manifest, packs) }, options);
+    await fillFromCopy(deps, file, { fd: copy.fd, ranges: rangesInPacks(view.manifest, packs) }, options);
   } catch (error) {
     options.signal.throwIfAborted();
     deps.logger.info('cannot use a base file of Nova, so its chunks come from other hosts', {

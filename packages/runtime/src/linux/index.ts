@@ -1,10 +1,11 @@
 /** System calls of Linux that Node lacks. The native module is loaded with the first call. */
 export type { TypeObject } from 'koffi';
+export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
+export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors.ts';
 export { readMounts, type Mount } from './read-mounts.ts';
 export { denyReading } from './sandbox/deny-reading.ts';
 export { NO_SANDBOX_EXIT_CODE, sandboxCommand } from './sandbox/sandbox-command.ts';
 export { setAcl } from './set-acl.ts';
-export { shareBlocks } from './share-blocks.ts';
 export { tryLock } from './try-lock.ts';

@@ -1,0 +1,17 @@
+import { readSync } from 'node:fs';
+import type { FileRange } from '@quarry/runtime';
+
+/** The bytes of all ranges. Reads each batch before it requests the next one. */
+export async function readBatches(batches: AsyncIterable<readonly FileRange[]>): Promise<Buffer> {
+  const parts: Buffer[] = [];
+  for await (const ranges of batches) parts.push(readRanges(ranges));
+  return Buffer.concat(parts);
+}
+
+export function readRanges(ranges: readonly FileRange[]): Buffer {
+  const read = ({ fd, position, length }: FileRange): Buffer => {
+    const bytes = Buffer.alloc(length);
+    return bytes.subarray(0, readSync(fd, bytes, 0, length, position));
+  };
+  return Buffer.concat(ranges.map(read));
+}

@@ -1,0 +1,74 @@
+/** While the base file is read, the host fetches the chunks in which the snapshot is expected to differ from it. */
+import type { Swarm } from '@quarry/content';
+import { openImageFile, type FoundManifest } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/records';
+import { novaLazyDirectory } from '@quarry/files/protocol';
+import type { GlanceImage } from '@quarry/gateway';
+import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import { openBase } from './base-digests.ts';
+import type { DiskDigests } from './compare-disks.ts';
+import { findLargeHoles } from './digest-file.ts';
+import { fetchFromHosts } from './fetch-from-hosts.ts';
+import { findBase } from './find-changes.ts';
+import type { PreparerDeps } from './preparer-deps.ts';
+
+export interface EarlyFetch {
+  readonly view: FoundManifest;
+  /** The digests of `view`. */
+  readonly digests: DiskDigests;
+  readonly original: GlanceImage;
+  /** The base file of `original`. */
+  readonly path: string;
+  /** Whether the base file of the snapshot must be whole, whatever room the cache has. */
+  readonly isWhole: boolean;
+}
+
+/**
+ * Fetches from other hosts until the signal aborts. The result of the pass alone decides what the disk contains, so a
+ * wrong guess costs only time. Never rejects, because the fetch after the pass meets the same errors.
+ * Resolves to false if the cache has no room: the chunks then lie in the whole base file of the snapshot.
+ */
+export async function fetchEarly(
+  deps: PreparerDeps,
+  early: EarlyFetch,
+  { follow, signal }: Abortable & Pick<RunningDownload, 'follow'>,
+): Promise<boolean> {
+  const { view, isWhole } = early;
+  let hasRoom = true;
+  try {
+    const ranges = await guessMissingChanges(deps, early, { signal });
+    if (ranges.length === 0) return true;
+    using reservation = isWhole ? undefined : await deps.room.reserveInCache(bytesInRanges(ranges));
+    hasRoom = isWhole || reservation !== undefined;
+    const storeFile = reservation ? undefined : { directory: novaLazyDirectory(deps.settings.instancesPath) };
+    const fetch: Swarm['fetch'] = async (wants, options = {}) =>
+      (await fetchFromHosts(deps, wants, options)) ?? Promise.reject(new Error('no host has all chunks'));
+    await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { storeFile }));
+    await file.fill(ranges, { signal });
+  } catch (error) {
+    if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: view.record.ref, error });
+  }
+  return hasRoom;
+}
+
+/** Expects the signed bytes of the base image in its file. Without those, only the holes of the file are known. */
+async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, options: Abortable): Promise<ImageRange[]> {
+  const { manifest } = early.view;
+  const absent = findAbsentRanges(deps.store, manifest);
+  if (absent.length === 0) return [];
+  const base = await findBase(deps, early.original, early.digests, options);
+  const mayBeInBase = chunksInImage(manifest, base?.ranges ?? (await findData(early.path, options)));
+  return selectRanges(manifest, (pack, chunk) => !mayBeInBase(pack, chunk), absent);
+}
+
+async function findData(path: string, options: Abortable): Promise<ImageRange[]> {
+  await using file = await openBase(path);
+  const holes = [...(await findLargeHoles(file, options)), { offset: (await file.stat()).size, length: 0 }];
+  let from = 0;
+  return holes.flatMap(({ offset, length }) => {
+    const range = { from, to: offset };
+    from = offset + length;
+    return range.from < range.to ? [range] : [];
+  });
+}
