@@ -6,8 +6,10 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { CHUNK, numbers, openRawFileHost, publishView } from '../../packages/daemon/test/support/raw-file-host.ts';
-import { publishRelatedViews } from '../../packages/daemon/test/support/raw-file-host.ts';
+import { publishRelatedViews, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
+import { writeDisk } from '../../packages/nova/src/placer/write-disk.ts';
+import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
 import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
@@ -28,17 +30,28 @@ const TMPFS = 'mount -t tmpfs -o size=6m none "$0"';
 const inNamespace = (script: string, directory: string): string[] => ['-m', 'sh', '-c', script, directory];
 
 /** A host whose `_base` is a file system that only one process has mounted. It ends with that process. */
-async function hostOn(mount: string) {
+async function hostOn(mount: string, { hasStore = false } = {}) {
   const directory = join(root, 'disk');
   await mkdir(directory);
   const holder = startProcess('a mount', ['unshare', ...inNamespace(`${mount} && echo && exec cat`, directory)]);
   closers.push(() => holder.kill());
   await holder.findLine(() => true);
   const base = `/proc/${holder.pid}/root${directory}`;
-  const host = await openRawFileHost(seeder, root, base);
+  const host = await openRawFileHost(seeder, hasStore ? base : root, base);
   closers.push(() => host.store.close());
   const freeBytes = (): Promise<number> => statfs(base).then(({ bfree, bsize }) => bfree * bsize);
-  return { ...host, freeBytes };
+  return { ...host, base, freeBytes };
+}
+
+/** Writes a disk with all clusters of the view, as the placer does. */
+async function writeChanges(host: RawFileHost, view: Parameters<RawFileHost['open']>[0], path: string): Promise<void> {
+  await using file = host.open(view);
+  const virtualBytes = view.manifest.imageBytes;
+  async function* batches() {
+    for await (const { ranges } of file.readFiles([{ from: 0, to: virtualBytes }])) yield ranges;
+  }
+  const disk = { ...flatDiskOf(Buffer.from(view.bytes)), batches: batches() };
+  await writeDisk({ path, virtualBytes, backingFile: undefined }, disk, {});
 }
 
 async function canMount(mount: string): Promise<boolean> {
@@ -62,6 +75,18 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
     // They lie in the store, on another file system, so both files have a copy.
     expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
     expect((await host.store.packs.verify()).badChunks).toEqual([]);
+  });
+
+  test('the disk of an unshelve is a clone of the chunks in the cache, and keeps them after their eviction', async () => {
+    const host = await hostOn(XFS, { hasStore: true });
+    const view = await publishView(seeder, 'snapshot', numbers(6000, 128), 'project:a');
+    const path = join(host.base, 'disk');
+    await writeChanges(host, view, path);
+    const before = await host.freeBytes();
+    await writeChanges(host, view, `${path}-2`);
+    expect(before - (await host.freeBytes())).toBeLessThan(MIB);
+    expect((await host.store.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
+    expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
   });
 });
 

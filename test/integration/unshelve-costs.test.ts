@@ -1,9 +1,9 @@
 // Counts the work of one unshelve on a host that has the original image. No count depends on the speed of the machine.
 // Each has a lower bound too: it shows that the counter works, and makes a change that saves work lower the number.
-import { randomUUID } from 'node:crypto';
-import { copyFile, readFile } from 'node:fs/promises';
+import { createHash, randomUUID } from 'node:crypto';
+import { copyFile, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runToEnd } from '@quarry/storm';
+import { runToEnd, usageOfThreads } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
@@ -17,10 +17,20 @@ import { until } from './support/until.ts';
 const MIB = 2 ** 20;
 /** For tables, manifests, messages and logs. */
 const OVERHEAD_MIB = 3;
-const SIZES = [
-  { originalMiB: 16, changedMiB: 8, diskGiB: 1 },
-  { originalMiB: 96, changedMiB: 8, diskGiB: 20 },
-  { originalMiB: 16, changedMiB: 24, diskGiB: 1 },
+/** The digests of a younger base file are not remembered. */
+const SETTLED_MS = 2000;
+const CASES = [
+  {
+    originalMiB: 16,
+    diskGiB: 1,
+    unshelves: [
+      { changedMiB: 8, isTouched: false, hasPass: true },
+      // The overhead is less than 0.02 of this.
+      { changedMiB: 160, isTouched: false, hasPass: false },
+      { changedMiB: 8, isTouched: true, hasPass: true },
+    ],
+  },
+  { originalMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasPass: true }] },
 ];
 
 async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
@@ -32,6 +42,12 @@ async function hashedBytesOf(process: RunningProcess, report: number): Promise<n
 /** To files and sockets, as the kernel counts them. */
 async function writtenBytesOf({ pid }: RunningProcess): Promise<number> {
   return Number(/^wchar: (\d+)$/m.exec(await readFile(`/proc/${pid}/io`, 'utf8'))?.[1]);
+}
+
+/** Read and written by the main thread. */
+async function mainBytesOf({ pid }: RunningProcess): Promise<number> {
+  const main = (await usageOfThreads(pid)).find(({ name }) => name === 'main') ?? expect.unreachable();
+  return main.readBytes + main.writtenBytes;
 }
 
 async function storeBytesOf({ client }: Member): Promise<number> {
@@ -49,7 +65,7 @@ function expectAbout(what: string, countedMiB: number, expectedMiB: number): voi
 
 describeWithOpenStack('an unshelve', () => {
   describeIf(missingForFuse, 'with a lazy base file', () => {
-    test('spares the store, writes only what has changed, and hashes the original once', async () => {
+    test('spares the store and the main threads, writes its changes twice, and repeats no pass', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
       const processes = [site.node.process, site.placer];
@@ -60,29 +76,39 @@ describeWithOpenStack('an unshelve', () => {
           store: await sumInMiB([site.seeder.member(), site.node].map(storeBytesOf)),
           written: await sumInMiB(processes.map(writtenBytesOf)),
           hashed: await sumInMiB(processes.map((process) => hashedBytesOf(process, reports))),
+          main: await sumInMiB(processes.map(mainBytesOf)),
         };
       };
-      for (const { originalMiB, changedMiB, diskGiB } of SIZES) {
+      let isWarm = false;
+      for (const { originalMiB, diskGiB, unshelves } of CASES) {
         const original = join(site.root, randomUUID());
         await runToEnd(['qemu-img', 'create', '-f', 'qcow2', original, `${diskGiB}G`]);
         await writeRandom(original, 1, originalMiB);
         const base = await site.publish(original);
         await site.compute.spawnDisk({ instance: randomUUID(), image: base });
-        const disk = `${original}.changed`;
-        await copyFile(original, disk);
-        await writeRandom(disk, 1 + originalMiB, changedMiB);
-        const shelved = await site.shelve(disk, base);
-        await until(() => site.seeder.hasView(shelved.snapshot));
+        const baseFile = join(site.root, 'instances/_base', createHash('sha1').update(base).digest('hex'));
+        for (const { changedMiB, isTouched, hasPass } of unshelves) {
+          if (isTouched) await runToEnd(['touch', baseFile]);
+          const disk = `${original}.changed`;
+          await copyFile(original, disk);
+          await writeRandom(disk, 1 + originalMiB, changedMiB);
+          const shelved = await site.shelve(disk, base);
+          await until(() => site.seeder.hasView(shelved.snapshot));
+          await until(async () => Date.now() - (await stat(baseFile)).ctimeMs > SETTLED_MS);
 
-        const before = await count();
-        await site.unshelve(shelved, diskGiB * 1024 * MIB);
-        const after = await count();
+          const before = await count();
+          await site.unshelve(shelved, diskGiB * 1024 * MIB);
+          const after = await count();
 
-        const sizes = `with an original of ${originalMiB} MiB and ${changedMiB} MiB of changes`;
-        expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
-        // The changes go to the store of the host, to the socket of the placer, and to the disk.
-        expectAbout(`MiB written ${sizes}`, after.written - before.written, 3 * changedMiB);
-        expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, originalMiB + changedMiB);
+          const sizes = `with a base image of ${originalMiB} MiB and ${changedMiB} MiB of changes`;
+          expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
+          // The changes go to the cache, and from there to the disk.
+          expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
+          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, (hasPass ? originalMiB : 0) + changedMiB);
+          // The first unshelve also loads code.
+          if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);
+          isWarm = true;
+        }
       }
     });
   });

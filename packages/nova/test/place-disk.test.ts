@@ -12,10 +12,11 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { domain, guestViewRef, imageRef } from '@quarry/content';
+import type { Manifest } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
-import { ingestImage } from '@quarry/image';
+import { findAbsentRanges, ingestImage } from '@quarry/image';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
 import fc from 'fast-check';
@@ -26,6 +27,7 @@ import { connect } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
 import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
+import type { BaseDigests } from '../src/prepare/base-digests.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
 import { createOriginals } from '../src/prepare/originals.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
@@ -141,12 +143,13 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
    * Prepares the disk on a host with an empty store. Resolves to the bytes that it has fetched for the snapshot. With
    * `lazy`, plain files stand for those that FUSE would show.
    */
-  async function prepare(disk: Buffer, { original, isLazy = false, isGone = false }: Conditions = {}): Promise<number> {
+  async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
+    const { original, isLazy = false, isGone = false, hasRoom = true, beforePass } = conditions;
     const view = await publish(snapshot, disk);
     const contents = new Map([[view.manifest.id, disk]]);
     if (original) contents.set((await publish(originalId, original)).manifest.id, original);
     const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
-    const deps = preparerDepsOf(node, {
+    const usual = preparerDepsOf(node, {
       placer,
       lazyFiles: {
         async open({ manifest: { id: name } }, { directory }) {
@@ -156,6 +159,12 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       },
       settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
     });
+    const read: BaseDigests['read'] = async (path, options) => {
+      await beforePass?.(view.manifest);
+      return await usual.baseDigests.read(path, options);
+    };
+    const room = hasRoom ? usual.room : { ...usual.room, reserveInCache: async () => undefined };
+    const deps = { ...usual, room, baseDigests: { ...usual.baseDigests, read } };
     const plan = { image: imageOf(snapshot), view, instance, original: isGone ? undefined : imageOf(originalId) };
     return await placeDisk(
       { ...deps, originals: createOriginals(deps) },
@@ -206,6 +215,24 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     expect(readFileSync(host.base(originalId)).equals(original)).toBe(true);
     expect(await placer.lookAtOriginal({ image: originalId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
     expect(fetchedBytes).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
+  });
+
+  test.for([
+    ['a lazy base file', { isLazy: true }, true],
+    ['a whole base file', { isLazy: false }, true],
+    ['no room in the cache', { isLazy: true, hasRoom: false }, true],
+    ['a base image that no seeder has signed', { isLazy: true }, false],
+  ] as const)('gets its changes before the pass over the base file, with %s', async ([, conditions, isSigned]) => {
+    const original = noise(2 * MIB, 18);
+    const disk = Buffer.concat([original, noise(MIB, 19)]);
+    noise(MIB, 20).copy(disk);
+    writeFileSync(host.base(originalId), original);
+    const beforePass = async (manifest: Manifest): Promise<void> => {
+      const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
+      await expect.poll(() => findAbsentRanges(store.packs, manifest)).toEqual(unknown);
+    };
+    expect(await prepare(disk, { ...conditions, ...(isSigned && { original }), beforePass })).toBe(2 * MIB);
+    expectAsNova(disk);
   });
 
   test('takes no damaged cluster from its original image', async () => {
@@ -284,4 +311,7 @@ interface Conditions {
   readonly original?: Buffer;
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
+  readonly hasRoom?: boolean;
+  /** Delays the pass over the base file. Gets the manifest of the snapshot. */
+  readonly beforePass?: (manifest: Manifest) => Promise<void>;
 }

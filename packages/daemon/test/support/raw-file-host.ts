@@ -3,7 +3,7 @@ import { lstat, mkdir, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { domain, imageRef, publicDomain } from '@quarry/content';
 import type { ImageRecord, Manifest } from '@quarry/content';
-import { openImageFile } from '@quarry/download';
+import { type ImageFile, openImageFile } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
 import { createDiskStore, type DiskStore } from '@quarry/store';
@@ -64,6 +64,7 @@ export interface RawFileHost {
   begin(view: View): Promise<void>;
   /** Downloads these chunks of the view, as a lazy file or an unshelve does. */
   read(view: View, chunks: readonly number[]): Promise<Buffer>;
+  open(view: View): ImageFile;
 }
 
 export async function openRawFileHost(
@@ -89,6 +90,7 @@ export async function openRawFileHost(
       await rename(path, join(base, name));
       return join(base, name);
     },
+    open: (view) => openImageFile(deps, view),
     async begin(view) {
       await using file = openImageFile(deps, view, { storeFile: { directory } });
       await file.describe();

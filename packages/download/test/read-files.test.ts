@@ -1,0 +1,130 @@
+// The promise: the ranges of files that a read yields have the bytes of the image, or the read fails.
+import { existsSync, readdirSync, readlinkSync, writeSync } from 'node:fs';
+import { mkdtemp, open, readdir, rm, truncate, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { fullChunkSet, type PackId } from '@quarry/content';
+import type { ImageRange } from '@quarry/image';
+import { systemClock } from '@quarry/runtime';
+import { createDiskStore } from '@quarry/store';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { anyImage, noise } from '../../image/test/support/any-image.ts';
+import { connect } from '../../image/test/support/fetch-node.ts';
+import { readRanges } from '../../image/test/support/read-batches.ts';
+import { createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
+import { fillFromCopy, openImageFile, type ImageFile } from '../src/index.ts';
+
+const CHUNK = 65_536;
+const { signal } = new AbortController();
+
+/** A host with an empty store on a disk, and a peer that has the image. */
+async function start(image: Uint8Array) {
+  const seeder = createTestNode();
+  const found = await ingestBytes(seeder, image);
+  const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
+  const store = await createDiskStore({ ...seeder, clock: systemClock }, { directory: root, reserveBytes: 0 });
+  const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
+  const file = openImageFile({ ...node, clock: systemClock }, found);
+  return {
+    root,
+    node,
+    file,
+    async packFiles(): Promise<string[]> {
+      const entries = await readdir(join(root, 'packs'), { recursive: true, withFileTypes: true });
+      return entries.filter(({ name }) => name.endsWith('.pack')).map((each) => join(each.parentPath, each.name));
+    },
+    async [Symbol.asyncDispose]() {
+      await file.close();
+      await store.close();
+      const openPaths = readdirSync('/proc/self/fd')
+        .map((fd) => `/proc/self/fd/${fd}`)
+        .filter((link) => existsSync(link))
+        .map((link) => readlinkSync(link));
+      await rm(root, { recursive: true });
+      expect(openPaths.filter((path) => path.startsWith(root))).toEqual([]);
+    },
+  };
+}
+
+async function readAll(file: ImageFile, wanted: readonly ImageRange[]): Promise<Buffer> {
+  const parts: Buffer[] = [];
+  for await (const { length, ranges } of file.readFiles(wanted))
+    parts.push(ranges.length > 0 ? readRanges(ranges) : Buffer.alloc(length));
+  return Buffer.concat(parts);
+}
+
+const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<void>>> = {
+  async none() {},
+  async flipped(path, share) {
+    await using file = await open(path, 'r+');
+    await file.write('damage', Math.floor(share * (await file.stat()).size));
+  },
+  cut: (path, share) => truncate(path, Math.floor(share * CHUNK)),
+};
+
+test('reads yield their ranges, whatever has happened to the files of the store between them', async () => {
+  const share = fc.double({ min: 0, max: 1, noNaN: true });
+  const round = fc.record({
+    shares: fc.array(fc.tuple(share, share), { maxLength: 4 }),
+    damage: fc.constantFrom(...Object.keys(DAMAGES)),
+    at: share,
+  });
+  const property = fc.asyncProperty(
+    anyImage,
+    fc.array(round, { minLength: 2, maxLength: 3 }),
+    async (image, rounds) => {
+      await using host = await start(image);
+      for (const { shares, damage, at } of rounds) {
+        const ends = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
+        const wanted = ends.map(([from = 0, to = 0]) => ({ from, to }));
+        const expected = Buffer.concat(wanted.map(({ from, to }) => image.subarray(from, to)));
+        expect((await readAll(host.file, wanted)).equals(expected)).toBe(true);
+        for (const path of await host.packFiles()) await DAMAGES[damage]?.(path, at);
+      }
+    },
+  );
+  await fc.assert(property, { numRuns: propertyRuns(25) });
+});
+
+test('scattered chunks come in one batch, whose descriptors cannot write', async () => {
+  await using host = await start(noise(40 * CHUNK, 1));
+  await host.file.fill();
+  expect(await host.packFiles()).toHaveLength(1);
+  const wanted = Array.from({ length: 20 }, (_, i) => ({ from: 2 * i * CHUNK, to: (2 * i + 1) * CHUNK }));
+  const lengths: number[] = [];
+  for await (const { length, ranges } of host.file.readFiles(wanted)) {
+    lengths.push(length);
+    for (const { fd } of ranges) expect(() => writeSync(fd, 'x')).toThrow('EBADF');
+  }
+  expect(lengths).toEqual([20 * CHUNK]);
+});
+
+test('a read fails if the store loses chunks while the caller copies them', async () => {
+  await using host = await start(noise(4 * CHUNK, 2));
+  const batches = host.file.readFiles([{ from: 0, to: 4 * CHUNK }]);
+  await batches.next();
+  await host.node.store.dropChunks(host.file.manifest.packs[0] as PackId, fullChunkSet(4));
+  await expect(batches.next()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
+});
+
+test('a copy on this host fills the store only with the bytes of the image', async () => {
+  const image = noise(40 * CHUNK + 5, 3);
+  await using host = await start(image);
+  const fillWith = async (bytes: Buffer, ranges: readonly ImageRange[]): Promise<void> => {
+    await writeFile(join(host.root, 'copy'), bytes);
+    await using copy = await open(join(host.root, 'copy'));
+    await fillFromCopy(host.node, host.file, { fd: copy.fd, ranges }, { signal });
+  };
+  const ranges = [
+    { from: 3 * CHUNK, to: 20 * CHUNK },
+    { from: 39 * CHUNK, to: image.length },
+  ];
+  for (const wrong of [Buffer.from(image).fill(0, 5 * CHUNK, 5 * CHUNK + 9), image.subarray(0, -1)])
+    await expect(fillWith(wrong, ranges)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
+  expect(host.node.store.usage().presentBytes).toBe(0);
+  await fillWith(image, ranges);
+  expect([...ranges, { from: 0, to: image.length }].map((range) => host.file.has(range))).toEqual([true, true, false]);
+  expect((await host.node.store.verify()).badChunks).toEqual([]);
+});

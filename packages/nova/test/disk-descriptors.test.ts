@@ -1,0 +1,118 @@
+// The promise: whatever descriptors and ranges the daemon sends, they change only the data clusters of the new disk.
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { closeSync, constants, existsSync, openSync, readdirSync, readlinkSync } from 'node:fs';
+import { readFile, rm, writeFile } from 'node:fs/promises';
+import { request as httpRequest, type IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { silentLogger } from '@quarry/runtime';
+import { detachSocket, sendMessage, tryLock } from '@quarry/runtime/linux';
+import fc from 'fast-check';
+import { expect, onTestFinished, test } from 'vitest';
+import { propertyRuns } from '../../../test/setup/property-runs.ts';
+import { noise } from '../../image/test/support/any-image.ts';
+import { lockPathOf, withNovaLock } from '../src/placer/nova-locks.ts';
+import { createPlacerServer } from '../src/placer/placer-server.ts';
+import type { Placer } from '../src/placer/placer.ts';
+import { writeDisk } from '../src/placer/write-disk.ts';
+import { createNovaHost, qcow2Of, snapshot } from './support/nova-host.ts';
+
+const CLUSTER = 65536;
+const CLUSTERS = 3;
+const DISK_BYTES = CLUSTERS * CLUSTER;
+const O_PATH = 0o10000000;
+const own = noise(2 * DISK_BYTES, 1);
+const secret = noise(2 * DISK_BYTES, 2);
+
+/** The server of a placer that only writes the disk. */
+async function start() {
+  const host = await createNovaHost();
+  const at = (name: string): string => join(host.nova.instancesPath, name);
+  const place: Placer['place'] = async ({ rawBytes, disk }) =>
+    disk && (await writeDisk({ path: at('disk'), virtualBytes: rawBytes, backingFile: undefined }, disk, {}));
+  const server = createPlacerServer({ place } as Placer, silentLogger);
+  await once(server.listen(at('socket')), 'listening');
+  onTestFinished(() => server[Symbol.asyncDispose]().then(() => host.remove()));
+  const post = (path: string, headers = {}) =>
+    httpRequest({ socketPath: at('socket'), method: 'POST', path, headers, agent: false }).on('error', () => {});
+
+  /** Sends one batch with any table. Resolves to the code of the error. */
+  const send = async (fds: readonly number[], table: readonly number[]): Promise<string | undefined> => {
+    const upgrading = post('/c', { connection: 'upgrade', upgrade: 'descriptors' }).end();
+    const channel = detachSocket((await once(upgrading, 'upgrade'))[1] as Socket);
+    using _closing = { [Symbol.dispose]: () => closeSync(channel) };
+    const query = `instance=i&rawBytes=${DISK_BYTES}&dataCount=${CLUSTERS}&zeroedCount=0&channel=c`;
+    const placing = post(`/place?${query}`, { connection: 'keep-alive' });
+    placing.write(new Uint8Array(Uint32Array.of(0, 1, 2).buffer));
+    const [response] = (await once(placing, 'response')) as [IncomingMessage];
+    for (const fd of fds) sendMessage(channel, { data: Buffer.alloc(1), fd });
+    placing.end(new Uint8Array(Float64Array.from(table).buffer));
+    const lines = await Array.fromAsync(createInterface({ input: response }));
+    placing.destroy();
+    return (JSON.parse(lines.at(-1) ?? '') as { error?: { code: string } }).error?.code;
+  };
+  return { host, at, send };
+}
+
+function countOpen(path: string): number {
+  const links = readdirSync('/proc/self/fd').map((fd) => `/proc/self/fd/${fd}`);
+  return links.filter((link) => existsSync(link) && readlinkSync(link) === path).length;
+}
+
+test('a disk has the header and tables of the placer, and bytes that the daemon can read', async () => {
+  const { at, send } = await start();
+  await Promise.all([writeFile(at('own'), own), writeFile(at('secret'), secret)]);
+  execFileSync('mkfifo', [at('pipe')]);
+  const opened = [
+    openSync(at('own'), 'r'),
+    openSync(at('secret'), O_PATH),
+    openSync(at('secret'), constants.O_WRONLY),
+    openSync(at('pipe'), constants.O_RDWR),
+    ...[at(''), '/dev/zero', '/proc/self/environ'].map((path) => openSync(path, 'r')),
+  ];
+  /** A file of the placer, which the daemon can name only by its number. */
+  const ofPlacer = openSync(at('secret'), 'r');
+  onTestFinished(() => [...opened, ofPlacer].forEach(closeSync));
+  const usually = <T>(usual: T, other: fc.Arbitrary<T>) =>
+    fc.oneof({ weight: 9, arbitrary: fc.constant(usual) }, { weight: 1, arbitrary: other });
+  const odd = fc.constantFrom(-CLUSTER, -1, 0, 0.5, 1, 512, CLUSTER, 2 * DISK_BYTES, 2 ** 53, Number.NaN, Infinity);
+  const range = fc.tuple(
+    usually(0, fc.constantFrom(1, -1, ofPlacer)),
+    fc.oneof(fc.nat(DISK_BYTES), usually(CLUSTER, odd)),
+    usually(CLUSTER, odd),
+  );
+  const batch = fc.record({
+    fds: usually([opened[0] as number], fc.shuffledSubarray(opened)),
+    ranges: fc.array(range, { minLength: CLUSTERS, maxLength: CLUSTERS + 1 }),
+    extraFiles: usually(0, odd),
+  });
+  const only = (fd: number) => ({ fds: [fd], ranges: [[0, 0, DISK_BYTES] as [number, number, number]], extraFiles: 0 });
+  let writtenCount = 0;
+  const property = fc.asyncProperty(batch, async ({ fds, ranges, extraFiles }) => {
+    await rm(at('disk'), { force: true });
+    const error = await send(fds, [fds.length + extraFiles, ranges.length, ...ranges.flat()]);
+    expect(countOpen(at('own'))).toBe(1);
+    expect((await readFile(at('own'))).equals(own)).toBe(true);
+    expect((await readFile(at('secret'))).equals(secret)).toBe(true);
+    if (error !== undefined) return;
+    writtenCount += 1;
+    const data = Buffer.concat(ranges.map(([, position, length]) => own.subarray(position, position + length)));
+    expect((await readFile(at('disk'))).equals(qcow2Of(data))).toBe(true);
+  });
+  await fc.assert(property, { numRuns: propertyRuns(150), examples: opened.map((fd) => [only(fd)]) });
+  expect(writtenCount).toBeGreaterThan(0);
+});
+
+test("a descriptor of Nova's lock file does not end the placer's lock", async () => {
+  const { host, send } = await start();
+  const base = host.base(snapshot);
+  const isStillLocked = await withNovaLock(host.nova, base, async () => {
+    const fd = openSync(lockPathOf(host.nova, base), 'r+');
+    onTestFinished(() => closeSync(fd));
+    expect(await send([fd], [1, 0])).toBe('PLACER_BAD_REQUEST');
+    return !tryLock(fd, 'descriptor');
+  });
+  expect(isStillLocked).toBe(true);
+});
