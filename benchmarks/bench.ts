@@ -14,6 +14,8 @@ export interface BenchOptions {
   readonly changedPart: number;
   /** Number of snapshots. Undefined: the default of the benchmark. */
   readonly count?: number | undefined;
+  /** Path of the bundle of another build, to compare with. */
+  readonly against?: string | undefined;
   readonly signal: AbortSignal;
   /** For a person to see that something happens; goes to standard error. */
   readonly notify: (line: string) => void;
@@ -25,6 +27,8 @@ export interface Bench {
   readonly parts?: readonly string[];
   /** Size of the image without `--size`, if it is not 1 GiB. */
   readonly sizeBytes?: number;
+  /** Number of rounds without `--runs`, if it is not 5. */
+  readonly runs?: number;
   run(options: BenchOptions): Promise<Report>;
 }
 
@@ -161,16 +165,10 @@ function tableOf({ results, ratios, notRun, facts = {} }: Measurements): string 
       ...displayed.map(([, key, digits]) => result[key]?.toFixed(digits) ?? ''),
     ]),
   ];
-  const widths = rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0))) ?? [];
-  const lines = rows.map((row) =>
-    row
-      .map((cell, column) => (column === 0 ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[column] ?? 0)))
-      .join('  '),
-  );
   const pairs = (values: Readonly<Record<string, number>>): string[] =>
     Object.entries(values).map(([name, value]) => `${name}: ${Number.isInteger(value) ? value : value.toFixed(2)}`);
   const paragraphs = [
-    lines,
+    alignColumns(rows),
     Object.keys(ratios).length > 0 ? ['Ratios, in bytes of the image:', ...pairs(ratios)] : [],
     pairs(facts),
     notRun.map(({ name, why }) => `not run: ${name}: ${why}`),
@@ -179,6 +177,16 @@ function tableOf({ results, ratios, notRun, facts = {} }: Measurements): string 
     .filter((paragraph) => paragraph.length > 0)
     .map((paragraph) => paragraph.join('\n'))
     .join('\n\n');
+}
+
+/** Returns the lines of a table. The first column is aligned left, and the others right. */
+export function alignColumns(rows: readonly (readonly string[])[]): string[] {
+  const widths = rows[0]?.map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0))) ?? [];
+  return rows.map((row) =>
+    row
+      .map((cell, column) => (column === 0 ? cell.padEnd(widths[0] ?? 0) : cell.padStart(widths[column] ?? 0)))
+      .join('  '),
+  );
 }
 
 export function rounded(value: number): number {

@@ -1,4 +1,4 @@
-import { copyFile, open, readdir, rm } from 'node:fs/promises';
+import { open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemRandom } from '@quarry/runtime';
 import { runToEnd } from '@quarry/storm';
@@ -51,7 +51,8 @@ const COPIES = 3;
  */
 export async function warmPages(image: string, directory: string, signal: AbortSignal, read?: string): Promise<void> {
   const copies = Array.from({ length: COPIES }, (_, i) => join(directory, `warm-up-${i}`));
-  for (const copy of copies) await copyFile(image, copy);
+  // A clone, as on XFS, would use no memory.
+  for (const copy of copies) await runToEnd(['cp', '--reflink=never', image, copy], { signal });
   if (read !== undefined) await warmAll(read, signal);
   for (const copy of copies) await rm(copy);
   signal.throwIfAborted();

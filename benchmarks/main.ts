@@ -1,5 +1,6 @@
 // `npm run bench -- NAME…`: runs benchmarks, prints a table, and with --json writes the figures.
 import { execFileSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,6 +8,7 @@ import { parseArgs } from 'node:util';
 import { errorCode, parseBytes } from '@quarry/runtime';
 import type { Bench } from './bench.ts';
 import { chunks } from './chunks/chunks.ts';
+import { cpu } from './cpu/cpu.ts';
 import { gateway } from './gateway.ts';
 import { ingest, rebuild } from './image.ts';
 import { joins } from './joins.ts';
@@ -19,6 +21,7 @@ import { transfer } from './transfer.ts';
 import { unshelve } from './unshelve/unshelve.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
+  cpu,
   transfer,
   tracker,
   joins,
@@ -34,6 +37,7 @@ const benches: Readonly<Record<string, Bench>> = {
 };
 
 const DEFAULT_SIZE_BYTES = 2 ** 30;
+const DEFAULT_RUNS = 5;
 
 const usage = `Usage: npm run bench -- NAME… [options]
 
@@ -46,24 +50,26 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE   size of the image (default 1GiB; of unshelve: 4GiB; of offers: 8MiB; of chunks: 64GiB)
-  --runs N      rounds; the median counts (default 5)
-  --dir DIR     where files are made, and removed again (default: the system's temporary directory)
-  --only NAMES  of a benchmark with many parts: these alone, separated by commas
-  --rate RATE   of unshelve: maximum rate at which a node receives data, such as 8MiB/s (default: no limit)
-  --changed N   of unshelve: percentage of the data that the guest has changed (default 10)
-  --count N     number of images (default of offers: 300; of snapshots: 3000)
-  --json FILE   write the figures there
-  --help        this`;
+  --size SIZE     size of the image (default 1GiB; of cpu: 320MiB; of unshelve: 4GiB; of offers: 8MiB; of chunks: 64GiB)
+  --runs N        rounds; the median counts (default 5; of cpu: 3)
+  --dir DIR       where files are made, and removed again (default: the system's temporary directory)
+  --only NAMES    of a benchmark with many parts: these alone, separated by commas
+  --against FILE  of cpu: compare with another build, whose "npm run bundle" has made this dist/quarry.mjs
+  --rate RATE     of unshelve: maximum rate at which a node receives data, such as 8MiB/s (default: no limit)
+  --changed N     of unshelve: percentage of the data that the guest has changed (default 10)
+  --count N       number of images (default of offers: 300; of snapshots: 3000)
+  --json FILE     write the figures there
+  --help          this`;
 
 class UsageError extends Error {}
 
 interface Arguments {
   readonly names: readonly string[];
   readonly sizeBytes: number | undefined;
-  readonly runs: number;
+  readonly runs: number | undefined;
   readonly dir: string;
   readonly only: readonly string[];
+  readonly against: string | undefined;
   readonly json: string | undefined;
   readonly rate: string | undefined;
   readonly changedPart: number;
@@ -76,9 +82,10 @@ function parse(args: string[]): Arguments | 'help' {
     allowPositionals: true,
     options: {
       size: { type: 'string' },
-      runs: { type: 'string', default: '5' },
+      runs: { type: 'string' },
       dir: { type: 'string', default: tmpdir() },
       only: { type: 'string', default: '' },
+      against: { type: 'string' },
       json: { type: 'string' },
       rate: { type: 'string' },
       changed: { type: 'string', default: '10' },
@@ -86,7 +93,7 @@ function parse(args: string[]): Arguments | 'help' {
       help: { type: 'boolean', short: 'h' },
     },
   });
-  const { size, dir, json, rate } = values;
+  const { size, dir, against, json, rate } = values;
   if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
   if (names.length === 0) throw new UsageError(`Which benchmark? There are: ${known}.`);
@@ -95,7 +102,8 @@ function parse(args: string[]): Arguments | 'help' {
   const sizeBytes = size === undefined ? undefined : parseBytes(size);
   if (size !== undefined && !(Number(sizeBytes) >= 2 ** 22))
     throw new UsageError(`--size takes a size from 4MiB, not "${size}".`);
-  const runs = parseCount('--runs', values.runs);
+  if (against !== undefined && !existsSync(against)) throw new UsageError(`--against: there is no file ${against}.`);
+  const runs = values.runs === undefined ? undefined : parseCount('--runs', values.runs);
   const count = values.count === undefined ? undefined : parseCount('--count', values.count);
   const changedPart = Number(values.changed) / 100;
   if (!(changedPart >= 0 && changedPart <= 1)) throw new UsageError('--changed takes a percentage from 0 to 100.');
@@ -108,7 +116,7 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, json, rate, changedPart, count };
+  return { names, sizeBytes, runs, dir, only, against, json, rate, changedPart, count };
 }
 
 function parseCount(flag: string, text: string): number {
@@ -143,11 +151,12 @@ async function main(): Promise<number> {
   try {
     for (const name of given.names) {
       const bench = benches[name] as Bench;
-      const { runs, sizeBytes = bench.sizeBytes ?? DEFAULT_SIZE_BYTES } = given;
+      const { runs = bench.runs ?? DEFAULT_RUNS, sizeBytes = bench.sizeBytes ?? DEFAULT_SIZE_BYTES } = given;
       const notify = (line: string): void => console.error(`${name}: ${line}`);
       const report = await bench.run({
         ...given,
         sizeBytes,
+        runs,
         directory,
         signal: stop.signal,
         notify,

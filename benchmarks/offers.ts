@@ -1,16 +1,12 @@
 // Hosts shelve while their seeder is down. When it starts, it finds all their offers waiting. What do they cost it?
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
-import { mkdir, rm } from 'node:fs/promises';
-import type { AddressInfo, Socket } from 'node:net';
+import { rm } from 'node:fs/promises';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { createLifecycle, formatBytes, systemClock } from '@quarry/runtime';
-import type { Lifecycle } from '@quarry/runtime';
 import { pollUntilSolved, runToEnd } from '@quarry/storm';
 import { showMetrics } from '../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../packages/daemon/src/features/watch/api.ts';
-import { createEmbeddedGlance } from '../packages/storm/src/glance/embedded-glance.ts';
 import { shelveSnapshot } from '../packages/storm/src/glance/nova-requests.ts';
 import { createCluster } from '../test/integration/support/cluster.ts';
 import type { Member } from '../test/integration/support/cluster.ts';
@@ -22,6 +18,8 @@ import { rounded } from './bench.ts';
 import type { Bench, BenchOptions, Report } from './bench.ts';
 import { writeRandomDisk } from './files.ts';
 import { bundled } from './processes.ts';
+import { serveGlance } from './serve-glance.ts';
+import type { Glance } from './serve-glance.ts';
 
 const DEFAULT_OFFERS = 300;
 const HOSTS = 4;
@@ -40,7 +38,7 @@ export const offers: Bench = {
       const cluster = await createCluster({ command: await bundled(directory, signal), directory });
       lifecycle.onClose('the daemons', () => cluster.stop());
       const files = join(cluster.root, 'glance');
-      const glance = await startGlance(files, lifecycle);
+      const glance = await serveGlance(files, lifecycle);
       const inPlace = ['--origin', 'glance-store', '--origin-path', files, '--in-place', 'true'];
       const flags = ['--watch', '1m', ...(options.only.includes('in-place') ? inPlace : [])];
       // The hosts must know the id of the seeder, so it runs once before them.
@@ -62,31 +60,6 @@ export const offers: Bench = {
     }
   },
 };
-
-interface Glance {
-  readonly url: string;
-  readonly token: string;
-  /** Bytes of all answers so far: headers, records and image data. */
-  sentBytes(): number;
-}
-
-async function startGlance(storeDirectory: string, lifecycle: Lifecycle): Promise<Glance> {
-  await mkdir(storeDirectory);
-  const token = randomUUID();
-  const { server } = createEmbeddedGlance(
-    { clock: systemClock },
-    { token, storeDirectory, readDelayMs: 0, images: [] },
-  );
-  const sockets: Socket[] = [];
-  server.on('connection', (socket) => sockets.push(socket));
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    token,
-    sentBytes: () => sockets.reduce((sum, { bytesWritten }) => sum + bytesWritten, 0),
-  };
-}
 
 /** Uploads `count` snapshots that have no chunk in common. Resolves when the host has an offer for each. */
 async function shelve(

@@ -6,6 +6,8 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { checkSame } from '../../benchmarks/files.ts';
+import { describeIf } from '../setup/describe-with.ts';
+import { missingForFuse } from './support/fuse-host.ts';
 
 const main = resolve(import.meta.dirname, '../../benchmarks', 'main.ts');
 let directory = '';
@@ -57,6 +59,22 @@ describe('npm run bench', () => {
       'glanceBytes',
       expect.toSatisfy((bytes: number) => bytes > 0 && bytes < 2 ** 20),
     );
+  });
+
+  describeIf(missingForFuse, 'cpu', () => {
+    test('reports the threads of the host or the seeder for each job, and leaves nothing behind', () => {
+      const { status, stdout, stderr, left } = run('cpu', '--size', '4MiB');
+      expect({ status, stderr, left }).toEqual({ status: 0, stderr: expect.not.stringContaining('Error'), left: [] });
+      const withThreads = (...labels: readonly string[]) => ({
+        all: expect.any(Number),
+        threads: Object.fromEntries(labels.map((label) => [label, [expect.any(Number)]])),
+      });
+      const host = withThreads('node main', 'placer main', 'files main');
+      const unshelves = { contiguous: host, scattered: host, firstPass: host, secondPass: host };
+      const costs = { shelve: host, sign: withThreads('seeder main'), ...unshelves, download: host };
+      expect(jsonLine(stdout)).toMatchObject({ bench: 'cpu', costs });
+      expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
+    });
   });
 
   test('takes invented chunks through all steps of a snapshot', () => {
