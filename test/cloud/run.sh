@@ -20,7 +20,8 @@ cloud. Needs root on Debian 12. Without names, all scenarios run. A name can be 
               ${SHORT[*]}
   --timings[=MIB,...]
               compare shelves and unshelves with those of Nova alone. MIB: what the guest has changed (128,2048)
-              The rows "at-once" show an unshelve right after its shelve
+              The rows "prepared" show the first unshelve of a host, "again" a later one, and "at-once" one right
+              after its shelve. QUARRY_TIMING_WAYS='prepared again' measures only these rows and Nova alone
   --volume-timings
               measure the unshelve of an instance that boots from a volume
   --boot-timings[=PART,...]

@@ -5,7 +5,6 @@ ALL_BOOT_PARTS='whole shelve lazy sparse login reads cold'
 LAZY_LINK=100mbit
 
 wants() { [[ " $BOOT_PARTS " =~ \ ($1)\  ]]; }
-median() { printf '%s\n' "$@" | sort -n | sed -n "$((($# + 1) / 2))p"; }
 
 # row LABEL VALUE REFERENCE UNIT DIVISOR x|+ LIMIT: compares the ratio, or the difference in that unit, with the limit.
 row() {

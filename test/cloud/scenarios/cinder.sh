@@ -57,7 +57,7 @@ set_cinder_region() {
 
 # Measures the unshelve of an instance that boots from a volume. Nova copies no disk, so a small image is enough.
 volume_timings() {
-  local volume disk id unshelve_ms
+  local volume disk id unshelve_ms runs=()
   start_cinder
   on c2 /shared/inside/cinder.sh share
   trap 'set_cinder_region none' EXIT
@@ -66,13 +66,17 @@ volume_timings() {
   disk="{boot_index: 0, source_type: \"volume\", destination_type: \"volume\", uuid: \"$volume\"}"
   # The instance starts on the host that unshelves it later, because the first volume of a host takes longer.
   id=$(create '' c2 small "block_device_mapping_v2: [$disk]")
-  stop_guest "$id"
-  shelve "$id"
-  unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
-  settle "$id" ACTIVE
-  check_guest "$id"
+  for _ in 1 2 3; do
+    stop_guest "$id"
+    shelve "$id"
+    unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
+    runs+=("$unshelve_ms")
+    settle "$id" ACTIVE
+    check_guest "$id"
+  done
+  unshelve_ms=$(median "${runs[@]}")
   figure volume.unshelve "$unshelve_ms"
-  echo "TIMING An instance on a volume: unshelve $unshelve_ms ms"
+  echo "TIMING An instance on a volume: unshelve $unshelve_ms ms, the median of ${runs[*]}"
   delete_server "$id"
   delete_volume "$volume"
 }

@@ -4,7 +4,7 @@
 
 # MiB that the guest has changed, and the ways that are compared with Nova alone.
 : "${TIMING_SIZES:=128,2048}"
-TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared at-once whole lacking}
+TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared again at-once whole lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
@@ -50,18 +50,46 @@ time_task() {
   echo $(($(now_ms) - start))
 }
 
-# measure_way WAY IMAGE CHANGED_MIB: prints the milliseconds of the shelve, of the unshelve, and of "server start".
+# prepare_base_file WAY IMAGE: a node remembers the digests of a base file while its ctime stays the same, if that time
+# was two seconds old when it read the file. So a touch makes the next unshelve on c2 a first one.
+prepare_base_file() {
+  local file stamp=$CLOUD/base-ctime
+  file=$(base_of "$2")
+  if [ "$1" = prepared ]; then
+    on c2 touch "$file"
+    sleep 3
+  elif [ "$(on c2 stat -c %z "$file")" != "$(cat "$stamp" 2> /dev/null)" ]; then
+    echo "TIMING The base file has changed, so one run of \"again\" was a first unshelve"
+  fi
+  on c2 stat -c %z "$file" > "$stamp"
+}
+
+# measure_way WAY IMAGE CHANGED_MIB RUN: prints the milliseconds of the shelve, of the unshelve, and of "server start".
 # The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the original image.
 # "at-once" is like "prepared" too, but the unshelve begins without waiting for the seeder's signature.
+# "prepared" is the first unshelve of a host, which reads the base file. "again" must follow it, and is a later one.
+# Nova alone unshelves only in its first run, because that takes long. Its other runs print only the shelve.
 measure_way() {
   local id since shelve_ms unshelve_ms start_ms
   {
-    if [ "$1" = lacking ]; then empty_caches c2; else cache_image c2 "$2"; fi
+    case $1 in
+      lacking) empty_caches c2 ;;
+      again) ;; # Nova would touch the base file.
+      *) cache_image c2 "$2" ;;
+    esac
     id=$(create "$2" c1 big)
     stop_guest "$id"
     change_disk "$id" c1 "$3"
     shelve_ms=$(time_task "$id" shelve "$id")
+  } >&2
+  if [ "$1" = off ] && [ "$4" -gt 1 ]; then
+    delete_server "$id" >&2
+    echo "$shelve_ms"
+    return
+  fi
+  {
     [ "$1" = off ] || [ "$1" = at-once ] || await_view "$(shelved_image "$id")"
+    [[ $1 != prepared && $1 != again ]] || prepare_base_file "$1" "$2"
     since=$(log_position)
     unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
     settle "$id" ACTIVE
@@ -73,6 +101,22 @@ measure_way() {
     on_each "${COMPUTES[*]}" trim_xfs
   } >&2
   echo "$shelve_ms $unshelve_ms $start_ms"
+}
+
+# measure_medians WAY IMAGE CHANGED_MIB: prints the same as measure_way. The main figures are medians of three runs.
+measure_medians() {
+  local runs=1 run times step values medians=() lines=()
+  [[ $3 != 128 || ! $1 =~ ^(off|prepared|again)$ ]] || runs=3
+  for ((run = 1; run <= runs; run++)); do
+    times=$(measure_way "$@" "$run")
+    echo "Run $run of $1 with $3 MiB, in ms: $times" >&2
+    lines+=("$times")
+  done
+  for step in 1 2 3; do
+    mapfile -t values < <(printf '%s\n' "${lines[@]}" | awk -v step=$step 'NF >= step { print $step }')
+    medians+=("$(median "${values[@]}")")
+  done
+  echo "${medians[*]}"
 }
 
 # print_times WAY CHANGED_MIB TIMES TIMES_OF_NOVA_ALONE
@@ -96,7 +140,7 @@ timings() {
   on controller systemctl stop quarry-seeder
   image=$(new_image large.qcow2)
   for mib in ${TIMING_SIZES//,/ }; do
-    alone[$mib]=$(measure_way off "$image" "$mib")
+    alone[$mib]=$(measure_medians off "$image" "$mib")
     print_times off "$mib" "${alone[$mib]}" "${alone[$mib]}"
   done
   on controller systemctl start quarry-seeder
@@ -104,11 +148,12 @@ timings() {
   await_view "$image"
   for way in $TIMING_WAYS; do
     case $way in
+      again) ;; # It continues with the processes of "prepared".
       lacking | at-once) use_warm_mode prepared ;;
       *) use_warm_mode "$way" ;;
     esac
     for mib in ${TIMING_SIZES//,/ }; do
-      times=$(measure_way "$way" "$image" "$mib")
+      times=$(measure_medians "$way" "$image" "$mib")
       print_times "$way" "$mib" "$times" "${alone[$mib]}"
     done
   done
