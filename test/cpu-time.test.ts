@@ -48,7 +48,7 @@ test('a comparison divides this build by the other one', () => {
     });
     const host = sampleOf('node');
     const unshelves = { contiguous: host, scattered: host, firstPass: host, secondPass: host };
-    return { shelve: host, sign: sampleOf('seeder'), ...unshelves, download: host };
+    return { shelve: host, sign: sampleOf('seeder'), ...unshelves, send: sampleOf('peer'), download: host };
   };
   const { text } = reportOf([roundOf(2)], [roundOf(8)]);
   expect(text).toMatch(

@@ -9,7 +9,7 @@ import { basePathOf } from '../../packages/storm/src/nova-compute.ts';
 import type { Bench, BenchOptions } from '../bench.ts';
 import { bundled } from '../processes.ts';
 import { select, subtract } from './cpu-time.ts';
-import type { Sample } from './cpu-time.ts';
+import type { CpuTime } from './cpu-time.ts';
 import { makeBaseImage, makeSnapshot } from './disks.ts';
 import type { BaseImage, Snapshot } from './disks.ts';
 import { cacheBaseImage, download, shelve, unshelve } from './jobs.ts';
@@ -85,7 +85,7 @@ async function playInTurns(builds: readonly Build[], base: BaseImage, options: B
 }
 
 async function playRound({ site, unchanged }: Build, snapshots: Snapshots, options: Abortable): Promise<Round> {
-  const { shelving, unshelving, base } = site;
+  const { unshelving, base } = site;
   // After this change of the base file, the node must read it again.
   const touchedMs = systemClock.wallMs();
   await utimes(basePathOf(unshelving.instances, base.id), touchedMs / 1000, touchedMs / 1000);
@@ -94,21 +94,22 @@ async function playRound({ site, unchanged }: Build, snapshots: Snapshots, optio
   await systemClock.sleep(Math.max(0, touchedMs + BASE_FILE_AGE_MS - systemClock.wallMs()), options);
   const first = await unshelve(site, unchanged, options);
   const second = await unshelve(site, unchanged, options);
-  const measureChanges = async (shelved: Shelved): Promise<Sample> => {
-    const time = await unshelve(site, shelved, options);
-    // The second unshelve has all costs that do not depend on the changes.
-    return { time: subtract(time, second), bytes: shelved.changedBytes };
-  };
-  const snapshotBytes = (await stat(contiguous.path)).size;
-  const round = {
-    shelve: { time: select(contiguous.time, Object.keys(shelving.processes)), bytes: snapshotBytes },
-    sign: { time: select(contiguous.time, ['seeder']), bytes: snapshotBytes },
-    firstPass: { time: first, bytes: base.sizeBytes },
-    secondPass: { time: second, bytes: base.sizeBytes },
-    contiguous: await measureChanges(contiguous),
-    scattered: await measureChanges(scattered),
-    download: { time: await download(site, options), bytes: (await stat(base.qcow2)).size },
-  };
+  // The second unshelve has all costs that do not depend on the changes.
+  const contiguousTime = subtract(await unshelve(site, contiguous, options), second);
+  const scatteredTime = subtract(await unshelve(site, scattered, options), second);
+  const downloadTime = await download(site, options);
   for (const { id } of [contiguous, scattered]) await unshelving.images.delete(id, options);
-  return round;
+
+  const ofHost = (time: CpuTime): CpuTime => select(time, Object.keys(unshelving.processes));
+  const snapshotBytes = (await stat(contiguous.path)).size;
+  return {
+    shelve: { time: ofHost(contiguous.time), bytes: snapshotBytes },
+    sign: { time: select(contiguous.time, ['seeder']), bytes: snapshotBytes },
+    contiguous: { time: ofHost(contiguousTime), bytes: contiguous.changedBytes },
+    send: { time: select(contiguousTime, ['peer']), bytes: contiguous.changedBytes },
+    scattered: { time: ofHost(scatteredTime), bytes: scattered.changedBytes },
+    firstPass: { time: ofHost(first), bytes: base.sizeBytes },
+    secondPass: { time: ofHost(second), bytes: base.sizeBytes },
+    download: { time: downloadTime, bytes: (await stat(base.qcow2)).size },
+  };
 }

@@ -12,6 +12,7 @@ import { checkSame, warm, warmPages } from '../files.ts';
 import type { CpuTime } from './cpu-time.ts';
 import type { Snapshot } from './disks.ts';
 import { createMeter } from './meter.ts';
+import type { Processes } from './meter.ts';
 import { POLL } from './site.ts';
 import type { Host, Site } from './site.ts';
 
@@ -42,9 +43,13 @@ export async function shelve(site: Site, snapshot: Snapshot, { signal }: Abortab
   return { ...snapshot, id, instance: instanceOf(name), time };
 }
 
-/** Has the other host prepare the disk, and deletes the instance. The changes stay in the cache of that host. */
+/**
+ * Has the other host prepare the disk, and deletes the instance. The changes stay in the cache of that host.
+ * The result includes the node that sends them, as `peer`.
+ */
 export async function unshelve(site: Site, shelved: Shelved, { signal }: Abortable): Promise<CpuTime> {
   const { unshelving: host, base } = site;
+  const peer = site.shelving.node.process.pid;
   const running = { prefix: host.prefix, signal };
   const disk = join(host.instances, shelved.instance, 'disk');
   const snapshotFile = basePathOf(host.instances, shelved.id);
@@ -59,7 +64,7 @@ export async function unshelve(site: Site, shelved: Shelved, { signal }: Abortab
     await host.images.download(shelved.id, `${snapshotFile}.part`, { signal });
     await acceptDownload(snapshotFile, { isQcow2: false }, running);
   };
-  const { time, receivedBytes } = await measureHost(host, fetchSnapshot, { signal });
+  const { time, receivedBytes } = await measureHost(host, { ...host.processes, peer }, fetchSnapshot, { signal });
 
   if (receivedBytes < shelved.changedBytes) throw new Error('the host has not received the changes from a peer');
   if (!(await lstat(snapshotFile)).isSymbolicLink()) throw new Error('the snapshot has got no lazy base file');
@@ -92,7 +97,7 @@ export async function cacheBaseImage({ shelving, base }: Site, { signal }: Abort
 export async function download({ shelving: host, base }: Site, { signal }: Abortable): Promise<CpuTime> {
   const file = join(host.instances, 'download');
   const read = (): Promise<void> => host.images.download(base.id, file, { signal });
-  const { time, receivedBytes } = await measureHost(host, read, { signal });
+  const { time, receivedBytes } = await measureHost(host, host.processes, read, { signal });
   if (receivedBytes > 0) throw new Error('the image was not in the cache of the host');
   await checkSame(base.qcow2, file, signal);
   await rm(file);
@@ -102,6 +107,7 @@ export async function download({ shelving: host, base }: Site, { signal }: Abort
 /** Also returns the bytes of chunks that the host has received meanwhile, from other hosts or the seeder. */
 async function measureHost(
   host: Host,
+  processes: Processes,
   work: () => Promise<void>,
   { signal }: Abortable,
 ): Promise<{ readonly time: CpuTime; readonly receivedBytes: number }> {
@@ -110,6 +116,6 @@ async function measureHost(
     return Number(/^quarry_received_plain_bytes_total (\S+)$/m.exec(metrics)?.[1] ?? 0);
   };
   const before = await countReceived();
-  const time = await createMeter(host.processes, { signal }).measure(work);
+  const time = await createMeter(processes, { signal }).measure(work);
   return { time, receivedBytes: (await countReceived()) - before };
 }

@@ -8,6 +8,7 @@ const titles = {
   shelve: 'a shelve, per GB of the snapshot',
   sign: 'signing its offer (seeder), per GB of the snapshot',
   contiguous: 'an unshelve, per GB of contiguous changes',
+  send: 'sending these changes (peer), per GB',
   scattered: 'an unshelve, per GB of scattered changes',
   firstPass: 'a first unshelve, per GB of the base image',
   secondPass: 'a second unshelve, per GB of the base image',
@@ -20,6 +21,8 @@ export type Round = Readonly<Record<Row, Sample>>;
 type Costs = Readonly<Record<Row, Cost>>;
 
 const rows = Object.keys(titles) as readonly Row[];
+/** The process whose main thread a row shows, if that is not the node of the measured host. */
+const daemons: Partial<Record<Row, string>> = { sign: 'seeder', send: 'peer' };
 const columns = ['all', 'main', 'busiest'] as const;
 /** Threads with fewer CPU seconds per GB are only in the JSON. */
 const MIN_LISTED_COST = 0.05;
@@ -51,7 +54,7 @@ function byRow<T>(valueOf: (row: Row) => T): Readonly<Record<Row, T>> {
 function costsOf(rounds: readonly Round[]): Costs {
   return byRow((row) => {
     const samples = rounds.map((round) => round[row]);
-    return costOf(samples, row === 'sign' ? 'seeder' : 'node');
+    return costOf(samples, daemons[row] ?? 'node');
   });
 }
 

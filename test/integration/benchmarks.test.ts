@@ -71,7 +71,8 @@ describe('npm run bench', () => {
       });
       const host = withThreads('node main', 'placer main', 'files main');
       const unshelves = { contiguous: host, scattered: host, firstPass: host, secondPass: host };
-      const costs = { shelve: host, sign: withThreads('seeder main'), ...unshelves, download: host };
+      const others = { sign: withThreads('seeder main'), send: withThreads('peer main') };
+      const costs = { shelve: host, ...unshelves, download: host, ...others };
       expect(jsonLine(stdout)).toMatchObject({ bench: 'cpu', costs });
       expect(commandLines().filter((line) => line.includes(directory))).toEqual([]);
     });
