@@ -8,10 +8,6 @@ export interface BenchOptions {
   readonly directory: string;
   /** Names of parts that are run alone; empty: all. */
   readonly only: readonly string[];
-  /** Maximum rate at which a node receives data, such as "8MiB/s". Undefined: no limit. */
-  readonly rate?: string | undefined;
-  /** Part of the data that the guest has changed before its instance is shelved. */
-  readonly changedPart: number;
   /** Number of snapshots. Undefined: the default of the benchmark. */
   readonly count?: number | undefined;
   /** Path of the bundle of another build, to compare with. */

@@ -18,7 +18,6 @@ import { snapshots } from './snapshots/snapshots.ts';
 import { storms } from './storms.ts';
 import { tracker } from './tracker/tracker.ts';
 import { transfer } from './transfer.ts';
-import { unshelve } from './unshelve/unshelve.ts';
 
 const benches: Readonly<Record<string, Bench>> = {
   cpu,
@@ -30,7 +29,6 @@ const benches: Readonly<Record<string, Bench>> = {
   gateway,
   storms,
   memory,
-  unshelve,
   offers,
   snapshots,
   chunks,
@@ -50,13 +48,11 @@ ${Object.entries(benches)
   .join('\n')}
 
 Options:
-  --size SIZE     size of the image (default 1GiB; of cpu: 320MiB; of unshelve: 4GiB; of offers: 8MiB; of chunks: 64GiB)
+  --size SIZE     size of the image (default 1GiB; of cpu: 320MiB; of offers: 8MiB; of chunks: 64GiB)
   --runs N        rounds; the median counts (default 5; of cpu: 3)
   --dir DIR       where files are made, and removed again (default: the system's temporary directory)
   --only NAMES    of a benchmark with many parts: these alone, separated by commas
   --against FILE  of cpu: compare with another build, whose "npm run bundle" has made this dist/quarry.mjs
-  --rate RATE     of unshelve: maximum rate at which a node receives data, such as 8MiB/s (default: no limit)
-  --changed N     of unshelve: percentage of the data that the guest has changed (default 10)
   --count N       number of images (default of offers: 300; of snapshots: 3000)
   --json FILE     write the figures there
   --help          this`;
@@ -71,8 +67,6 @@ interface Arguments {
   readonly only: readonly string[];
   readonly against: string | undefined;
   readonly json: string | undefined;
-  readonly rate: string | undefined;
-  readonly changedPart: number;
   readonly count: number | undefined;
 }
 
@@ -87,13 +81,11 @@ function parse(args: string[]): Arguments | 'help' {
       only: { type: 'string', default: '' },
       against: { type: 'string' },
       json: { type: 'string' },
-      rate: { type: 'string' },
-      changed: { type: 'string', default: '10' },
       count: { type: 'string' },
       help: { type: 'boolean', short: 'h' },
     },
   });
-  const { size, dir, against, json, rate } = values;
+  const { size, dir, against, json } = values;
   if (values.help === true) return 'help';
   const known = Object.keys(benches).join(', ');
   if (names.length === 0) throw new UsageError(`Which benchmark? There are: ${known}.`);
@@ -105,8 +97,6 @@ function parse(args: string[]): Arguments | 'help' {
   if (against !== undefined && !existsSync(against)) throw new UsageError(`--against: there is no file ${against}.`);
   const runs = values.runs === undefined ? undefined : parseCount('--runs', values.runs);
   const count = values.count === undefined ? undefined : parseCount('--count', values.count);
-  const changedPart = Number(values.changed) / 100;
-  if (!(changedPart >= 0 && changedPart <= 1)) throw new UsageError('--changed takes a percentage from 0 to 100.');
   const only = values.only.split(',').filter((part) => part !== '');
   for (const name of names) {
     const { parts } = benches[name] as Bench;
@@ -116,7 +106,7 @@ function parse(args: string[]): Arguments | 'help' {
       throw new UsageError(`${name} has no part "${unknown}". ${known}`);
     }
   }
-  return { names, sizeBytes, runs, dir, only, against, json, rate, changedPart, count };
+  return { names, sizeBytes, runs, dir, only, against, json, count };
 }
 
 function parseCount(flag: string, text: string): number {

@@ -18,7 +18,6 @@ import signal
 import sys
 import tempfile
 import threading
-import time
 
 import nova.conf
 from nova.compute import monitors
@@ -105,14 +104,10 @@ def unshelve_disk(context, command):
     disk = imagebackend.Backend(CONF.use_cow_images).by_name(instance, 'disk')
     cached = imagecache.get_cache_fname(command['snapshot'])
     calls = file_calls({os.path.join(libvirt.image_cache_manager.cache_dir, cached): 'snapshot', disk.path: 'disk'})
-    started, before = time.monotonic(), usage()
     libvirt._try_fetch_image_cache(
         disk, libvirt_utils.fetch_image, context, cached, command['snapshot'], instance, command['diskBytes'])
-    fetched = time.monotonic()
     libvirt._rebase_original_qcow2_image(context, instance, disk)
-    ended, after = time.monotonic(), usage()
-    return {'path': disk.path, 'fetchSeconds': fetched - started, 'rebaseSeconds': ended - fetched, 'calls': calls,
-            **{name: after[name] - before[name] for name in after}}
+    return {'path': disk.path, 'calls': calls}
 
 
 def spawn_disk(context, command):
@@ -129,13 +124,6 @@ def spawn_disk(context, command):
         disk, fetch = backend.by_name(instance, 'disk'), libvirt_utils.fetch_image
     disk.cache(fetch_func=fetch, context=context, filename=imagecache.get_cache_fname(image), image_id=image)
     return disk.path
-
-
-def usage():
-    """Of this process and its children that have ended."""
-    with open('/proc/self/io') as lines:
-        io = dict(line.split(': ') for line in lines)
-    return {'cpuSeconds': sum(os.times()[:4]), 'readBytes': int(io['rchar']), 'writtenBytes': int(io['write_bytes'])}
 
 
 def file_calls(names):

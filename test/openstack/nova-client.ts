@@ -47,16 +47,6 @@ export interface ShelvedInstance {
 
 export interface UnshelvedDisk {
   readonly path: string;
-  /** Until the disk exists, on the snapshot or on the original image. */
-  readonly fetchSeconds: number;
-  /** Until the disk is on the original image. */
-  readonly rebaseSeconds: number;
-  /** CPU time of Nova and qemu-img. */
-  readonly cpuSeconds: number;
-  /** Bytes that they read from files, cached or not. */
-  readonly readBytes: number;
-  /** Bytes that they wrote to the disk. */
-  readonly writtenBytes: number;
   /** The operations on the snapshot in `_base` and on the disk, in order, such as `qemu-img rebase disk`. */
   readonly calls: readonly string[];
 }

@@ -1,0 +1,54 @@
+import { open } from 'node:fs/promises';
+import { join } from 'node:path';
+import { systemRandom } from '@quarry/runtime';
+import { runToEnd } from '@quarry/storm';
+
+const RUN_BYTES = 2 ** 20;
+
+export interface GuestDisks {
+  /** The image that the instance was created from, as qcow2. */
+  readonly original: string;
+  /** The instance's disk when it is shelved: a qcow2 without compression, as Nova uploads it. */
+  readonly snapshot: string;
+}
+
+/** A run of data, then three of free space. */
+const RUNS_PER_DATA = 4;
+
+/** Makes the disk of an instance before and after its guest has changed `changedPart` of the data. */
+export async function makeGuestDisks(
+  directory: string,
+  {
+    sizeBytes,
+    changedPart,
+    signal,
+  }: { readonly sizeBytes: number; readonly changedPart: number; readonly signal: AbortSignal },
+): Promise<GuestDisks> {
+  const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], { signal });
+  const raw = join(directory, 'guest.raw');
+  const [original, snapshot] = [join(directory, 'original.qcow2'), join(directory, 'snapshot.qcow2')];
+  const runs = Math.floor(sizeBytes / RUN_BYTES / RUNS_PER_DATA);
+  let changed = 0;
+  const disk = await open(raw, 'w');
+  const write = async (run: number, bytes: Uint8Array): Promise<void> => {
+    signal.throwIfAborted();
+    await disk.write(bytes, 0, bytes.length, run * RUN_BYTES);
+  };
+  try {
+    await disk.truncate(sizeBytes);
+    for (let i = 0; i < runs; i += 1) await write(i * RUNS_PER_DATA, systemRandom.bytes(RUN_BYTES));
+    await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', raw, original);
+    for (let i = 0; i < runs; i += 1) {
+      if (Math.floor((i + 1) * changedPart) === Math.floor(i * changedPart)) continue;
+      changed += 1;
+      // A guest overwrites files, writes new ones into free space, and deletes some: then their blocks are zeros.
+      if (changed % 8 === 0) await write(i * RUNS_PER_DATA, new Uint8Array(RUN_BYTES));
+      else await write(i * RUNS_PER_DATA + (changed % 2), systemRandom.bytes(RUN_BYTES));
+    }
+    await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', raw, snapshot);
+  } finally {
+    await disk.close();
+  }
+  await runToEnd(['rm', raw], { signal });
+  return { original, snapshot };
+}
