@@ -1,12 +1,13 @@
 // The formula of `quarry plan` knows nothing of the tracker. This test notices when the two drift apart.
 import { expect, test } from 'vitest';
+import { noCpuCosts } from '../packages/daemon/src/features/plan/cpu-costs.ts';
 import { expectedEndsMs, planDefaults } from '../packages/daemon/src/features/plan/expected-time.ts';
 import { expandScenario, loadScenario } from '../packages/scenario/src/index.ts';
 import { simulate } from '../packages/simulator/src/index.ts';
 
 const MAX_ERROR = 0.25;
-/** The simulator has no headers and no clients. */
-const likeSimulator = { ...planDefaults, headerPart: 0, startMs: 0, endMs: 0 };
+/** The simulator has no headers, no clients and no processors. */
+const likeSimulator = { ...planDefaults, headerPart: 0, startMs: 0, endMs: 0, cpuCosts: noCpuCosts };
 
 test.for(['same-image', 'distinct-snapshots', 'unrelated-snapshots', 'shelved', 'mixed-speed', 'staggered'])(
   'the forecast for the scenario %s is within a quarter of its simulation',

@@ -1,8 +1,10 @@
 // `quarry plan` with real daemons: each host receives exactly the number of bytes that the plan predicted.
 import { mkdir, writeFile } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { gatherFacts } from '../../packages/daemon/src/features/plan/api.ts';
 import type { Plan } from '../../packages/daemon/src/features/plan/make-plan.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
@@ -73,6 +75,8 @@ test('what a plan says hosts will receive is what they receive', async () => {
   expect((plan.bound.seconds ?? 0) / (plan.storeBytes / STORE_BYTES_PER_SECOND)).toBeCloseTo(1, 1);
 
   expect(plan.expected.seconds).toBeGreaterThan(plan.bound.seconds ?? 0);
+  const { members } = await seeder.client.call(gatherFacts, { images: ['one'] });
+  expect(new Set(members.map(({ link }) => link?.cores))).toEqual(new Set([availableParallelism()]));
   await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
   const reports = await Promise.all(
     [n1, n2, n3].map(({ client }, i) =>

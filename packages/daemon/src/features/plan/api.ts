@@ -87,13 +87,15 @@ export interface PlanMember {
   readonly holds: readonly PackRuns[];
 }
 
-/** Bytes per second. */
+/** What limits the speed of a node. Rates are in bytes per second. */
 export interface MemberLink {
   /** Configured speed, or the one that the system reports. Null: unknown. */
   readonly linkBytesPerSecond: number | null;
   /** Limits on sending and receiving. Null: none. */
   readonly uploadBytesPerSecond: number | null;
   readonly downloadBytesPerSecond: number | null;
+  /** Number of cores that the daemon may use. An older version does not report it. */
+  readonly cores?: number | undefined;
 }
 
 /** Some chunks of a pack. */

@@ -182,6 +182,7 @@ async function findImage(deps: PlanningDeps, image: string, signal: AbortSignal 
 /** Checks what another node reported. Null: it is not valid. */
 function memberLinkFrom(answer: unknown): MemberLink | null {
   const rate = v.nullish(v.pipe(v.number(), v.gtValue(0)), null);
-  const link = v.object({ linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate });
+  const cores = v.optional(v.pipe(v.number(), v.minValue(1)));
+  const link = v.object({ linkBytesPerSecond: rate, uploadBytesPerSecond: rate, downloadBytesPerSecond: rate, cores });
   return v.is(anyTable, answer) ? (tryParse(link, answer) ?? null) : null;
 }

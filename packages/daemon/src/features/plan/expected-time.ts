@@ -1,6 +1,8 @@
-/** Estimates how long a batch will take: its lower bound on realistic links, multiplied by a factor. */
+/** Estimates how long a batch will take: its lower bound on realistic links and processors, multiplied by a factor. */
 import { boundOf } from '@quarry/content/bound';
 import type { Workload } from '@quarry/content/bound';
+import { cpuBytesPerSecond, cpuCosts } from './cpu-costs.ts';
+import type { PlanWorkload } from './plan-workload.ts';
 
 /** Assumptions of the forecast. */
 export const planDefaults = {
@@ -10,10 +12,7 @@ export const planDefaults = {
   startMs: 250,
   /** Time from the last received chunk until the client has the last byte. */
   endMs: 50,
-  /** Speed at which an image is rebuilt and sent to the client when nothing must be fetched. */
-  rebuildBytesPerSecond: 250e6,
-  /** Uncompressed bytes that the transfer thread of a daemon can receive or send: TLS, BLAKE3 and the file. */
-  transferBytesPerSecond: 300e6,
+  cpuCosts,
   /** Duration relative to the lower bound, by number of hosts. */
   factors: [
     [20, 1.05],
@@ -29,16 +28,18 @@ export type PlanOptions = Readonly<typeof planDefaults>;
  * The end of each unshelve in milliseconds after the start of the batch. Infinity: it never ends.
  * @param imageBytes size of each image, as the client receives it
  */
-export function expectedEndsMs(workload: Workload, imageBytes: readonly number[], options: PlanOptions): number[] {
+export function expectedEndsMs(workload: PlanWorkload, imageBytes: readonly number[], options: PlanOptions): number[] {
   const { unshelves, hosts } = workload;
   const { boundMs, ownMs } = boundOf(onRealLinks(workload, options));
   if (boundMs === Infinity) return unshelves.map(() => Infinity);
   // An unshelve that shares nothing ends when its own links are done, and the last one when all links are.
   const latestOwnMs = Math.max(1, ...unshelves.map(({ atMs }, i) => atMs + (ownMs[i] ?? 0)));
   const stretch = Math.max(1, boundMs / latestOwnMs) * factorFor(hosts.length, options.factors);
-  return unshelves.map(({ image, atMs }, i) => {
+  return unshelves.map(({ image, host, atMs }, i) => {
     const downloadMs = (ownMs[i] ?? 0) * stretch + options.endMs;
-    const rebuildMs = ((imageBytes[image] ?? 0) / options.rebuildBytesPerSecond) * 1000;
+    // The host also reads and delivers the bytes that it has already.
+    const rebuildBytesPerSecond = cpuBytesPerSecond(options.cpuCosts.download, hosts[host]?.cores);
+    const rebuildMs = ((imageBytes[image] ?? 0) / rebuildBytesPerSecond) * 1000;
     return atMs + options.startMs + Math.max(downloadMs, rebuildMs);
   });
 }
@@ -55,19 +56,19 @@ export function factorFor(hosts: number, factors: PlanOptions['factors']): numbe
 
 /**
  * Slows the links by the part that headers take, which the origin budget does not count. A daemon also cannot fill a
- * link that is faster than its transfer thread.
+ * link that is faster than its processors.
  */
-function onRealLinks(workload: Workload, { headerPart, transferBytesPerSecond }: PlanOptions): Workload {
-  const { hosts, zones, origin } = workload;
+function onRealLinks(workload: PlanWorkload, { headerPart, cpuCosts: costs }: PlanOptions): Workload {
+  const { hosts, zones, origin, seederCores = [] } = workload;
   const payload = (bytesPerSecond: number): number => bytesPerSecond / (1 + headerPart);
-  const ofDaemon = (bytesPerSecond: number): number => Math.min(payload(bytesPerSecond), transferBytesPerSecond);
-  const seedersBytesPerSecond = origin.seeders > 0 ? origin.seeders * transferBytesPerSecond : Infinity;
+  const seederRates = Array.from({ length: origin.seeders }, (_, i) => cpuBytesPerSecond(costs.send, seederCores[i]));
+  const seedersBytesPerSecond = origin.seeders > 0 ? seederRates.reduce((sum, rate) => sum + rate) : Infinity;
   return {
     ...workload,
-    hosts: hosts.map(({ zone, upBytesPerSecond, downBytesPerSecond }) => ({
+    hosts: hosts.map(({ zone, upBytesPerSecond, downBytesPerSecond, cores }) => ({
       zone,
-      upBytesPerSecond: ofDaemon(upBytesPerSecond),
-      downBytesPerSecond: ofDaemon(downBytesPerSecond),
+      upBytesPerSecond: Math.min(payload(upBytesPerSecond), cpuBytesPerSecond(costs.send, cores)),
+      downBytesPerSecond: Math.min(payload(downBytesPerSecond), cpuBytesPerSecond(costs.unshelve, cores)),
     })),
     zones: zones.map(({ downBytesPerSecond }) => ({ downBytesPerSecond: payload(downBytesPerSecond) })),
     origin: { ...origin, bytesPerSecond: Math.min(payload(origin.bytesPerSecond), seedersBytesPerSecond) },

@@ -2,6 +2,7 @@
  * `quarry plan` forecasts how long a batch of unshelves will take, and `quarry rehearse` also tries it. Documentation:
  * docs/planning.md.
  */
+import { availableParallelism } from 'node:os';
 import { parseRate } from '@quarry/runtime';
 import { InvalidArgumentError } from 'commander';
 import { addBatchOptions } from '../../cli/batch-options.ts';
@@ -29,7 +30,8 @@ export const plan: Feature<{}, typeof metrics> = {
     const limits = () => limitsOf({ ...swarm.rates(), originBytesPerSecond: swarm.originLimit() });
     const ownLink = async (): Promise<MemberLink> => {
       const { uploadBytesPerSecond, downloadBytesPerSecond } = limits();
-      return { linkBytesPerSecond: node.linkBytesPerSecond ?? null, uploadBytesPerSecond, downloadBytesPerSecond };
+      const linkBytesPerSecond = node.linkBytesPerSecond ?? null;
+      return { linkBytesPerSecond, uploadBytesPerSecond, downloadBytesPerSecond, cores: availableParallelism() };
     };
     memberReports.provide('link', ownLink);
     const deps: PlanningDeps = {
@@ -95,6 +97,7 @@ const ENOUGH_BYTES = 64 * 2 ** 20;
 const about = `
 
 Images and hosts are paired in order; the shorter list starts again at its end.
+The forecast knows the links and the cores of the hosts, and says when CPU time is the limit.
 Run it on a seeder, which knows all images. "quarry plan" is "quarry rehearse" without downloads.`;
 
 function addCommands(cli: Cli): void {

@@ -4,6 +4,7 @@ import { finiteOrNull } from '../../common/call-types.ts';
 import { batchNeeds, bestHosts } from './batch-needs.ts';
 import type { HostNeed, ImageHosts } from './batch-needs.ts';
 import type { PlanInput, PlanLinks } from './batch.ts';
+import { cpuBytesPerSecond, noCpuCosts } from './cpu-costs.ts';
 import { expectedEndsMs } from './expected-time.ts';
 import type { PlanOptions } from './expected-time.ts';
 import { planWorkload } from './plan-workload.ts';
@@ -30,7 +31,13 @@ export interface Plan {
     readonly by: string;
     readonly parts: Readonly<Record<keyof BoundParts, number | null>>;
   };
-  readonly expected: { readonly seconds: number | null };
+  readonly expected: {
+    readonly seconds: number | null;
+    /** The forecast if image data cost no CPU time. */
+    readonly linksOnlySeconds: number | null;
+    /** Whether CPU time makes the batch clearly longer than the links alone would. */
+    readonly isCpuLimited: boolean;
+  };
   /** Links of the store and of each zone. */
   readonly links: { readonly originBytesPerSecond: number | null; readonly zoneBytesPerSecond: number | null };
   /** Assumptions about unknown values, one sentence each. */
@@ -57,6 +64,8 @@ interface HostPlan extends Omit<HostNeed, 'host'> {
   /** The link of the host, or its configured limit if that is lower. */
   readonly upBytesPerSecond: number | null;
   readonly downBytesPerSecond: number | null;
+  /** The rate at which the processors of the host can unshelve. */
+  readonly cpuBytesPerSecond: number;
   readonly endSeconds: number | null;
 }
 
@@ -65,6 +74,9 @@ interface PlanConditions {
   readonly assumptions: readonly string[];
   readonly options: PlanOptions;
 }
+
+/** CPU time counts as the limit if it makes a batch longer by more than this factor. */
+const CPU_LIMIT_FACTOR = 1.1;
 
 /** Makes the forecast. Pure. A large batch takes seconds, so a daemon should not call it. */
 export function makePlan(input: PlanInput, conditions: PlanConditions): Plan {
@@ -75,6 +87,8 @@ export function makePlan(input: PlanInput, conditions: PlanConditions): Plan {
   const bound = boundOf(workload);
   const sizes = facts.images.map(({ imageBytes }) => imageBytes);
   const endMs = expectedEndsMs(workload, sizes, options);
+  const lastMs = Math.max(0, ...endMs);
+  const linksOnlyMs = Math.max(0, ...expectedEndsMs(workload, sizes, { ...options, cpuCosts: noCpuCosts }));
   const endOf = (host: number): number =>
     Math.max(0, ...unshelves.flatMap((one, i) => (one.host === host ? [endMs[i] ?? Infinity] : [])));
   return {
@@ -95,6 +109,7 @@ export function makePlan(input: PlanInput, conditions: PlanConditions): Plan {
       ...bytes,
       upBytesPerSecond: finiteOrNull(links.hosts[host]?.upBytesPerSecond ?? Infinity),
       downBytesPerSecond: finiteOrNull(links.hosts[host]?.downBytesPerSecond ?? Infinity),
+      cpuBytesPerSecond: cpuBytesPerSecond(options.cpuCosts.unshelve, facts.members[host]?.link?.cores),
       endSeconds: secondsOf(endOf(host)),
     })),
     images: bestHosts(facts),
@@ -113,7 +128,11 @@ export function makePlan(input: PlanInput, conditions: PlanConditions): Plan {
         arrivalMs: finiteOrNull(bound.parts.arrivalMs),
       },
     },
-    expected: { seconds: secondsOf(Math.max(0, ...endMs)) },
+    expected: {
+      seconds: secondsOf(lastMs),
+      linksOnlySeconds: secondsOf(linksOnlyMs),
+      isCpuLimited: lastMs > linksOnlyMs * CPU_LIMIT_FACTOR,
+    },
     links: {
       originBytesPerSecond: finiteOrNull(links.originBytesPerSecond),
       zoneBytesPerSecond: finiteOrNull(links.zoneBytesPerSecond),

@@ -4,6 +4,12 @@ import type { PackRuns } from './api.ts';
 import type { PlanInput, PlanLinks } from './batch.ts';
 import { bytesOfChunks, chunksOfRuns } from './pack-runs.ts';
 
+/** A workload with the number of cores of each host and each seeder, where it is known. */
+export interface PlanWorkload extends Workload {
+  readonly hosts: readonly (WorkloadHost & { readonly cores?: number | undefined })[];
+  readonly seederCores?: readonly (number | undefined)[];
+}
+
 /**
  * Converts the batch into the input of the lower bound. It contains the hosts that unshelve, and those that have
  * some of the chunks.
@@ -11,7 +17,7 @@ import { bytesOfChunks, chunksOfRuns } from './pack-runs.ts';
  * A workload only has uncompressed chunks of 64 KiB. If the real chunks are smaller or compressed, the links are faster
  * by the same factor instead.
  */
-export function planWorkload({ facts, unshelves }: PlanInput, links: PlanLinks): Workload {
+export function planWorkload({ facts, unshelves }: PlanInput, links: PlanLinks): PlanWorkload {
   const unshelving = new Set(unshelves.map(({ host }) => host));
   const members = [...facts.members.keys()].filter((i) => {
     const member = facts.members[i];
@@ -25,12 +31,13 @@ export function planWorkload({ facts, unshelves }: PlanInput, links: PlanLinks):
   }));
   const speedUp = speedUpOf({ facts, unshelves });
   const rate = (bytesPerSecond: number): number => bytesPerSecond * speedUp;
-  const host = (member: number): WorkloadHost => ({
+  const host = (member: number): PlanWorkload['hosts'][number] => ({
     zone: zones.indexOf(facts.members[member]?.zone ?? ''),
     upBytesPerSecond: rate(links.hosts[member]?.upBytesPerSecond ?? 0),
     downBytesPerSecond: rate(links.hosts[member]?.downBytesPerSecond ?? 0),
+    cores: facts.members[member]?.link?.cores,
   });
-  const seeders = facts.members.filter(({ role }) => role === 'seeder').length;
+  const seeders = facts.members.filter(({ role }) => role === 'seeder');
   const { originBytesPerSecond } = facts.limits;
   const uplink = zones.length > 1 ? rate(links.zoneBytesPerSecond) : Infinity;
   return {
@@ -38,10 +45,11 @@ export function planWorkload({ facts, unshelves }: PlanInput, links: PlanLinks):
     zones: zones.map(() => ({ downBytesPerSecond: uplink })),
     origin: {
       bytesPerSecond: rate(links.originBytesPerSecond),
-      seeders,
-      isReadable: seeders === 0,
+      seeders: seeders.length,
+      isReadable: seeders.length === 0,
       budgetBytesPerSecond: rate(originBytesPerSecond ?? Infinity),
     },
+    seederCores: seeders.map(({ link }) => link?.cores),
     packs,
     images,
     unshelves: unshelves.map(({ image, host: member, atMs }) => ({ host: placeOf.get(member) ?? 0, image, atMs })),

@@ -55,6 +55,7 @@ export function rehearsalText(report: RehearsalReport, names: Names): string {
   const [slowest] = hosts;
   const [expected] = hosts.toSorted((a, b) => (b.forecastSeconds ?? 1e12) - (a.forecastSeconds ?? 1e12));
   const error = seconds && forecastSeconds ? Math.round(100 * (forecastSeconds / seconds - 1)) : undefined;
+  const forecastLimit = forecast.expected.isCpuLimited ? 'CPU time' : forecast.bound.by;
   const failed = downloads.filter((one) => one.state !== 'complete' && one.state !== 'cancelled');
   return [
     `Rehearsal of ${counted(downloads.length, 'unshelve')} on ${counted(hosts.length, 'host')}: ${state}`,
@@ -66,7 +67,7 @@ export function rehearsalText(report: RehearsalReport, names: Names): string {
         ['all done after', time(seconds), time(forecastSeconds)],
         ['from the store', formatBytes(report.storeBytes), formatBytes(report.forecastStoreBytes)],
         ['slowest host', names.host(slowest?.peer ?? ''), names.host(expected?.peer ?? '')],
-        ['why', seconds === null ? 'it did not finish' : (slowest?.why ?? ''), forecast.bound.by],
+        ['why', seconds === null ? 'it did not finish' : (slowest?.why ?? ''), forecastLimit],
       ],
     ),
     '',

@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises';
 import { text as textOf } from 'node:stream/consumers';
-import { counted, errorCode, formatBytes, formatDuration } from '@quarry/runtime';
+import { counted, errorCode, formatBytes, formatDuration, formatRate } from '@quarry/runtime';
 import { chosenHosts, chosenImages, namedHosts } from '../../cli/batch-options.ts';
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, durationOption } from '../../cli/cli-error.ts';
@@ -108,6 +108,7 @@ export function planText(plan: Plan, names: Pick<Names, 'host'>): string {
     plan.neededBytes === 0
       ? 'Nothing to download: the hosts have these images.'
       : `${formatBytes(plan.neededBytes)} to download${originText(plan)}. It takes at least ${timeText(bound.seconds)}, because of ${bound.by}`,
+    ...(plan.expected.isCpuLimited ? [cpuLimitText(plan)] : []),
     '',
     textTable(
       ['host', 'zone', 'unshelves', 'present', 'from hosts', 'from seeder', 'from Glance', 'done after'],
@@ -148,6 +149,14 @@ function expectedWords({ expected: { seconds } }: Plan): string {
   return seconds === null
     ? 'not all can finish, because no host has all of their chunks'
     : `expected to finish after ${timeText(seconds)}`;
+}
+
+function cpuLimitText({ expected, hosts }: Plan): string {
+  const slowest = Math.min(...hosts.map(({ cpuBytesPerSecond }) => cpuBytesPerSecond));
+  return (
+    `CPU time is the limit, not the links: they alone would allow ${timeText(expected.linksOnlySeconds)}.\n` +
+    `The processors of the slowest host can unshelve ${formatRate(slowest)}.`
+  );
 }
 
 function originText({ storeBytes, glanceBytes }: Plan): string {

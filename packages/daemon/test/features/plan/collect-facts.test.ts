@@ -101,7 +101,7 @@ function planningOf({ published = [], ...deps }: Choice = {}) {
     trusts: () => true,
     findId: async (image) => image,
     ownLink: async () => link,
-    requestLink: async () => ({ ...link, uploadBytesPerSecond: 5 }),
+    requestLink: async () => ({ ...link, uploadBytesPerSecond: 5, cores: 16 }),
     limits: () => ({
       uploadBytesPerSecond: null,
       downloadBytesPerSecond: null,
@@ -136,7 +136,7 @@ test('a local image needs no peer, and this daemon is listed as its holder', asy
   expect(facts.packs).toEqual([{ chunkCount: 5, lengths: null, lastBytes: CHUNK }]);
   expect(facts.members).toEqual([
     { ...self, link, holds: [] },
-    { ...other, link: { ...link, uploadBytesPerSecond: 5 }, holds: [{ pack: 0, runs: [1, 2, 4, 1] }] },
+    { ...other, link: { ...link, uploadBytesPerSecond: 5, cores: 16 }, holds: [{ pack: 0, runs: [1, 2, 4, 1] }] },
   ]);
 });
 

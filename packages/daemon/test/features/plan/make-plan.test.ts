@@ -6,11 +6,12 @@ import { factorFor, planDefaults } from '../../../src/features/plan/expected-tim
 import { makePlan } from '../../../src/features/plan/make-plan.ts';
 import type { Plan } from '../../../src/features/plan/make-plan.ts';
 import { planText } from '../../../src/features/plan/run-plan.ts';
-import { factsOf, image, link, node, seeder } from './support/sample-facts.ts';
+import { cpuCosts, factsOf, image, link, node, seeder } from './support/sample-facts.ts';
 
 const whole = { pack: 0, runs: [0, 1024] };
 const own = (pack: number) => ({ pack, runs: [0, 256] });
 const snapshot = (pack: number) => image(`s${pack}`, [whole, own(pack)], 80 * 2 ** 20);
+const options = { ...planDefaults, cpuCosts };
 const names = { host: (peer: string) => `host of ${peer}` };
 const PACK_SECONDS = 2 ** 26 / 125e6;
 
@@ -21,7 +22,7 @@ function planOf(
 ): Plan {
   return makePlan(
     { facts, unshelves: unshelves.map(([i, host, atMs = 0]) => ({ image: i, host, atMs })) },
-    { ...planLinks(facts, { host: 125e6, ...said }), options: planDefaults },
+    { ...planLinks(facts, { host: 125e6, ...said }), options },
   );
 }
 
@@ -118,10 +119,7 @@ describe('a plan', () => {
     const plan = planOf(facts, [[0, 1]]);
     expect(plan.neededBytes).toBe(0);
     expect(plan.bound).toMatchObject({ seconds: 0, by: expect.stringContaining('nothing') });
-    expect(plan.expected.seconds).toBeCloseTo(
-      planDefaults.startMs / 1000 + 1e9 / planDefaults.rebuildBytesPerSecond,
-      3,
-    );
+    expect(plan.expected.seconds).toBeCloseTo(planDefaults.startMs / 1000 + cpuCosts.download.busiest, 3);
   });
 
   test('has later ends for later arrivals, and zones count where their links are said', () => {
@@ -186,17 +184,6 @@ describe('a plan', () => {
     expect(planFrom([])).toContain('64.0 MiB to download, 64.0 MiB of it from Glance. ');
   });
 
-  test('expects no gain from links that are faster than a daemon', () => {
-    const facts = factsOf({ members: [seeder([whole]), node('a1')], images: [image('base', [whole], 2 ** 26)] });
-    const secondsAt = (bytesPerSecond: number): number | null => {
-      const links = planLinks(facts, { host: bytesPerSecond, origin: bytesPerSecond });
-      const options = { ...planDefaults, rebuildBytesPerSecond: Infinity };
-      const unshelves = [{ image: 0, host: 1, atMs: 0 }];
-      return makePlan({ facts, unshelves }, { ...links, options }).expected.seconds;
-    };
-    expect(secondsAt(12e9)).toBe(secondsAt(1.2e9));
-  });
-
   test('assumes the speed of 10 Gbit/s for unknown links, like the log of the daemon', () => {
     const members = [seeder(), node('a1')].map((member) => ({ ...member, link: null }));
     const { assumptions } = planLinks(factsOf({ members, images: [] }), {});
@@ -215,7 +202,7 @@ describe('a plan', () => {
           zoneBytesPerSecond: Infinity,
         },
         assumptions: [],
-        options: planDefaults,
+        options,
       },
     );
     expect(plan.expected.seconds).toBeNull();

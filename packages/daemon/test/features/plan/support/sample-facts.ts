@@ -1,8 +1,16 @@
 import type { MemberLink, PackRuns, PlanFacts, PlanImage, PlanMember } from '../../../../src/features/plan/api.ts';
+import type { CpuCosts } from '../../../../src/features/plan/cpu-costs.ts';
 
 export const KIB64 = 65_536;
 
 export const link: MemberLink = { linkBytesPerSecond: 125e6, uploadBytesPerSecond: null, downloadBytesPerSecond: null };
+
+/** Round numbers, so that a new measurement changes no test. */
+export const cpuCosts: CpuCosts = {
+  unshelve: { all: 8, busiest: 2 },
+  send: { all: 2, busiest: 1 },
+  download: { all: 1, busiest: 0.5 },
+};
 
 /** A node called `peer`, in the zone that its name begins with. */
 export function node(peer: string, holds: readonly PackRuns[] = [], zone: string = peer.slice(0, 1)): PlanMember {
