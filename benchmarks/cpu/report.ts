@@ -16,7 +16,7 @@ const titles = {
 } as const;
 
 export type Row = keyof typeof titles;
-/** What one build has cost in one round. */
+/** The samples of one build in one round. */
 export type Round = Readonly<Record<Row, Sample>>;
 type Costs = Readonly<Record<Row, Cost>>;
 
