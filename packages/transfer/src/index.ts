@@ -5,6 +5,7 @@
  *   segment-messages (the request), records (the answer), thread/pair-keys (the TLS handshake)
  * The main thread
  *   segment-client      gets the write target of a segment from the store, and chooses the route
+ *   run-job             gives one request to the thread. `probe-source` does that for a probe
  *   segment-server      checks the access of a request, and opens the file. `arrivals` lets it wait for a stream
  *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
  * The transfer thread (`transfer-worker.ts`)

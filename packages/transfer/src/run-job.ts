@@ -1,0 +1,123 @@
+import type { MessagePort } from 'node:worker_threads';
+import { makePackProof, segmentChunks } from '@quarry/content';
+import type { ChunkFiles, PeerId, SegmentRequest, SegmentSource } from '@quarry/content';
+import { messageOf, setRecent } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import type { Arrival, Arrivals } from './arrivals.ts';
+import { countOf, LINK_BYTES, LINK_MS } from './counters.ts';
+import type { Counters } from './counters.ts';
+import { addSample, linkSpeedOf, NO_PACE } from './pace.ts';
+import type { Pace } from './pace.ts';
+import { portOf } from './port-stream.ts';
+import { layoutOf } from './segment-layout.ts';
+import { chunkRequest, maskOf, SEGMENT_PROTOCOL } from './segment-messages.ts';
+import { MAX_PEERS } from './thread-protocol.ts';
+import type { JobResult, ReceiveJob } from './thread-protocol.ts';
+import type { TrafficTable } from './traffic.ts';
+import type { TransferDeps } from './transfer-service.ts';
+import type { TransferThread } from './transfer-thread.ts';
+
+export interface ClientDeps {
+  readonly self: PeerId;
+  readonly files: ChunkFiles;
+  readonly network: TransferDeps['network'];
+  readonly thread: Pick<TransferThread, 'begin' | 'send'>;
+  readonly arrivals: Arrivals;
+  readonly traffic: TrafficTable;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export interface Stream extends Arrival {
+  readonly request: SegmentRequest;
+  readonly key: string;
+  readonly stop: AbortController;
+  readonly signal: AbortSignal;
+  /** The counters of each attempt. */
+  readonly attempts: Counters[];
+  readonly startedMs: number;
+  isUrgent: boolean;
+  /** The job that the thread runs now. */
+  jobId: number | undefined;
+  firstByteMs: number | undefined;
+  /** Time in which the store flushed the chunks and updated its index. */
+  commitMs: number;
+}
+
+export interface ClientState {
+  readonly jobs: Map<number, (result: JobResult) => void>;
+  /** Peers that have sent a wrong chunk. */
+  readonly suspects: Map<PeerId, true>;
+  /** The measured speed of the link from each source. */
+  readonly links: Map<PeerId, Pace>;
+  lastId: number;
+  badPieces: number;
+  fallbacks: number;
+}
+
+/** Returns the route over libp2p, or undefined if the source cannot be reached. */
+export async function openLibp2p(
+  { network, logger }: ClientDeps,
+  source: SegmentSource,
+  signal: AbortSignal,
+): Promise<MessagePort | undefined> {
+  try {
+    await network.dial(source.peer, source.addresses, { signal });
+    return portOf(await network.openBytes(source.peer, SEGMENT_PROTOCOL, { signal }));
+  } catch (error) {
+    logger.debug('cannot reach a source over libp2p', { peer: source.peer, error: messageOf(error) });
+    return undefined;
+  }
+}
+
+/** Sends one request. Resolves when the thread no longer uses the target, and rejects if it could not write. */
+export async function runJob(
+  deps: ClientDeps,
+  state: ClientState,
+  stream: Stream,
+  attempt: Pick<ReceiveJob, 'route' | 'target'> & { readonly isChecked: boolean; readonly signal: AbortSignal },
+): Promise<JobResult['outcome']> {
+  const { thread, arrivals } = deps;
+  const { route, target, isChecked, signal } = attempt;
+  const { source, descriptor, segment, into, skipsMissing = false } = stream.request;
+  const { isUrgent } = stream;
+  const { peer } = source;
+  const port = 'postMessage' in route ? route : undefined;
+  if (signal.aborted) {
+    port?.close();
+    return 'aborted';
+  }
+  const { id: pack, secret } = descriptor;
+  const proof = secret ? makePackProof(secret, { requester: deps.self, server: peer }) : new Uint8Array(0);
+  const fields = { pack, segment, mask: maskOf(target.isWanted), proof, isChecked, isUrgent, skipsMissing };
+  const linkBytesPerSecond = linkSpeedOf(state.links.get(peer) ?? NO_PACE);
+  const request = new Uint8Array(chunkRequest.encode({ ...fields, linkBytesPerSecond }));
+  const layout = layoutOf(descriptor, segmentChunks(descriptor.chunkCount, segment));
+  const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
+  const { counters } = counted;
+  const id = (state.lastId += 1);
+  const abort = (): void => thread.send({ kind: 'abort', id });
+  const delayMs = deps.clock.now() - stream.startedMs;
+  stream.attempts.push(counters);
+  const { outcome, firstByteMs, writeError } = await new Promise<JobResult>((resolve) => {
+    state.jobs.set(id, (result) => {
+      state.jobs.delete(id);
+      stream.isWanted = undefined;
+      stream.jobId = undefined;
+      resolve(result);
+    });
+    const job = { id, peer, route, request, key: stream.key, layout, target, into, isUrgent, counters };
+    thread.begin({ kind: 'receive', job }, port);
+    signal.addEventListener('abort', abort, { once: true });
+    stream.isWanted = target.isWanted;
+    stream.jobId = id;
+    arrivals.notify(pack);
+  });
+  signal.removeEventListener('abort', abort);
+  counted.end();
+  const measured = { ms: countOf(counters, LINK_MS), bytes: countOf(counters, LINK_BYTES) };
+  setRecent(state.links, peer, addSample(state.links.get(peer) ?? NO_PACE, measured), MAX_PEERS);
+  if (firstByteMs !== undefined) stream.firstByteMs ??= delayMs + firstByteMs;
+  if (writeError) throw Object.assign(new Error(writeError.message), { code: writeError.code });
+  return outcome;
+}
