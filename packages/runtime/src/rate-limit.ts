@@ -20,6 +20,8 @@ export interface RateLimit {
    * nothing then. `TurnQueue` orders the callers that wait.
    */
   take(bytes: number, options?: AbortOptions & TurnOptions): Promise<void> | undefined;
+  /** Takes `bytes` only if they may pass now, and no caller waits. Returns whether it did. */
+  tryTake(bytes: number): boolean;
   /** Also changes the rate for waiting callers. `Infinity` removes the limit. */
   setRate(bytesPerSecond: number): void;
   readonly bytesPerSecond: number;
@@ -76,22 +78,25 @@ export function createRateLimit(clock: Clock, bytesPerSecond: number): RateLimit
       taker.admit();
     }
   };
+  const tryTake = (bytes: number): boolean => {
+    checkAmount('bytes', bytes);
+    if (rate === Infinity) return true;
+    settle();
+    if (queue.size > 0 || allowed < bytes) return false;
+    allowed -= bytes;
+    usedAtMs = atMs;
+    return true;
+  };
   return {
+    tryTake,
     slice(bytes) {
       if (rate === Infinity) return bytes;
       const most = Math.max(MIN_SLICE_BYTES, Math.floor((rate * SLICE_MS) / 1000));
       return Math.min(bytes, most);
     },
     take(bytes, { signal, isUrgent = false, owner } = {}) {
-      checkAmount('bytes', bytes);
       if (signal?.aborted) return Promise.reject(signal.reason);
-      if (rate === Infinity) return undefined;
-      settle();
-      if (queue.size === 0 && allowed >= bytes) {
-        allowed -= bytes;
-        usedAtMs = atMs;
-        return undefined;
-      }
+      if (tryTake(bytes)) return undefined;
       return abortable(signal, (admit) => {
         const taker: Taker = { bytes, isUrgent, owner, admit };
         queue.add(taker);

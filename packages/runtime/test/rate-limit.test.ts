@@ -203,3 +203,17 @@ describe('owners', () => {
     for (const { stop } of others) stop();
   });
 });
+
+test('a caller that does not wait gets only unused bytes, and never overtakes one that waits', async () => {
+  const clock = createVirtualClock();
+  const limit = createRateLimit(clock, 1e6);
+  const first = limit.take(1000);
+  await clock.advance(11);
+  await first;
+  expect([limit.tryTake(10_500), limit.tryTake(9500), limit.tryTake(1000)]).toEqual([false, true, false]);
+  const waiting = limit.take(10_000);
+  await clock.advance(5);
+  expect(limit.tryTake(1)).toBe(false);
+  await clock.advance(5);
+  await waiting;
+});

@@ -1,6 +1,7 @@
 /** System calls of Linux that Node lacks. The native module is loaded with the first call. */
 export type { TypeObject } from 'koffi';
 export { createRangeCopier, type RangeCopier, type RangeCopy } from './copy-ranges.ts';
+export { duplicateSocket } from './duplicate-socket.ts';
 export { isOpenForWriting } from './is-open-for-writing.ts';
 export { callLibc, native } from './libc.ts';
 export { detachSocket, receiveDescriptor, sendMessage } from './pass-descriptors.ts';
