@@ -50,7 +50,7 @@ const slow = [
   'packages/pins/test/{rehearsal,shelved}.test.ts',
   'packages/daemon/test/{cli/log,commands/read-only,damaged-state,newer-data,scan/scan-images}.test.ts',
   'packages/daemon/test/{commands/process-exit,features/nova/whole-base-file}.test.ts',
-  'test/{dedup/*,forecast,threaded-ingest}.test.ts',
+  'test/{dedup/*,forecast,threaded-ingest,transfer-threads}.test.ts',
 ];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */

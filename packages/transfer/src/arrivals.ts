@@ -1,13 +1,21 @@
 import type { ChunkSet, PackId } from '@quarry/content';
 import { abortable } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
+import type { ArrivingFile } from './thread-protocol.ts';
 
 /** A segment that this host receives now. */
 export interface Arrival {
   /** A set of the whole pack. */
   readonly chunks: ChunkSet;
-  /** `WriteTarget.isWanted` while the thread has the target. Undefined while the stream connects or commits. */
-  isWanted: Uint8Array | undefined;
+  /** Set while a thread has the target. Undefined while the stream connects or commits. */
+  loan: Loan | undefined;
+}
+
+/** Lets answers read the file of an arriving segment. The file stays open until each of them has returned it. */
+export interface Loan {
+  readonly file: ArrivingFile;
+  /** One for each grant with the file. It recalls the grant, and resolves when its thread no longer reads the file. */
+  readonly recalls: Set<() => Promise<void>>;
 }
 
 /** Lets requests of other hosts wait for the streams of this host. */

@@ -6,7 +6,7 @@ export interface SendConditions {
   readonly waitMsPerByte: number;
   /** Time that the thread needs to compress one plain byte. */
   readonly compressMsPerByte: number;
-  /** Number of answers that send now, with this one. They share the thread, so each compression delays all of them. */
+  /** Number of answers that send now, with this one. They may share a core, so each compression delays them all. */
   readonly sendingAnswers: number;
 }
 

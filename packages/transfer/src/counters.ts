@@ -1,4 +1,4 @@
-/** Numbers in shared memory, so that the other thread reads them without a message. Each has only one writer. */
+/** Numbers in shared memory, so that other threads read them without a message. Each has only one writer. */
 export type Counters = Float64Array;
 
 /** The counters of a stream. The first two count bytes on the wire. */
@@ -12,10 +12,12 @@ export const WRITE_MS = 5;
 export const LINK_MS = 6;
 export const LINK_BYTES = 7;
 
-/** The counters of the thread. The main thread writes the last one. */
+/** The counters of a thread. The main thread writes the last one. */
 export const CONNECTIONS = 0;
 export const REFUSED = 1;
-export const IS_QUOTA_LIMITED = 2;
+/** Number of answers that send a record now. */
+export const SENDING = 2;
+export const IS_QUOTA_LIMITED = 3;
 
 export function createCounters(): Counters {
   return new Float64Array(new SharedArrayBuffer((LINK_BYTES + 1) * Float64Array.BYTES_PER_ELEMENT));
@@ -23,6 +25,10 @@ export function createCounters(): Counters {
 
 export function countOf(counters: Counters, index: number): number {
   return counters[index] ?? 0;
+}
+
+export function sumOf(all: readonly Counters[], index: number): number {
+  return all.reduce((sum, counters) => sum + countOf(counters, index), 0);
 }
 
 export function increase(counters: Counters, index: number, amount: number): void {

@@ -1,57 +1,62 @@
 import type { HostsByAddress } from '@quarry/network/messages';
 import { createArrivals } from './arrivals.ts';
-import { CONNECTIONS, countOf, createCounters, IS_QUOTA_LIMITED, REFUSED } from './counters.ts';
+import { createClientTable } from './client-table.ts';
+import { CONNECTIONS, createCounters, IS_QUOTA_LIMITED, REFUSED, SENDING, sumOf } from './counters.ts';
+import type { Counters } from './counters.ts';
 import { dataAddressOf, parseEndpoint } from './data-addresses.ts';
 import { portOf } from './port-stream.ts';
 import { createSegmentClient } from './segment-client.ts';
 import { SEGMENT_PROTOCOL } from './segment-messages.ts';
 import { createSegmentServer } from './segment-server.ts';
+import { MAX_THREADS } from './thread-choice.ts';
+import type { OwnKeys } from './thread-protocol.ts';
 import { createTrafficTable } from './traffic.ts';
 import type { TransferDeps, TransferOptions, TransferRates, TransferService } from './transfer-service.ts';
-import { createTransferThread } from './transfer-thread.ts';
+import { createTransferThreads } from './transfer-threads.ts';
 
 const NO_LIMITS: TransferRates = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
 const SEED_BYTES = 32;
 
 /** Resolves when the data port listens. Rejects with SWARM_BAD_ADDRESS if an address is wrong or in use. */
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
-  const { store, network, identity, certificate, cluster, admits, quota, clock, logger } = deps;
+  const { store, network, identity, admits, quota, clock, logger } = deps;
   const files = store.chunkFiles;
   if (!files) throw new TypeError('transfers need a store with files');
   const announced = (options.announce ?? []).map(parseEndpoint);
   let listen = options.listen.map(parseEndpoint);
   let rates = checkRates(options.rates ?? NO_LIMITS);
   let hosts: HostsByAddress = new Map();
+  let isClosed = false;
 
   const self = identity.peerId;
-  const seed = new Uint8Array(identity.privateKey.raw.subarray(0, SEED_BYTES));
-  const keys = {
-    peerId: self,
-    seed,
-    certificate: new Uint8Array(certificate.encoded),
-    cluster: new Uint8Array(cluster),
-  };
+  const keys = ownKeysOf(deps);
   const host = { isSeeder: quota !== undefined, linkBytesPerSecond: options.linkBytesPerSecond ?? Infinity };
-  const counters = createCounters();
-  const thread = createTransferThread({
-    clock,
-    logger,
-    start: () => ({ keys, listen, rates, hosts, host, counters }),
-    onMessage: (message) =>
-      message.kind === 'received' ? client.handleResult(message.id, message.result) : server.handle(message),
-    onExit() {
-      counters[CONNECTIONS] = 0;
-      client.handleThreadExit();
-      server.handleThreadExit();
-    },
-  });
+  const allCounters = Array.from({ length: MAX_THREADS }, createCounters);
   const arrivals = createArrivals(clock);
   const traffic = createTrafficTable(deps.isOtherZone);
-  const shared = { self, files, thread, arrivals, traffic, clock, logger };
+  const threads = createTransferThreads({
+    clock,
+    logger,
+    start: () => ({ keys, listen, rates, hosts, host, allCounters }),
+    totalBytes: () => traffic.plainBytes(),
+    onMessage(thread, message) {
+      if (message.kind === 'received') client.handleResult(message.id, message.result);
+      else if (message.kind === 'connected' || message.kind === 'closed') clients.handle(thread, message);
+      else server.handle(message);
+    },
+    onExit(thread) {
+      for (const gauge of [CONNECTIONS, SENDING]) (allCounters[thread.index] as Counters)[gauge] = 0;
+      for (const part of [client, server, clients]) part.handleThreadExit(thread);
+    },
+  });
+  const clients = createClientTable(threads, clock);
+  const shared = { self, files, threads, arrivals, traffic, clock, logger };
   const client = createSegmentClient({ ...shared, network });
-  const server = createSegmentServer({ ...shared, store, admits, quota });
+  const server = createSegmentServer({ ...shared, clients, store, admits, quota });
 
-  const updateQuota = (): void => void (counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false));
+  const updateQuota = (): void => {
+    for (const counters of allCounters) counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false);
+  };
   const listeners = [
     store.onPresent((pack) => arrivals.notify(pack)),
     store.onAbsent((pack) => server.recall(pack)),
@@ -61,7 +66,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   updateQuota();
   // Without a data port, the first stream starts the thread.
   if (listen.length > 0) {
-    const ports = await thread.listen().catch((error: unknown) => {
+    const ports = await threads.listen().catch((error: unknown) => {
       removeListeners();
       throw error;
     });
@@ -69,7 +74,8 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   }
   network.handleBytes(SEGMENT_PROTOCOL, (peer, stream) => {
     const port = portOf(stream);
-    thread.begin({ kind: 'accept', peer, port }, port);
+    if (isClosed) port.close();
+    else threads.first().send({ kind: 'accept', peer, port }, port);
   });
   const isAnnounced = options.isAnnounced !== false && listen.length > 0;
   const addresses = isAnnounced ? [...new Set((announced.length > 0 ? announced : listen).map(dataAddressOf))] : [];
@@ -80,27 +86,38 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
     probe: (source, abortOptions) => client.probe(source, abortOptions),
     setRates(next) {
       rates = checkRates(next);
-      thread.send({ kind: 'rates', rates });
+      threads.broadcast({ kind: 'rates', rates });
     },
     setHosts(next) {
       hosts = next;
-      thread.send({ kind: 'hosts', hosts });
+      threads.broadcast({ kind: 'hosts', hosts });
     },
     figures: () => ({
       ...traffic.figures(),
       ...client.figures(),
-      connections: countOf(counters, CONNECTIONS),
-      refusedConnections: countOf(counters, REFUSED),
+      connections: sumOf(allCounters, CONNECTIONS),
+      refusedConnections: sumOf(allCounters, REFUSED) + clients.refused(),
     }),
     disconnect(peer) {
       client.disconnect(peer);
-      thread.send({ kind: 'disconnect', peer });
+      threads.broadcast({ kind: 'disconnect', peer });
     },
     async close() {
+      isClosed = true;
       removeListeners();
       await client.close();
-      await thread.close();
+      await threads.close();
     },
+  };
+}
+
+/** These are copies, because a message to a thread would copy the whole buffer of a view. */
+function ownKeysOf({ identity, certificate, cluster }: TransferDeps): OwnKeys {
+  return {
+    peerId: identity.peerId,
+    seed: new Uint8Array(identity.privateKey.raw.subarray(0, SEED_BYTES)),
+    certificate: new Uint8Array(certificate.encoded),
+    cluster: new Uint8Array(cluster),
   };
 }
 

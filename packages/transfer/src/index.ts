@@ -5,12 +5,15 @@
  *   segment-messages (the request), records (the answer), thread/pair-keys (the TLS handshake)
  * The main thread
  *   segment-client      gets the write target of a segment from the store, and chooses the route
- *   run-job             gives one request to the thread. `probe-source` does that for a probe
- *   segment-server      checks the access of a request, and opens the file. `arrivals` lets it wait for a stream
- *   transfer-thread     starts the thread. `thread-protocol` has their messages, `port-stream` carries libp2p streams
- * The transfer thread (`transfer-worker.ts`)
+ *   run-job             gives one request to a thread. `probe-source` does that for a probe
+ *   segment-server      keeps the running answers. `client-table` and `connection-table` limit their connections
+ *   grant-chunks        checks the access of a request, and opens the file. `arrivals` lets it wait for a stream
+ *   transfer-threads    starts and ends up to four threads, as `thread-choice` decides. `transfer-thread` is one of them
+ *   thread-protocol     the messages between the threads. `port-stream` carries libp2p streams
+ * Each transfer thread (`transfer-worker.ts`)
  *   receiving           dialer, connection, receiver, answer-reader, target-writer, link-meter, probe
- *   sending             data-port, connection-table, sender, send-answer, read-record, compressor
+ *   sending             data-port, sender, send-answer, read-record, compressor
+ *   host-limits         the limits that the first thread keeps for all of them
  * Compression
  *   compression-choice  decides it from the speeds that `pace` averages. `thread/frames` calls zstd
  */

@@ -19,9 +19,10 @@ export async function probeSource(
   const { peer } = source;
   const run = (route: ReceiveJob['route'], port?: MessagePort): Promise<JobResult['outcome']> => {
     const id = (state.lastId += 1);
+    const thread = deps.threads.first();
     return new Promise<JobResult['outcome']>((resolve) => {
-      state.jobs.set(id, ({ outcome }) => resolve(outcome));
-      deps.thread.begin({ kind: 'probe', job: { id, peer, route } }, port);
+      state.jobs.set(id, { thread, finish: ({ outcome }) => resolve(outcome) });
+      thread.send({ kind: 'probe', job: { id, peer, route } }, port);
     }).finally(() => state.jobs.delete(id));
   };
   if (signal.aborted) return 'unknown';

@@ -3,7 +3,7 @@ import { makePackProof, segmentChunks } from '@quarry/content';
 import type { ChunkFiles, PeerId, SegmentRequest, SegmentSource } from '@quarry/content';
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { Arrival, Arrivals } from './arrivals.ts';
+import type { Arrival, Arrivals, Loan } from './arrivals.ts';
 import { countOf, LINK_BYTES, LINK_MS } from './counters.ts';
 import type { Counters } from './counters.ts';
 import { addSample, linkSpeedOf, NO_PACE } from './pace.ts';
@@ -16,12 +16,13 @@ import type { JobResult, ReceiveJob } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
 import type { TransferDeps } from './transfer-service.ts';
 import type { TransferThread } from './transfer-thread.ts';
+import type { TransferThreads } from './transfer-threads.ts';
 
 export interface ClientDeps {
   readonly self: PeerId;
   readonly files: ChunkFiles;
   readonly network: TransferDeps['network'];
-  readonly thread: Pick<TransferThread, 'begin' | 'send'>;
+  readonly threads: Pick<TransferThreads, 'first' | 'choose' | 'noteStream'>;
   readonly arrivals: Arrivals;
   readonly traffic: TrafficTable;
   readonly clock: Clock;
@@ -37,17 +38,19 @@ export interface Stream extends Arrival {
   readonly attempts: Counters[];
   readonly startedMs: number;
   isUrgent: boolean;
-  /** The job that the thread runs now. */
-  jobId: number | undefined;
+  /** The job that a thread runs now. */
+  job: { readonly id: number; readonly thread: TransferThread } | undefined;
   firstByteMs: number | undefined;
   /** Time in which the store flushed the chunks and updated its index. */
   commitMs: number;
 }
 
 export interface ClientState {
-  readonly jobs: Map<number, (result: JobResult) => void>;
+  readonly jobs: Map<number, { readonly thread: TransferThread; readonly finish: (result: JobResult) => void }>;
   /** Peers that have sent a wrong chunk. */
   readonly suspects: Map<PeerId, true>;
+  /** Peers whose data port did not answer the last attempt. */
+  readonly unreachable: Map<PeerId, true>;
   /** The measured speed of the link from each source. */
   readonly links: Map<PeerId, Pace>;
   lastId: number;
@@ -70,14 +73,14 @@ export async function openLibp2p(
   }
 }
 
-/** Sends one request. Resolves when the thread no longer uses the target, and rejects if it could not write. */
+/** Sends one request. Resolves when no thread uses the target any more, and rejects if it could not be written. */
 export async function runJob(
   deps: ClientDeps,
   state: ClientState,
   stream: Stream,
   attempt: Pick<ReceiveJob, 'route' | 'target'> & { readonly isChecked: boolean; readonly signal: AbortSignal },
 ): Promise<JobResult['outcome']> {
-  const { thread, arrivals } = deps;
+  const { threads, arrivals } = deps;
   const { route, target, isChecked, signal } = attempt;
   const { source, descriptor, segment, into, skipsMissing = false } = stream.request;
   const { isUrgent } = stream;
@@ -96,24 +99,38 @@ export async function runJob(
   const counted = deps.traffic.begin({ peer, direction: 'receivedBytes', isLibp2p: port !== undefined });
   const { counters } = counted;
   const id = (state.lastId += 1);
+  // The first thread most likely has an open connection, and it remembers which data ports do not answer.
+  const thread = isUrgent || port || state.unreachable.has(peer) ? threads.first() : threads.choose();
   const abort = (): void => thread.send({ kind: 'abort', id });
   const delayMs = deps.clock.now() - stream.startedMs;
+  const file = { target, writes: new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)) };
+  const loan: Loan = { file, recalls: new Set() };
   stream.attempts.push(counters);
   const { outcome, firstByteMs, writeError } = await new Promise<JobResult>((resolve) => {
-    state.jobs.set(id, (result) => {
+    const finish = (result: JobResult): void => {
       state.jobs.delete(id);
-      stream.isWanted = undefined;
-      stream.jobId = undefined;
+      thread.streams -= 1;
+      stream.loan = undefined;
+      stream.job = undefined;
       resolve(result);
-    });
-    const job = { id, peer, route, request, key: stream.key, layout, target, into, isUrgent, counters };
-    thread.begin({ kind: 'receive', job }, port);
+    };
+    state.jobs.set(id, { thread, finish });
+    thread.streams += 1;
+    thread.send(
+      { kind: 'receive', job: { id, peer, route, request, layout, ...file, into, isUrgent, counters } },
+      port,
+    );
+    threads.noteStream();
     signal.addEventListener('abort', abort, { once: true });
-    stream.isWanted = target.isWanted;
-    stream.jobId = id;
+    stream.loan = loan;
+    stream.job = { id, thread };
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);
+  // The store may close the file after this call, and its descriptor may then name another file.
+  await Promise.all([...loan.recalls].map((recall) => recall()));
+  if (outcome === 'unreachable') setRecent(state.unreachable, peer, true, MAX_PEERS);
+  else if (!port && firstByteMs !== undefined) state.unreachable.delete(peer);
   counted.end();
   const measured = { ms: countOf(counters, LINK_MS), bytes: countOf(counters, LINK_BYTES) };
   setRecent(state.links, peer, addSample(state.links.get(peer) ?? NO_PACE, measured), MAX_PEERS);

@@ -1,7 +1,7 @@
 import { segmentChunks } from '@quarry/content';
 import type { WriteTarget, PeerId, SegmentResult } from '@quarry/content';
 import { setRecent } from '@quarry/runtime';
-import { countOf, LIMIT_MS, PLAIN_BYTES, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
+import { LIMIT_MS, PLAIN_BYTES, sumOf, VERIFY_MS, WIRE_PLAIN, WIRE_ZSTD, WRITE_MS } from './counters.ts';
 import { endpointsOf } from './data-addresses.ts';
 import { memoryTarget } from './memory-target.ts';
 import { probeSource } from './probe-source.ts';
@@ -10,12 +10,13 @@ import type { ClientDeps, ClientState, Stream } from './run-job.ts';
 import { segmentKey } from './segment-layout.ts';
 import type { JobResult } from './thread-protocol.ts';
 import type { TransferFigures, TransferService } from './transfer-service.ts';
+import type { TransferThread } from './transfer-thread.ts';
 import { MAX_PEERS } from './thread-protocol.ts';
 
 /** The main thread's part of receiving: it gets the write target, chooses the route, and repeats failed requests. */
 export interface SegmentClient extends Pick<TransferService, 'receive' | 'probe'> {
   handleResult(id: number, result: JobResult): void;
-  handleThreadExit(): void;
+  handleThreadExit(thread: TransferThread): void;
   /** Ends the streams from a peer as `failed`. */
   disconnect(peer: PeerId): void;
   figures(): Pick<TransferFigures, 'badPieces' | 'receivedStreams' | 'fallbacks'>;
@@ -31,6 +32,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
   const state: ClientState = {
     jobs: new Map(),
     suspects: new Map(),
+    unreachable: new Map(),
     links: new Map(),
     lastId: 0,
     badPieces: 0,
@@ -45,7 +47,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       if (closing.signal.aborted) stop.abort();
       const key = segmentKey(request.descriptor.id, request.segment);
       const signal = AbortSignal.any([options.signal, stop.signal]);
-      const unknown = { isWanted: undefined, jobId: undefined, firstByteMs: undefined };
+      const unknown = { loan: undefined, job: undefined, firstByteMs: undefined };
       const stream: Stream = {
         ...unknown,
         request,
@@ -58,7 +60,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
         commitMs: 0,
         startedMs: clock.now(),
       };
-      const sum = (index: number): number => stream.attempts.reduce((all, each) => all + countOf(each, index), 0);
+      const sum = (index: number): number => sumOf(stream.attempts, index);
       if (!request.into) arrivals.streams.set(key, stream);
       const resultOf = (outcome: SegmentResult['outcome']): SegmentResult => ({
         outcome,
@@ -82,14 +84,14 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       );
       const prioritise = (): void => {
         stream.isUrgent = true;
-        if (stream.jobId !== undefined) deps.thread.send({ kind: 'prioritise', id: stream.jobId });
+        stream.job?.thread.send({ kind: 'prioritise', id: stream.job.id });
       };
       return { receivedBytes: () => sum(PLAIN_BYTES), soFar: () => resultOf('aborted'), prioritise, done };
     },
     probe: (source, { signal }) => probeSource(deps, state, source, AbortSignal.any([signal, closing.signal])),
-    handleResult: (id, result) => state.jobs.get(id)?.(result),
-    handleThreadExit() {
-      for (const finish of state.jobs.values()) finish({ outcome: 'failed' });
+    handleResult: (id, result) => state.jobs.get(id)?.finish(result),
+    handleThreadExit(thread) {
+      for (const job of state.jobs.values()) if (job.thread === thread) job.finish({ outcome: 'failed' });
     },
     disconnect(peer) {
       for (const { request, stop } of running.keys()) if (request.source.peer === peer) stop.abort(DISCONNECTED);

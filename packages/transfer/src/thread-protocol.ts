@@ -1,4 +1,4 @@
-/** What the main thread and the transfer thread send to each other. */
+/** What the main thread and a transfer thread send to each other. */
 import type { MessagePort } from 'node:worker_threads';
 import type { ChunkFile, WriteTarget, PeerId } from '@quarry/content';
 import type { HostsByAddress } from '@quarry/network/messages';
@@ -11,12 +11,17 @@ import type { TransferRates } from './transfer-service.ts';
 export const MAX_PEERS = 4096;
 
 export interface ThreadStart {
+  /** 0 for the first thread. No two running threads have the same index. */
+  readonly index: number;
+  /** The port on which a further thread calls the limits. Undefined in the first thread. */
+  readonly toFirst: MessagePort | undefined;
   readonly keys: OwnKeys;
   readonly listen: readonly Endpoint[];
   readonly rates: TransferRates;
   readonly hosts: HostsByAddress;
   readonly host: SendingHost;
-  readonly counters: Counters;
+  /** The counters of each thread, by its index. */
+  readonly allCounters: readonly Counters[];
 }
 
 export interface SendingHost {
@@ -34,17 +39,21 @@ export interface OwnKeys {
   readonly cluster: Uint8Array;
 }
 
+/** The file of a segment that arrives now. Any thread may read its written chunks while it has a grant with it. */
+export interface ArrivingFile {
+  readonly target: WriteTarget;
+  /** One counter in shared memory. The writer increases it, and notifies its waiters, after it has written chunks. */
+  readonly writes: Int32Array;
+}
+
 /** One request to a source, and the file for its answer. */
-export interface ReceiveJob {
+export interface ReceiveJob extends ArrivingFile {
   readonly id: number;
   readonly peer: PeerId;
   /** The data ports of the source, or a libp2p stream to it. */
   readonly route: readonly Endpoint[] | MessagePort;
   readonly request: Uint8Array;
-  /** From `segmentKey`. */
-  readonly key: string;
   readonly layout: SegmentLayout;
-  readonly target: WriteTarget;
   /** Shared memory that replaces the file of the target. */
   readonly into: Uint8Array | undefined;
   readonly isUrgent: boolean;
@@ -70,7 +79,6 @@ export interface JobResult {
 export interface Grant {
   /** The requested chunks in ascending order, counted from the start of the segment. */
   readonly chunks: readonly number[];
-  readonly isUrgent: boolean;
   /** From the request. */
   readonly linkBytesPerSecond: number;
   readonly counters: Counters;
@@ -79,16 +87,26 @@ export interface Grant {
 }
 
 export interface GrantedSegment {
-  readonly key: string;
   readonly layout: SegmentLayout;
   /** The present chunks. Undefined: there are none. */
   readonly file: ChunkFile | undefined;
+  /** The main thread recalls the grant when the stream of this file ends. */
+  readonly arriving: ArrivingFile | undefined;
   readonly isChecked: boolean;
   /** Whether chunks that are neither present nor arriving are absent. Otherwise the thread asks again for them. */
   readonly isFinal: boolean;
 }
 
+/** A connection to the data port whose handshake may begin. The thread that gets the message owns the descriptor. */
+interface AcceptedSocket {
+  readonly kind: 'socket';
+  readonly fd: number;
+}
+
 export type ToThread =
+  | AcceptedSocket
+  /** For the first thread: the other end of a new thread's `toFirst`. */
+  | { readonly kind: 'join'; readonly port: MessagePort }
   | { readonly kind: 'receive'; readonly job: ReceiveJob }
   | { readonly kind: 'probe'; readonly job: ProbeJob }
   | { readonly kind: 'abort'; readonly id: number }
@@ -97,8 +115,9 @@ export type ToThread =
   | { readonly kind: 'accept'; readonly peer: PeerId; readonly port: MessagePort }
   | { readonly kind: 'grant'; readonly id: number; readonly grant: Grant }
   | { readonly kind: 'recall'; readonly id: number }
-  /** Closes the connection of a request. */
-  | { readonly kind: 'refuse'; readonly id: number }
+  /** The answer is urgent from now on. */
+  | { readonly kind: 'urgent'; readonly id: number }
+  | { readonly kind: 'close'; readonly connection: number }
   | { readonly kind: 'quota'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'rates'; readonly rates: TransferRates }
   | { readonly kind: 'hosts'; readonly hosts: HostsByAddress }
@@ -108,15 +127,21 @@ export type ToThread =
 export interface GrantRequest {
   readonly kind: 'request';
   readonly id: number;
-  readonly peer: PeerId;
-  readonly isLibp2p: boolean;
+  readonly connection: number;
   readonly request: Uint8Array;
   /** Number of requested chunks that were answered already. */
   readonly answered: number;
 }
 
+/** About an authenticated connection that another host has opened. */
+export type ConnectionEvent =
+  | { readonly kind: 'connected'; readonly connection: number; readonly peer: PeerId; readonly isLibp2p: boolean }
+  | { readonly kind: 'closed'; readonly connection: number };
+
 export type SenderEvent =
   | GrantRequest
+  /** The client has sent `PRIORITISE`. */
+  | { readonly kind: 'prioritised'; readonly id: number }
   /** The thread has returned a recalled grant. */
   | { readonly kind: 'returned'; readonly id: number }
   | { readonly kind: 'take'; readonly id: number; readonly maxBytes: number; readonly isUrgent: boolean }
@@ -126,5 +151,8 @@ export type SenderEvent =
 
 export type FromThread =
   | SenderEvent
-  | { readonly kind: 'listening'; readonly ports: readonly number[] }
+  | ConnectionEvent
+  | AcceptedSocket
+  /** The thread takes work now. `ports`: those of `listen`, from the first thread. */
+  | { readonly kind: 'ready'; readonly ports: readonly number[] }
   | { readonly kind: 'received'; readonly id: number; readonly result: JobResult };

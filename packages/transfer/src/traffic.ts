@@ -9,6 +9,8 @@ import { MAX_PEERS } from './thread-protocol.ts';
 export interface TrafficTable {
   /** Returns the counters for a new stream. Call `end` when the thread no longer writes them. */
   begin(stream: Stream): { readonly counters: Counters; end(): void };
+  /** The plain bytes that all streams have sent and received. */
+  plainBytes(): number;
   figures(): Omit<
     TransferFigures,
     'badPieces' | 'receivedStreams' | 'connections' | 'fallbacks' | 'refusedConnections'
@@ -59,6 +61,12 @@ export function createTrafficTable(isOtherZone: (peer: PeerId) => boolean): Traf
         running.delete(counters);
       };
       return { counters, end };
+    },
+    plainBytes() {
+      let bytes = totals.decoded.sentBytes + totals.decoded.receivedBytes;
+      for (const [counters, { counted }] of running)
+        bytes += countOf(counters, PLAIN_BYTES) - countOf(counted, PLAIN_BYTES);
+      return bytes;
     },
     figures() {
       for (const counters of running.keys()) update(counters);

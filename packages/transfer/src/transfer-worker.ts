@@ -1,33 +1,54 @@
-// The script of the transfer thread. It owns the sockets, and reads and writes files with blocking calls.
+// The script of a transfer thread. It owns its sockets, and reads and writes files with blocking calls.
+import { Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { parentPort, workerData } from 'node:worker_threads';
 import type { MessagePort } from 'node:worker_threads';
 import { createHandshakeQueue } from '@quarry/network/messages';
-import { createRateLimit, systemClock as clock } from '@quarry/runtime';
+import { systemClock as clock } from '@quarry/runtime';
+import { duplicateSocket } from '@quarry/runtime/linux';
+import { SENDING, sumOf } from './counters.ts';
+import type { Counters } from './counters.ts';
 import { portStream } from './port-stream.ts';
 import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
 import { createCompressor } from './thread/compressor.ts';
-import { listenForData } from './thread/data-port.ts';
+import { createDataServer, listenForData } from './thread/data-port.ts';
 import { createDialer } from './thread/dialer.ts';
+import { createOwnLimits, createRemoteLimits } from './thread/host-limits.ts';
 import { createPairKeys } from './thread/pair-keys.ts';
 import { probe } from './thread/probe.ts';
 import { createReceiver } from './thread/receiver.ts';
 import { createSender } from './thread/sender.ts';
 
-const { keys: ownKeys, listen, rates, hosts, host, counters } = workerData as ThreadStart;
+const { index, toFirst, keys: ownKeys, listen, rates, hosts, host, allCounters } = workerData as ThreadStart;
 const main = parentPort as MessagePort;
 const post = (message: FromThread): void => main.postMessage(message);
+const counters = allCounters[index] as Counters;
 
-const keys = createPairKeys(ownKeys);
-const upload = createRateLimit(clock, rates.uploadBytesPerSecond);
-const download = createRateLimit(clock, rates.downloadBytesPerSecond);
-const dialer = createDialer({ keys, counters, clock });
-const idleMs = (): number => performance.nodeTiming.idleTime;
-const receiver = createReceiver({ dialer, download, clock, idleMs, post });
-const compressor = createCompressor(clock, host);
-const sender = createSender({ targets: receiver.targets, upload, compressor, counters, clock, post });
+// Only the first thread uses these two.
 const handshakes = createHandshakeQueue(clock);
+const ownLimits = createOwnLimits(clock, rates, handshakes);
 handshakes.setHosts(hosts);
+
+const limits = toFirst ? createRemoteLimits(clock, rates, toFirst) : ownLimits;
+const keys = createPairKeys(ownKeys);
+const dialer = createDialer({ keys, counters, clock, isFirstThread: !toFirst });
+const idleMs = (): number => performance.nodeTiming.idleTime;
+const receiver = createReceiver({ dialer, download: limits.download, clock, idleMs, post });
+const compressor = createCompressor(clock, host);
+const sendingAnswers = (): number => sumOf(allCounters, SENDING);
+const sender = createSender(index, { limits, compressor, sendingAnswers, counters, clock, post });
+const shakeHands = createDataServer({ keys, limits, counters, serve: sender.serve });
+
+/** While other threads run, the main thread chooses the one that gets a new connection. */
+function place(socket: Socket): void {
+  if (!ownLimits.isShared()) return shakeHands(socket);
+  try {
+    post({ kind: 'socket', fd: duplicateSocket(socket) });
+    socket.destroy();
+  } catch {
+    shakeHands(socket); // no descriptor is free, or this system has no native module. This thread can serve it too
+  }
+}
 
 main.on('message', (message: ToThread) => {
   switch (message.kind) {
@@ -43,11 +64,16 @@ main.on('message', (message: ToThread) => {
       return receiver.prioritise(message.id);
     case 'accept':
       return sender.serve({ peer: message.peer, isLibp2p: true }, portStream(message.port));
+    case 'socket':
+      return shakeHands(new Socket({ fd: message.fd }).on('error', () => {})); // the TLS socket reports it too
+    case 'join':
+      return ownLimits.serve(message.port);
     case 'rates':
-      upload.setRate(message.rates.uploadBytesPerSecond);
-      return download.setRate(message.rates.downloadBytesPerSecond);
+      return limits.setRates(message.rates);
     case 'hosts':
       return handshakes.setHosts(message.hosts);
+    case 'close':
+      return sender.close(message.connection);
     case 'disconnect':
       dialer.disconnect(message.peer);
       return sender.disconnect(message.peer);
@@ -55,4 +81,4 @@ main.on('message', (message: ToThread) => {
       return sender.handle(message);
   }
 });
-post({ kind: 'listening', ports: await listenForData({ keys, handshakes, counters, serve: sender.serve }, listen) });
+post({ kind: 'ready', ports: await listenForData({ handshakes, counters, place }, toFirst ? [] : listen) });

@@ -6,8 +6,8 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { dataAddressOf, endpointsOf, parseEndpoint } from '../src/data-addresses.ts';
 import { portOf, portStream } from '../src/port-stream.ts';
-import { addWithin } from '../src/thread/connection-table.ts';
-import type { Incoming } from '../src/thread/connection-table.ts';
+import { addWithin } from '../src/connection-table.ts';
+import type { Incoming } from '../src/connection-table.ts';
 
 const peer = 'peer' as PeerId;
 

@@ -104,7 +104,7 @@ export function createPressureLog(clock: Clock, read: () => PressureSample): Pre
   };
 }
 
-/** By the `name` of a `Worker`, which Node gives to its thread. */
+/** By the `name` of a `Worker`, which Node gives to its thread, without a number at its end. */
 const ROLES = new Map<string, ThreadTime['role']>([
   ['transfer', 'transfer'],
   ['compute-worker', 'worker'],
@@ -138,7 +138,7 @@ export function createThreadReader(directory = '/proc/self/task'): () => Readonl
       names.clear(); // this is not Linux, or no file descriptor is free
     }
     for (const [id, name] of names) {
-      const role = id === main ? 'main' : ROLES.get(name);
+      const role = id === main ? 'main' : ROLES.get(name.replace(/-\d+$/, ''));
       if (!role) continue;
       const [runNs = 0, queuedNs = 0] = textOf(id, 'schedstat').split(' ').map(Number);
       const sleeps = Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(textOf(id, 'status'))?.[1] ?? 0);

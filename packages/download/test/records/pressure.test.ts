@@ -71,7 +71,7 @@ test('threads are found by their names, also if they get them late', async () =>
   const [main, read] = [String(process.pid), createThreadReader(directory)];
   await Promise.all([write(main, 'node'), write('a', 'node'), write('b', 'compute-worker'), write('c', 'V8Worker')]);
   expect([...read().keys()].toSorted()).toEqual([main, 'b']);
-  await write('a', 'transfer');
+  await write('a', 'transfer-2');
   expect(read().get('a')).toEqual({ role: 'transfer', runMs: 2, queuedMs: 5, sleeps: 7 });
   expect(read().get('b')?.role).toBe('worker');
 });

@@ -2,19 +2,27 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { createServer as createTlsServer } from 'node:tls';
-import type { Server, TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 import type { HandshakeQueue } from '@quarry/network/messages';
 import { errorCode } from '@quarry/runtime';
 import { CONNECTIONS, increase, REFUSED } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 import type { Endpoint } from '../data-addresses.ts';
+import type { HostLimits } from './host-limits.ts';
 import { tlsOptions } from './pair-keys.ts';
 import type { PairKeys } from './pair-keys.ts';
 import type { Sender } from './sender.ts';
 
 export interface DataPortDeps {
-  readonly keys: PairKeys;
   readonly handshakes: HandshakeQueue;
+  readonly counters: Counters;
+  /** Gets each connection whose handshake may begin. Nothing was read from it. */
+  readonly place: (socket: Socket) => void;
+}
+
+export interface DataServerDeps {
+  readonly keys: PairKeys;
+  readonly limits: Pick<HostLimits, 'noteCertified'>;
   readonly counters: Counters;
   readonly serve: Sender['serve'];
 }
@@ -28,9 +36,8 @@ const MAX_WAIT_MS = 10_000;
 const HANDSHAKE_TIMEOUT_MS = 20_000;
 export const KEEP_ALIVE_MS = 30_000;
 
-/** Accepts data connections, and passes them on after the handshake. Resolves to the port of each endpoint. */
+/** Accepts data connections, and passes each on when it has its turn. Resolves to the port of each endpoint. */
 export async function listenForData(deps: DataPortDeps, endpoints: readonly Endpoint[]): Promise<number[]> {
-  const tls = createDataServer(deps);
   const accept = (socket: Socket): void => {
     socket.on('error', () => {}); // the caller may leave while it waits
     const giveUp = (): void => void socket.destroy();
@@ -39,7 +46,7 @@ export async function listenForData(deps: DataPortDeps, endpoints: readonly Endp
       isOpen: () => !socket.destroyed,
       begin() {
         socket.setTimeout(0, giveUp);
-        tls.emit('connection', socket);
+        deps.place(socket);
       },
       drop() {
         socket.destroy();
@@ -67,8 +74,8 @@ function addressOf({ remoteAddress = '' }: Socket): string {
   return remoteAddress.replace(/^::ffff:/, '');
 }
 
-/** A server that does not listen itself. */
-function createDataServer({ keys, handshakes, counters, serve }: DataPortDeps): Server {
+/** Returns a function that does the handshake of a connection, and then passes it to `serve`. */
+export function createDataServer({ keys, limits, counters, serve }: DataServerDeps): (socket: Socket) => void {
   const claims = new WeakMap<TLSSocket, { readonly identity: string; readonly client: Client }>();
   const refuse = (socket: TLSSocket): void => {
     socket.destroy();
@@ -88,10 +95,10 @@ function createDataServer({ keys, handshakes, counters, serve }: DataPortDeps): 
   server.on('secureConnection', (socket) => {
     const peer = claims.get(socket)?.client?.peer;
     if (!peer || !socket.isSessionReused()) return refuse(socket);
-    handshakes.noteCertified(addressOf(socket), peer);
+    limits.noteCertified(addressOf(socket), peer);
     increase(counters, CONNECTIONS, 1);
     socket.once('close', () => increase(counters, CONNECTIONS, -1));
     serve({ peer, isLibp2p: false }, socket);
   });
-  return server;
+  return (socket) => void server.emit('connection', socket);
 }

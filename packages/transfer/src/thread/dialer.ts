@@ -24,6 +24,7 @@ export interface DialerDeps {
   readonly keys: PairKeys;
   readonly counters: Counters;
   readonly clock: Clock;
+  readonly isFirstThread: boolean;
 }
 
 /** Time that a stream waits for a connection. The attempt goes on, because a busy host or link may only be late. */
@@ -35,8 +36,9 @@ const STAGGER_MS = 250;
 const FIRST_PAUSE_MS = 5000;
 const MAX_PAUSE_MS = 300_000;
 const IDLE_MS = 30_000;
-const MAX_IDLE_PER_PEER = 8;
-const MAX_IDLE = 256;
+/** Maximum numbers of idle connections. The first thread keeps more, because it receives all urgent streams. */
+const IDLE_OF_FIRST_THREAD = { maxPerPeer: 8, maxTotal: 256 };
+const IDLE_OF_FURTHER_THREAD = { maxPerPeer: 2, maxTotal: 64 };
 /** A key of AES-GCM is only safe for 2^24.5 records (RFC 8446, 5.5). */
 const RETIRE_BYTES = 64 * 2 ** 30;
 
@@ -51,6 +53,7 @@ interface History {
 
 export function createDialer(deps: DialerDeps): Dialer {
   const { keys, counters, clock } = deps;
+  const { maxPerPeer, maxTotal } = deps.isFirstThread ? IDLE_OF_FIRST_THREAD : IDLE_OF_FURTHER_THREAD;
   /** The oldest comes first. */
   const idle = new Map<Connection, { readonly peer: PeerId; readonly cancelTimer: () => void }>();
   const histories = new Map<PeerId, History>();
@@ -66,8 +69,8 @@ export function createDialer(deps: DialerDeps): Dialer {
   const release: Dialer['release'] = (peer, connection) => {
     if (connection.stream.destroyed || connection.receivedBytes > RETIRE_BYTES) return close(connection);
     const others = idleOf(peer);
-    if (others.length >= MAX_IDLE_PER_PEER) close(others[0]);
-    if (idle.size >= MAX_IDLE) close(idle.keys().next().value);
+    if (others.length >= maxPerPeer) close(others[0]);
+    if (idle.size >= maxTotal) close(idle.keys().next().value);
     connection.onClose = () => close(connection);
     connection.onBytes = connection.onClose;
     idle.set(connection, { peer, cancelTimer: clock.after(IDLE_MS, connection.onClose) });

@@ -31,6 +31,11 @@ export function absentRecord(chunkCount: number): OutgoingRecord {
   return recordIn(takeBuffer(), ABSENT, chunkCount, 0);
 }
 
+/** Another thread may write the chunk now. Its bytes are in the file before this function returns true. */
+export function isWritten(file: ChunkFile, chunk: number): boolean {
+  return chunk < file.isWritten.length && Atomics.load(file.isWritten, chunk) === 1;
+}
+
 /** Reads the record that begins with `chunks[at]`, which is written in the file. */
 export function readRecord(
   { layout, isChecked }: Segment,
@@ -40,7 +45,7 @@ export function readRecord(
   const first = chunks[at] ?? 0;
   const position = file.positions[first] ?? 0;
   let count = 1;
-  for (let next = first + 1; chunks[at + count] === next && file.isWritten[next]; next += 1) {
+  for (let next = first + 1; chunks[at + count] === next && isWritten(file, next); next += 1) {
     const isAdjacent =
       file.fds[next] === file.fds[first] && file.positions[next] === position + bytesOf(layout, first, count);
     if (!isAdjacent || bytesOf(layout, first, count + 1) > maxBytes) break;

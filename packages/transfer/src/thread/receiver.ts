@@ -1,21 +1,19 @@
 import { errorCode, messageOf } from '@quarry/runtime';
-import type { Clock, RateLimit } from '@quarry/runtime';
+import type { Clock } from '@quarry/runtime';
 import { increase, LIMIT_MS } from '../counters.ts';
-import { PRIORITISE, withLength } from '../records.ts';
+import { BLOCK_BYTES, PRIORITISE, withLength } from '../records.ts';
 import type { FromThread, JobResult, ReceiveJob } from '../thread-protocol.ts';
 import { createAnswerReader } from './answer-reader.ts';
 import type { AnswerEnd } from './answer-reader.ts';
 import { connectPort } from './connection.ts';
 import type { Connection } from './connection.ts';
 import type { Dialer } from './dialer.ts';
+import type { ByteLimit } from './host-limits.ts';
 import { createLinkMeter } from './link-meter.ts';
-import { createTargetWriter, wakeWaiters } from './target-writer.ts';
-import type { OpenTarget } from './target-writer.ts';
+import { createTargetWriter } from './target-writer.ts';
 
 /** Sends requests, and writes their answers into files. It reports one result for each job. */
 export interface Receiver {
-  /** The segments that arrive now, by `segmentKey`. */
-  readonly targets: ReadonlyMap<string, OpenTarget>;
   receive(job: ReceiveJob): void;
   abort(id: number): void;
   /** Makes a job urgent, here and at its source. */
@@ -29,7 +27,7 @@ interface RunningJob {
 
 export interface ReceiverDeps {
   readonly dialer: Dialer;
-  readonly download: RateLimit;
+  readonly download: ByteLimit;
   readonly clock: Clock;
   /** Returns the total time in which the thread has waited for events. */
   readonly idleMs: () => number;
@@ -40,18 +38,12 @@ export interface ReceiverDeps {
 const ENDED = new Error('the job has ended');
 
 export function createReceiver(deps: ReceiverDeps): Receiver {
-  const targets = new Map<string, OpenTarget>();
   const jobs = new Map<number, RunningJob>();
   return {
-    targets,
     receive(job) {
-      const open: OpenTarget = { target: job.target, waiters: new Set(), isOpen: true };
-      if (!job.into) targets.set(job.key, open);
-      const running = runJob(deps, job, open, (result) => {
+      const running = runJob(deps, job, (result) => {
         jobs.delete(job.id);
-        if (targets.get(job.key) === open) targets.delete(job.key);
         deps.post({ kind: 'received', id: job.id, result });
-        wakeWaiters(open);
       });
       jobs.set(job.id, running);
     },
@@ -61,10 +53,10 @@ export function createReceiver(deps: ReceiverDeps): Receiver {
 }
 
 /** `onEnd` is called once, and not before this function has returned. */
-function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (result: JobResult) => void): RunningJob {
+function runJob(deps: ReceiverDeps, job: ReceiveJob, onEnd: (result: JobResult) => void): RunningJob {
   const { dialer, download, clock } = deps;
   const { peer, route } = job;
-  const writer = createTargetWriter(job, open, clock);
+  const writer = createTargetWriter(job, clock);
   const reader = createAnswerReader(job, writer, clock);
   const noteRead = createLinkMeter(job.counters, deps.idleMs);
   const startedMs = clock.now();
@@ -74,6 +66,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
   let answerEnd: AnswerEnd | 'failed' | undefined;
   /** Bytes that were received, and that the limit has not admitted yet. */
   let owedBytes = 0;
+  let isPaying = false;
+  let isOpen = true;
   let { isUrgent } = job;
   const ended = new AbortController();
 
@@ -86,9 +80,9 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
     }
   };
   const finish = (outcome: JobResult['outcome']): void => {
-    if (!open.isOpen) return;
+    if (!isOpen) return;
     writing(() => reader.close());
-    open.isOpen = false;
+    isOpen = false;
     ended.abort(ENDED);
     const isReusable = (outcome === 'complete' || outcome === 'absent') && !('postMessage' in route);
     if (connection && isReusable) dialer.release(peer, connection);
@@ -98,7 +92,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
   /** Stops reading until the limit has admitted all received bytes. The last bytes of an answer count too. */
   const payLimit = async ({ stream }: Connection): Promise<void> => {
     const pausedMs = clock.now();
-    while (owedBytes > 0 && open.isOpen) {
+    isPaying = true;
+    while (owedBytes > 0 && isOpen) {
       const bytes = download.slice(owedBytes);
       const admitted = download.take(bytes, { signal: ended.signal, isUrgent });
       if (admitted) {
@@ -107,7 +102,8 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
       }
       owedBytes -= bytes;
     }
-    if (!open.isOpen) return;
+    isPaying = false;
+    if (!isOpen) return;
     increase(job.counters, LIMIT_MS, clock.now() - pausedMs);
     stream.resume();
     if (answerEnd || stream.closed) finish(answerEnd ?? 'failed');
@@ -115,20 +111,20 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
   const request = (used: Connection, onUnanswered: () => void): void => {
     connection = used;
     used.onBytes = (bytes, length) => {
-      if (answerEnd || !open.isOpen) return void used.stream.destroy();
+      if (answerEnd || !isOpen) return void used.stream.destroy();
       firstByteMs ??= clock.now() - startedMs;
       used.receivedBytes += length;
       noteRead(length, reader.isWithinRecord());
       answerEnd = writing(() => reader.read(bytes, length));
-      if (owedBytes > 0) owedBytes += length;
-      else if (download.bytesPerSecond < Infinity) {
-        owedBytes = length;
-        void payLimit(used);
-      } else if (answerEnd) finish(answerEnd);
+      if (isPaying || download.bytesPerSecond < Infinity) owedBytes += length;
+      if (isPaying) return;
+      // A turn in the limit has up to one record. A turn for each read would cost a further thread too many messages.
+      if (owedBytes >= download.slice(BLOCK_BYTES) || (answerEnd && owedBytes > 0)) void payLimit(used);
+      else if (answerEnd) finish(answerEnd);
     };
     used.onClose = () => {
       if (firstByteMs === undefined) onUnanswered();
-      else if (owedBytes === 0) finish('failed');
+      else if (!isPaying) finish('failed');
     };
     used.stream.write(withLength(job.request));
     if (isUrgent !== job.isUrgent) used.stream.write(PRIORITISE);
@@ -138,9 +134,9 @@ function runJob(deps: ReceiverDeps, job: ReceiveJob, open: OpenTarget, onEnd: (r
   if ('postMessage' in route) request(connectPort(route), fail);
   else {
     const dial = async (): Promise<void> => {
-      const dialled = open.isOpen ? await dialer.dial(peer, route) : undefined;
+      const dialled = isOpen ? await dialer.dial(peer, route) : undefined;
       if (!dialled) finish('unreachable');
-      else if (open.isOpen) request(dialled, fail);
+      else if (isOpen) request(dialled, fail);
       else dialer.release(peer, dialled);
     };
     // The source may have closed an idle connection just now.

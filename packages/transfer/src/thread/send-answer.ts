@@ -1,21 +1,21 @@
 import type { Duplex } from 'node:stream';
-import type { Clock, RateLimit } from '@quarry/runtime';
-import { countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
+import type { PeerId } from '@quarry/content';
+import type { Clock } from '@quarry/runtime';
+import { countOf, increase, IS_QUOTA_LIMITED, PLAIN_BYTES, SENDING, WIRE_PLAIN, WIRE_ZSTD } from '../counters.ts';
 import type { Counters } from '../counters.ts';
 import { BLOCK_BYTES } from '../records.ts';
 import type { FromThread, Grant, GrantRequest } from '../thread-protocol.ts';
 import { returnBuffer } from './buffers.ts';
 import type { Compressor, Link } from './compressor.ts';
-import { absentRecord, readRecord } from './read-record.ts';
+import type { HostLimits } from './host-limits.ts';
+import { absentRecord, isWritten, readRecord } from './read-record.ts';
 import type { OutgoingRecord } from './read-record.ts';
-import type { OpenTarget } from './target-writer.ts';
 
 export interface AnswerDeps {
-  readonly targets: ReadonlyMap<string, OpenTarget>;
-  readonly upload: RateLimit;
+  readonly limits: Pick<HostLimits, 'upload' | 'admitsProbe'>;
   readonly compressor: Compressor;
-  /** The answers that send a record now. */
-  readonly sending: Set<Answer>;
+  /** Returns the number of answers that send a record now, on all threads. */
+  readonly sendingAnswers: () => number;
   readonly clock: Clock;
   /** The counters of the thread. */
   readonly counters: Counters;
@@ -25,6 +25,7 @@ export interface AnswerDeps {
 /** An answer that is being sent. Code that changes a field calls `wake`. */
 export interface Answer {
   readonly request: Omit<GrantRequest, 'answered'>;
+  readonly peer: PeerId;
   readonly stream: Duplex;
   readonly link: Link;
   /** Aborts when the stream has closed. */
@@ -42,54 +43,60 @@ export interface Answer {
 export async function sendAnswer(deps: AnswerDeps, answer: Answer): Promise<void> {
   const { stream, request } = answer;
   let answered = 0;
-  /** The download whose chunks this answer forwards. When it ends, the grant is stale: it lacks the last chunks. */
-  let followed: OpenTarget | undefined;
-  const wake = (): void => answer.wake();
-
-  const nextRecord = ({ chunks, segment }: Grant): OutgoingRecord | 'needsChunk' | 'needsGrant' => {
-    if (!segment) return absentRecord(chunks.length - answered);
-    const chunk = chunks[answered] ?? 0;
-    const { file } = segment;
-    const maxBytes = answer.isUrgent ? deps.compressor.urgentRecordBytes(answer.link) : BLOCK_BYTES;
-    const wanted = { chunks, at: answered, maxBytes };
-    if (file?.isWritten[chunk]) return readRecord(segment, file, wanted);
-    const open = deps.targets.get(segment.key);
-    if (open?.target.isWanted[chunk]) {
-      followed = open;
-      return open.target.isWritten[chunk] ? readRecord(segment, open.target, wanted) : 'needsChunk';
-    }
-    const isGrantStale = followed !== undefined && !followed.isOpen;
-    if (!segment.isFinal || isGrantStale) return 'needsGrant';
-    const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || open?.target.isWanted[each]));
-    return absentRecord((end < 0 ? chunks.length : end) - answered);
-  };
-  const requestGrant = (): void => {
-    answer.grant = undefined;
-    if (answer.isGrantRequested) return;
-    answer.isGrantRequested = true;
-    followed?.waiters.delete(wake);
-    followed = undefined;
-    deps.post({ ...request, answered });
-  };
 
   while (!stream.destroyed) {
     const { grant } = answer;
-    const next = grant && nextRecord(grant);
+    const writes = grant?.segment?.arriving?.writes;
+    // Read before the chunks are checked, so that no write between the two is missed.
+    const seenWrites = writes ? Atomics.load(writes, 0) : 0;
+    const next = grant ? nextRecord(deps, answer, grant, answered) : 'needsGrant';
+    if (next === 'needsChunk' && writes) {
+      await wokenOrWritten(answer, writes, seenWrites);
+      continue;
+    }
     if (!grant || typeof next !== 'object') {
-      if (next === 'needsChunk') followed?.waiters.add(wake);
-      else requestGrant();
+      answer.grant = undefined;
+      if (!answer.isGrantRequested) deps.post({ ...request, answered });
+      answer.isGrantRequested = true;
       await woken(answer);
       continue;
     }
     if (next.isDamaged)
       deps.post({ kind: 'damaged', id: request.id, chunks: grant.chunks.slice(answered, answered + next.chunkCount) });
-    deps.sending.add(answer);
-    await sendRecord(deps, answer, deps.compressor.compress(answer.link, next, deps.sending.size), grant.counters);
-    deps.sending.delete(answer);
+    increase(deps.counters, SENDING, 1);
+    await sendRecord(deps, answer, deps.compressor.compress(answer.link, next, deps.sendingAnswers()), grant.counters);
+    increase(deps.counters, SENDING, -1);
     answered += next.chunkCount;
     if (answered === grant.chunks.length) break;
   }
-  followed?.waiters.delete(wake);
+}
+
+/** Returns the record that follows the first `answered` chunks of the grant, or what the answer must wait for. */
+function nextRecord(
+  { compressor }: AnswerDeps,
+  answer: Answer,
+  { chunks, segment }: Grant,
+  answered: number,
+): OutgoingRecord | 'needsChunk' | 'needsGrant' {
+  if (!segment) return absentRecord(chunks.length - answered);
+  const chunk = chunks[answered] ?? 0;
+  const { file } = segment;
+  const target = segment.arriving?.target;
+  const maxBytes = answer.isUrgent ? compressor.urgentRecordBytes(answer.link) : BLOCK_BYTES;
+  const wanted = { chunks, at: answered, maxBytes };
+  if (file?.isWritten[chunk]) return readRecord(segment, file, wanted);
+  if (target?.isWanted[chunk]) return isWritten(target, chunk) ? readRecord(segment, target, wanted) : 'needsChunk';
+  if (!segment.isFinal) return 'needsGrant';
+  const end = chunks.findIndex((each, i) => i > answered && (file?.isWritten[each] || target?.isWanted[each]));
+  return absentRecord((end < 0 ? chunks.length : end) - answered);
+}
+
+/** Also resolves when `ArrivingFile.writes` is no longer `seen`. */
+async function wokenOrWritten(answer: Answer, writes: Int32Array, seen: number): Promise<void> {
+  const written = Promise.resolve(Atomics.waitAsync(writes, 0, seen).value);
+  const result = await Promise.race([written, woken(answer)]);
+  // A wait cannot be cancelled, and would stay in memory. Other answers wake too, and then wait again.
+  if (result === undefined) Atomics.notify(writes, 0);
 }
 
 function woken(answer: Answer): Promise<void> {
@@ -98,7 +105,8 @@ function woken(answer: Answer): Promise<void> {
 
 /** Sends a record in the slices that the quota and the limit admit. */
 async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingRecord, counters: Counters): Promise<void> {
-  const { upload, clock } = deps;
+  const { clock } = deps;
+  const { upload } = deps.limits;
   const { stream, signal } = answer;
   let limitMs = 0;
   const timed = async <T>(admission: Promise<T>): Promise<T> => {
@@ -113,7 +121,7 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
   while (at < record.wireBytes) {
     if (at === admitted) {
       admitted += upload.slice(record.wireBytes - at);
-      const limited = upload.take(admitted - at, { signal, isUrgent: answer.isUrgent, owner: answer.request.peer });
+      const limited = upload.take(admitted - at, { signal, isUrgent: answer.isUrgent, owner: answer.peer });
       if (limited) await timed(limited.catch(() => {})); // the stream has closed
     }
     const hasQuota = countOf(deps.counters, IS_QUOTA_LIMITED) > 0;
@@ -132,12 +140,12 @@ async function sendRecord(deps: AnswerDeps, answer: Answer, record: OutgoingReco
 
 /** Resolves when the stream has taken the bytes, or has closed. */
 async function write(answer: Answer, bytes: Uint8Array): Promise<void> {
-  let isWritten = false;
+  let isTaken = false;
   answer.stream.write(bytes, () => {
-    isWritten = true;
+    isTaken = true;
     answer.wake();
   });
-  while (!isWritten && !answer.stream.destroyed) await woken(answer);
+  while (!isTaken && !answer.stream.destroyed) await woken(answer);
 }
 
 async function takeQuota({ post }: AnswerDeps, answer: Answer, maxBytes: number): Promise<number> {

@@ -1,19 +1,17 @@
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
-import { createRequestLimit } from '@quarry/network/messages';
-import { increase, REFUSED } from '../counters.ts';
 import { LENGTH_BYTES, MAX_REQUEST_BYTES, probeAnswerBytes } from '../records.ts';
+import { MAX_THREADS } from '../thread-choice.ts';
 import type { ToThread } from '../thread-protocol.ts';
 import { createLink } from './compressor.ts';
-import { addWithin } from './connection-table.ts';
-import type { Incoming } from './connection-table.ts';
 import { sendAnswer } from './send-answer.ts';
 import type { Answer, AnswerDeps } from './send-answer.ts';
 
 /** Reads requests from authenticated connections, and answers them one after the other. */
 export interface Sender {
   readonly serve: (client: Client, stream: Duplex) => void;
-  handle(message: Extract<ToThread, { kind: 'grant' | 'recall' | 'refuse' | 'quota' }>): void;
+  handle(message: Extract<ToThread, { kind: 'grant' | 'recall' | 'urgent' | 'quota' }>): void;
+  close(connection: number): void;
   disconnect(peer: PeerId): void;
 }
 
@@ -22,100 +20,29 @@ interface Client {
   readonly isLibp2p: boolean;
 }
 
-/**
- * TCP shares a link between connections, so a peer gets only as many as a tracker can assign to it: four streams, and
- * eight urgent ones. Each connection uses one buffer while it sends.
- */
-const CLIENTS = { maxPerOwner: 12, maxTotal: 2048 };
 /** Longer than the time for which a client keeps an idle connection. */
 const IDLE_MS = 60_000;
-/** Probes do not wait for the limits on sending, so their number is limited for each peer. */
-const PROBES = { burst: 128, perSecond: 4 };
-/** Further answers to one peer are not urgent. So a peer gains little if it calls all its requests urgent. */
-const MAX_URGENT_PER_PEER = 4;
 /** A request and its `PRIORITISE` arrive in a few pieces. Each further piece would cost time, and a peer nothing. */
 const MAX_PIECES_PER_REQUEST = 16;
 
-export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
-  const deps = { ...shared, sending: new Set<Answer>() };
-  const { clock, post } = deps;
-  const connections = new Set<Client & Incoming>();
+/** The ids of connections and answers depend on `threadIndex`, so no two running threads use the same one. */
+export function createSender(threadIndex: number, deps: AnswerDeps): Sender {
+  const connections = new Map<number, { readonly peer: PeerId; readonly stream: Duplex }>();
   const answers = new Map<number, Answer>();
-  const admitsProbe = createRequestLimit(clock, PROBES);
-  let lastId = 0;
-
-  const prioritise = (answer: Answer): void => {
-    if (answer.isUrgent) return;
-    const urgent = [...answers.values()].filter((each) => each.isUrgent && each.request.peer === answer.request.peer);
-    answer.isUrgent = urgent.length < MAX_URGENT_PER_PEER;
-  };
-
-  const serve: Sender['serve'] = (client, stream) => {
-    const connection = { ...client, owner: client.peer, isBusy: false, close: () => void stream.destroy() };
-    const closed = new AbortController();
-    const { signal } = closed;
-    const link = createLink();
-    let unread = Buffer.alloc(0);
-    let pieces = 0;
-    let answer: Answer | undefined;
-    let cancelIdle = clock.after(IDLE_MS, connection.close);
-
-    /** Removes empty requests from the start of the unread bytes. See `PRIORITISE`. */
-    const takePrioritise = (): void => {
-      while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
-        unread = unread.subarray(LENGTH_BYTES);
-        if (answer && connection.isBusy) prioritise(answer);
-      }
-    };
-    const answerRequests = async (): Promise<void> => {
-      while (unread.length >= LENGTH_BYTES && !stream.destroyed) {
-        const end = LENGTH_BYTES + unread.readUInt16BE();
-        if (end > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
-        if (unread.length < end) return;
-        const id = (lastId += 1);
-        const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
-        const request = { kind: 'request', id, peer: client.peer, isLibp2p: client.isLibp2p, request: bytes } as const;
-        unread = unread.subarray(end);
-        pieces = 0;
-        if (bytes.length === 1) {
-          if (stream.writableNeedDrain || !admitsProbe(client.peer)) return connection.close();
-          stream.write(Buffer.alloc(probeAnswerBytes(bytes[0] ?? 0)));
-          takePrioritise();
-          continue;
-        }
-        const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
-        answer = { request, stream, signal, link, ...state, wake: () => {} };
-        answers.set(id, answer);
-        connection.isBusy = true;
-        cancelIdle();
-        takePrioritise();
-        await sendAnswer(deps, answer);
-        answers.delete(id);
-        post({ kind: 'served', id });
-        connection.isBusy = false;
-        if (!stream.destroyed) cancelIdle = clock.after(IDLE_MS, connection.close);
-      }
-    };
-    stream.on('data', (bytes: Uint8Array) => {
-      pieces += 1;
-      if (pieces > MAX_PIECES_PER_REQUEST) return connection.close();
-      if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return connection.close();
-      unread = Buffer.concat([unread, bytes]);
-      takePrioritise();
-      if (!connection.isBusy) void answerRequests();
-    });
-    stream.on('error', () => {}).once('end', connection.close); // 'close' follows an error
-    stream.once('close', () => {
-      cancelIdle();
-      connections.delete(connection);
-      closed.abort();
-      answer?.wake();
-    });
-    increase(deps.counters, REFUSED, addWithin(connections, connection, CLIENTS));
-  };
+  let lastId = threadIndex;
+  const nextId = (): number => (lastId += MAX_THREADS);
 
   return {
-    serve,
+    serve(client, stream) {
+      const connection = nextId();
+      connections.set(connection, { peer: client.peer, stream });
+      deps.post({ kind: 'connected', connection, ...client });
+      stream.once('close', () => {
+        connections.delete(connection);
+        deps.post({ kind: 'closed', connection });
+      });
+      readRequests(deps, { answers, nextId }, { connection, peer: client.peer, stream });
+    },
     handle(message) {
       const answer = answers.get(message.id);
       if (!answer) return;
@@ -123,17 +50,93 @@ export function createSender(shared: Omit<AnswerDeps, 'sending'>): Sender {
         answer.grant = message.grant;
         answer.isGrantRequested = false;
         deps.compressor.noteSpeed(answer.link, message.grant.linkBytesPerSecond);
-        if (message.grant.isUrgent) prioritise(answer);
       } else if (message.kind === 'quota') answer.quotaBytes = message.bytes;
-      else if (message.kind === 'refuse') answer.stream.destroy();
+      else if (message.kind === 'urgent') answer.isUrgent = true;
       else if (answer.grant) {
         answer.grant = undefined;
-        post({ kind: 'returned', id: message.id });
+        deps.post({ kind: 'returned', id: message.id });
       }
       answer.wake();
     },
+    close: (connection) => void connections.get(connection)?.stream.destroy(),
     disconnect(peer) {
-      for (const connection of connections) if (connection.peer === peer) connection.close();
+      for (const connection of connections.values()) if (connection.peer === peer) connection.stream.destroy();
     },
   };
+}
+
+/** Serves one connection until it closes. Each answer is in `answers` while it runs. */
+function readRequests(
+  deps: AnswerDeps,
+  { answers, nextId }: { readonly answers: Map<number, Answer>; readonly nextId: () => number },
+  { connection, peer, stream }: { readonly connection: number; readonly peer: PeerId; readonly stream: Duplex },
+): void {
+  const { clock, limits, post } = deps;
+  const close = (): void => void stream.destroy();
+  const closed = new AbortController();
+  const link = createLink();
+  let unread = Buffer.alloc(0);
+  let pieces = 0;
+  let isAnswering = false;
+  let answer: Answer | undefined;
+  let prioritised: Answer | undefined;
+  let cancelIdle = clock.after(IDLE_MS, close);
+
+  /** Removes empty requests from the start of the unread bytes. See `PRIORITISE`. */
+  const takePrioritise = (): void => {
+    while (unread.length >= LENGTH_BYTES && unread.readUInt16BE() === 0) {
+      unread = unread.subarray(LENGTH_BYTES);
+      if (answer && answer !== prioritised) post({ kind: 'prioritised', id: answer.request.id });
+      prioritised = answer;
+    }
+  };
+  const answerProbe = async (units: number): Promise<void> => {
+    if (stream.writableNeedDrain || !(await limits.admitsProbe(peer))) return close();
+    stream.write(Buffer.alloc(probeAnswerBytes(units)));
+    takePrioritise();
+  };
+  const answerRequest = async (bytes: Uint8Array): Promise<void> => {
+    const id = nextId();
+    const request = { kind: 'request', id, connection, request: bytes } as const;
+    const state = { grant: undefined, isGrantRequested: false, isUrgent: false, quotaBytes: 0 };
+    answer = { request, peer, stream, signal: closed.signal, link, ...state, wake: () => {} };
+    answers.set(id, answer);
+    cancelIdle();
+    // This call posts the request, which the main thread must get before a `prioritised`.
+    const sending = sendAnswer(deps, answer);
+    takePrioritise();
+    await sending;
+    answers.delete(id);
+    answer = undefined;
+    post({ kind: 'served', id });
+    if (!stream.destroyed) cancelIdle = clock.after(IDLE_MS, close);
+  };
+  const answerAll = async (): Promise<void> => {
+    while (unread.length >= LENGTH_BYTES && !stream.destroyed) {
+      const end = LENGTH_BYTES + unread.readUInt16BE();
+      if (end > LENGTH_BYTES + MAX_REQUEST_BYTES) return close();
+      if (unread.length < end) return;
+      const bytes = new Uint8Array(unread.subarray(LENGTH_BYTES, end));
+      unread = unread.subarray(end);
+      pieces = 0;
+      isAnswering = true;
+      await (bytes.length === 1 ? answerProbe(bytes[0] ?? 0) : answerRequest(bytes));
+      isAnswering = false;
+    }
+  };
+
+  stream.on('data', (bytes: Uint8Array) => {
+    pieces += 1;
+    if (pieces > MAX_PIECES_PER_REQUEST) return close();
+    if (unread.length + bytes.length > LENGTH_BYTES + MAX_REQUEST_BYTES) return close();
+    unread = Buffer.concat([unread, bytes]);
+    takePrioritise();
+    if (!isAnswering) void answerAll();
+  });
+  stream.on('error', () => {}).once('end', close); // 'close' follows an error
+  stream.once('close', () => {
+    cancelIdle();
+    closed.abort();
+    answer?.wake();
+  });
 }

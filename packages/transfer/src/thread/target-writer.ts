@@ -1,5 +1,4 @@
 import { writeSync } from 'node:fs';
-import type { WriteTarget } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { increase, PLAIN_BYTES, VERIFY_MS, WRITE_MS } from '../counters.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
@@ -13,19 +12,6 @@ import { decodeFrame } from './frames.ts';
 const ANNOUNCE_GAP_MS = 500;
 const URGENT_ANNOUNCE_GAP_MS = 20;
 
-/** A segment that arrives. The thread may read its file while it is open. */
-export interface OpenTarget {
-  readonly target: WriteTarget;
-  /** Each is called once, when chunks were written or the target closes. */
-  readonly waiters: Set<() => void>;
-  isOpen: boolean;
-}
-
-export function wakeWaiters({ waiters }: OpenTarget): void {
-  for (const wake of waiters) wake();
-  waiters.clear();
-}
-
 /** Verifies chunks, and writes them into a target. The functions that write throw the errors of the file. */
 export interface TargetWriter {
   verify(chunk: number, bytes: Uint8Array, offset: number): boolean;
@@ -37,8 +23,8 @@ export interface TargetWriter {
   prioritise(): void;
 }
 
-export function createTargetWriter(job: ReceiveJob, open: OpenTarget, clock: Clock): TargetWriter {
-  const { layout, target, counters, into } = job;
+export function createTargetWriter(job: ReceiveJob, clock: Clock): TargetWriter {
+  const { layout, target, writes, counters, into } = job;
   const writeAt = (bytes: Uint8Array, from: number, to: number, firstChunk: number): void => {
     const fd = target.fds[firstChunk] ?? -1;
     const position = target.positions[firstChunk] ?? 0;
@@ -54,7 +40,8 @@ export function createTargetWriter(job: ReceiveJob, open: OpenTarget, clock: Clo
       Atomics.store(target.isWritten, chunk, 1);
       increase(counters, PLAIN_BYTES, bytesOf(layout, chunk));
     }
-    wakeWaiters(open);
+    Atomics.add(writes, 0, 1);
+    Atomics.notify(writes, 0);
     unwritten -= chunks.length;
     // The end of the stream announces its last chunks.
     if (unwritten > 0 && !into) announcer.announce();

@@ -1,0 +1,160 @@
+import { addChunk, checkPackProof, createChunkSet, hasChunk, segmentChunks, segmentCount } from '@quarry/content';
+import type { ChunkFile, ChunkFiles, PackDescriptor, PeerId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
+import type { Arrivals } from './arrivals.ts';
+import type { Client } from './client-table.ts';
+import { layoutOf, segmentKey } from './segment-layout.ts';
+import type { ChunkRequest } from './segment-messages.ts';
+import type { GrantedSegment } from './thread-protocol.ts';
+import type { TrafficTable } from './traffic.ts';
+import type { TransferDeps } from './transfer-service.ts';
+
+export interface GrantDeps extends Pick<TransferDeps, 'store' | 'admits' | 'clock' | 'logger'> {
+  readonly self: PeerId;
+  readonly files: ChunkFiles;
+  readonly arrivals: Arrivals;
+}
+
+/** Time that a request waits for chunks that are neither present nor arriving. Their stream may be about to begin. */
+const GRACE_MS = 2000;
+/** A grant is recalled after this time, so that a peer that does not read cannot prevent the eviction of a pack. */
+const GRANT_MS = 10_000;
+
+/** An answer to another host, seen from the main thread. */
+export interface Answer {
+  readonly id: number;
+  readonly peer: PeerId;
+  readonly client: Client;
+  readonly request: ChunkRequest;
+  readonly chunks: readonly number[];
+  readonly counted: ReturnType<TrafficTable['begin']>;
+  readonly ended: AbortController;
+  /** Whether the client has asked for an urgent answer, and whether it has got one. */
+  wantsUrgency: boolean;
+  isUrgent: boolean;
+  descriptor?: PackDescriptor;
+  hasDamage?: boolean;
+  graceEndMs?: number | undefined;
+  /** Set while the thread has a grant. */
+  returnGrant?: (() => void) | undefined;
+}
+
+type StoredSegment = Omit<GrantedSegment, 'arriving'>;
+
+/** Waits until the next chunk can be answered, and sends a grant. Resolves when the thread has returned the grant. */
+export async function grantChunks(deps: GrantDeps, answer: Answer, answered: number): Promise<void> {
+  const { store } = deps;
+  const { chunks, request } = answer;
+  const { descriptor, isFinal } = await untilAnswerable(deps, answer, chunks[answered] ?? 0);
+  const send = (segment: StoredSegment | undefined, recalled?: AbortSignal): Promise<void> =>
+    sendGrant(deps, answer, segment, recalled);
+  const present = descriptor && store.present(request.pack);
+  if (!descriptor || !present) return await send(undefined);
+
+  const run = segmentChunks(descriptor.chunkCount, request.segment);
+  const segment = { layout: layoutOf(descriptor, run), isChecked: request.isChecked, isFinal, file: undefined };
+  const stored = chunks.slice(answered).filter((chunk) => hasChunk(present, run.first + chunk));
+  if (stored.length === 0) return await send(segment);
+  const read = (file: ChunkFile, { signal }: { readonly signal: AbortSignal }) => send({ ...segment, file }, signal);
+  if (await deps.files.read(request.pack, run, read)) return;
+  await dropDamaged(deps, answer, stored);
+  await send({ ...segment, isFinal: true });
+}
+
+/** Adds the file in which the segment arrives now, if any. Resolves when the thread has returned the grant. */
+function sendGrant(
+  { arrivals, clock }: GrantDeps,
+  answer: Answer,
+  stored: StoredSegment | undefined,
+  recalled: AbortSignal | undefined,
+): Promise<void> {
+  if (answer.ended.signal.aborted) return Promise.resolve();
+  const { id, chunks, request, client, counted } = answer;
+  const loan = stored && arrivals.streams.get(segmentKey(request.pack, request.segment))?.loan;
+  const returned = Promise.withResolvers<void>();
+  const recall = (): void => client.thread.send({ kind: 'recall', id });
+  const recallLoan = (): Promise<void> => {
+    recall();
+    return returned.promise;
+  };
+  const cancelTimer = clock.after(GRANT_MS, recall);
+  loan?.recalls.add(recallLoan);
+  answer.returnGrant = () => {
+    answer.returnGrant = undefined;
+    cancelTimer();
+    loan?.recalls.delete(recallLoan);
+    recalled?.removeEventListener('abort', recall);
+    returned.resolve();
+  };
+  const segment = stored && { ...stored, arriving: loan?.file };
+  const grant = { chunks, linkBytesPerSecond: request.linkBytesPerSecond, counters: counted.counters, segment };
+  client.thread.send({ kind: 'grant', id, grant });
+  if (recalled?.aborted) recall();
+  else recalled?.addEventListener('abort', recall, { once: true });
+  return returned.promise;
+}
+
+/**
+ * Resolves when the chunk is present or arrives in a thread, or when the grace time has ended (`isFinal`). There is
+ * no descriptor if the pack is unknown or the peer may not read it. These two cases take the same time.
+ */
+async function untilAnswerable(
+  deps: GrantDeps,
+  answer: Answer,
+  chunk: number,
+): Promise<{ readonly descriptor: PackDescriptor | undefined; readonly isFinal: boolean }> {
+  const { store, arrivals, clock } = deps;
+  const { peer, request, chunks } = answer;
+  const { pack, segment } = request;
+  const graceMs = request.skipsMissing ? 0 : GRACE_MS;
+  for (;;) {
+    if (!deps.admits(peer)) throw new RangeError('the peer is not admitted');
+    const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await store.findPack(pack))) : undefined;
+    let isArriving = false;
+    if (descriptor) {
+      answer.descriptor = descriptor;
+      const { first, count } = segmentChunks(descriptor.chunkCount, segment);
+      if (segment >= segmentCount(descriptor.chunkCount) || (chunks.at(-1) ?? 0) >= count)
+        throw new RangeError('it names chunks that do not exist');
+      const present = store.present(pack);
+      const stream = present && arrivals.streams.get(segmentKey(pack, segment));
+      const isWanted = stream?.loan?.file.target.isWanted;
+      isArriving = stream !== undefined && hasChunk(stream.chunks, first + chunk) && isWanted?.[chunk] !== 0;
+      if (isArriving) answer.graceEndMs = undefined;
+      if ((present && hasChunk(present, first + chunk)) || (isArriving && isWanted))
+        return { descriptor, isFinal: false };
+    }
+    let leftMs = GRANT_MS;
+    if (!isArriving) {
+      answer.graceEndMs ??= clock.now() + graceMs;
+      leftMs = answer.graceEndMs - clock.now();
+    }
+    if (leftMs <= 0) return { descriptor, isFinal: true };
+    await arrivals.changed(pack, leftMs, { signal: answer.ended.signal });
+  }
+}
+
+function mayRead({ store, self }: GrantDeps, { peer, request }: Answer): boolean {
+  const access = store.access(request.pack);
+  if (access?.kind !== 'secret') return access?.kind === 'open';
+  return checkPackProof(request.proof, access.secret, { requester: peer, server: self });
+}
+
+/** Makes chunks of the answer's segment absent. They are counted from the start of the segment. */
+export async function dropDamaged(
+  { store, logger }: GrantDeps,
+  answer: Answer,
+  chunks: readonly number[],
+): Promise<void> {
+  const { descriptor, request } = answer;
+  if (!descriptor) return;
+  const { first } = segmentChunks(descriptor.chunkCount, request.segment);
+  const damaged = createChunkSet(descriptor.chunkCount);
+  for (const chunk of chunks) addChunk(damaged, first + chunk);
+  if (!answer.hasDamage)
+    logger.warn('deleted chunks from the store that are damaged, or whose file has changed', { pack: request.pack });
+  answer.hasDamage = true;
+  await store.dropChunks(request.pack, damaged).catch((error: unknown) => {
+    logger.warn('could not save that damaged chunks are absent', { pack: request.pack, error: errorCode(error) });
+  });
+}

@@ -1,0 +1,157 @@
+/**
+ * The limits that hold for all threads together. The first thread has them, and the others call it over a port. They
+ * do not use the main thread, whose pauses would stop every limited stream.
+ */
+import type { MessagePort } from 'node:worker_threads';
+import type { PeerId } from '@quarry/content';
+import { createRequestLimit } from '@quarry/network/messages';
+import type { HandshakeQueue } from '@quarry/network/messages';
+import { abortable, createRateLimit } from '@quarry/runtime';
+import type { Clock, RateLimit } from '@quarry/runtime';
+import type { TransferRates } from '../transfer-service.ts';
+
+export type ByteLimit = Pick<RateLimit, 'slice' | 'take' | 'bytesPerSecond'>;
+
+export interface HostLimits {
+  readonly upload: ByteLimit;
+  readonly download: ByteLimit;
+  /** Each thread must get the new rates. */
+  setRates(rates: TransferRates): void;
+  admitsProbe(peer: PeerId): Promise<boolean>;
+  /** See `HandshakeQueue`. */
+  noteCertified(address: string, peer: PeerId): void;
+}
+
+export interface OwnLimits extends HostLimits {
+  /** Answers the calls of another thread until the port closes. */
+  serve(port: MessagePort): void;
+  /** Whether the port of any other thread is open. */
+  isShared(): boolean;
+}
+
+type Direction = 'upload' | 'download';
+type Turn = { readonly isUrgent: boolean | undefined; readonly owner: string | undefined };
+type Question =
+  | { readonly kind: 'take'; readonly direction: Direction; readonly bytes: number; readonly turn: Turn }
+  | { readonly kind: 'probe'; readonly peer: PeerId };
+type Call =
+  | (Question & { readonly id: number })
+  | { readonly kind: 'cancel'; readonly id: number }
+  | { readonly kind: 'certified'; readonly address: string; readonly peer: PeerId };
+/** For `take`: the further bytes that the thread may pass without a call. For `probe`: 1 if it is admitted. */
+type Reply = { readonly id: number; readonly value: number };
+
+/** Probes do not wait for the limits on sending, so their number is limited for each peer. */
+const PROBES = { burst: 128, perSecond: 4 };
+/** Maximum number of unused bytes of a limit that another thread gets in advance. It also gets at most one slice. */
+const MAX_SPARE_BYTES = 4 * 2 ** 20;
+
+export function createOwnLimits(
+  clock: Clock,
+  rates: TransferRates,
+  handshakes: Pick<HandshakeQueue, 'noteCertified'>,
+): OwnLimits {
+  const { limits, setRates } = createRateLimits(clock, rates);
+  const admitsProbe = createRequestLimit(clock, PROBES);
+  const ports = new Set<MessagePort>();
+
+  const answer = async (question: Question, signal: AbortSignal): Promise<number> => {
+    if (question.kind === 'probe') return Number(admitsProbe(question.peer));
+    const limit = limits[question.direction];
+    await limit.take(question.bytes, { ...question.turn, signal });
+    // While any stream waits for the limit there are no spare bytes, so each stream needs its turn.
+    const spareBytes = limit.slice(MAX_SPARE_BYTES);
+    return limit.bytesPerSecond < Infinity && limit.tryTake(spareBytes) ? spareBytes : 0;
+  };
+  const serve = (port: MessagePort): void => {
+    const waiting = new Map<number, AbortController>();
+    ports.add(port);
+    port.on('message', (call: Call) => {
+      if (call.kind === 'certified') return handshakes.noteCertified(call.address, call.peer);
+      if (call.kind === 'cancel') return waiting.get(call.id)?.abort();
+      const { id } = call;
+      const cancelled = new AbortController();
+      waiting.set(id, cancelled);
+      void answer(call, cancelled.signal)
+        .then((value) => port.postMessage({ id, value } satisfies Reply))
+        .catch(() => {}) // the caller has cancelled the call
+        .finally(() => waiting.delete(id));
+    });
+    port.once('close', () => {
+      ports.delete(port);
+      for (const cancelled of waiting.values()) cancelled.abort();
+    });
+  };
+
+  return {
+    ...limits,
+    setRates,
+    admitsProbe: async (peer) => admitsProbe(peer),
+    noteCertified: (address, peer) => handshakes.noteCertified(address, peer),
+    serve,
+    isShared: () => ports.size > 0,
+  };
+}
+
+/** `port` leads to `OwnLimits.serve`. If the first thread ends, calls wait until this thread is stopped. */
+export function createRemoteLimits(clock: Clock, rates: TransferRates, port: MessagePort): HostLimits {
+  /** These only know the rates, and the size of their slices. */
+  const { limits, setRates } = createRateLimits(clock, rates);
+  const spareBytes = { upload: 0, download: 0 };
+  const waiting = new Map<number, (value: number) => void>();
+  const post = (call: Call): void => port.postMessage(call);
+  let lastId = 0;
+
+  port.on('message', ({ id, value }: Reply) => {
+    waiting.get(id)?.(value);
+    waiting.delete(id);
+  });
+  const ask = (question: Question, signal?: AbortSignal): Promise<number> =>
+    abortable<number>(signal, (resolve) => {
+      const id = (lastId += 1);
+      waiting.set(id, resolve);
+      post({ ...question, id });
+      return () => {
+        waiting.delete(id);
+        post({ kind: 'cancel', id });
+      };
+    });
+  const limitOf = (direction: Direction): ByteLimit => ({
+    slice: (bytes) => limits[direction].slice(bytes),
+    take(bytes, { signal, isUrgent, owner } = {}) {
+      if (limits[direction].bytesPerSecond === Infinity) return undefined;
+      if (spareBytes[direction] >= bytes) {
+        spareBytes[direction] -= bytes;
+        return undefined;
+      }
+      return ask({ kind: 'take', direction, bytes, turn: { isUrgent, owner } }, signal).then((spare) => {
+        spareBytes[direction] += spare;
+      });
+    },
+    get bytesPerSecond() {
+      return limits[direction].bytesPerSecond;
+    },
+  });
+
+  return {
+    upload: limitOf('upload'),
+    download: limitOf('download'),
+    setRates(next) {
+      setRates(next);
+      spareBytes.upload = 0;
+      spareBytes.download = 0;
+    },
+    admitsProbe: async (peer) => (await ask({ kind: 'probe', peer })) > 0,
+    noteCertified: (address, peer) => post({ kind: 'certified', address, peer }),
+  };
+}
+
+function createRateLimits(clock: Clock, rates: TransferRates) {
+  const upload = createRateLimit(clock, rates.uploadBytesPerSecond);
+  const download = createRateLimit(clock, rates.downloadBytesPerSecond);
+  const setRates = (next: TransferRates): void => {
+    upload.setRate(next.uploadBytesPerSecond);
+    download.setRate(next.downloadBytesPerSecond);
+  };
+  return { limits: { upload, download }, setRates };
+}

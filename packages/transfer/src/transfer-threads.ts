@@ -1,0 +1,203 @@
+import { closeSync } from 'node:fs';
+import { MessageChannel } from 'node:worker_threads';
+import type { MessagePort } from 'node:worker_threads';
+import { SwarmError } from '@quarry/network/messages';
+import { messageOf } from '@quarry/runtime';
+import type { Clock, Logger } from '@quarry/runtime';
+import { isSpreading, leastUsed, loadAt, mayEnd, NO_LOAD, shouldMove, threadsWanted } from './thread-choice.ts';
+import type { Load } from './thread-choice.ts';
+import type { FromThread, ThreadStart, ToThread } from './thread-protocol.ts';
+import { startTransferThread } from './transfer-thread.ts';
+import type { TransferThread } from './transfer-thread.ts';
+
+/**
+ * The transfer threads. The first one has the data port and the limits of the host, and is started again if it dies.
+ * The others start under load, and end when they are idle or when the first one ends.
+ */
+export interface TransferThreads {
+  /** Starts the first thread, and resolves to the ports of `listen`. Rejects with SWARM_BAD_ADDRESS. */
+  listen(): Promise<readonly number[]>;
+  /** Starts the first thread if it does not run. Do not call it after `close`. */
+  first(): TransferThread;
+  /** Returns the thread for a new stream. Like `first` unless the load is heavy. */
+  choose(): TransferThread;
+  /** Call it after a stream has begun. The load is then measured until all streams have ended. */
+  noteStream(): void;
+  /** Whether a connection of this thread should move to another one. */
+  shouldLeave(thread: TransferThread): boolean;
+  /** Sends a message to each thread that runs. */
+  broadcast(message: ToThread): void;
+  close(): Promise<void>;
+}
+
+export interface ThreadsDeps {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Returns the arguments for a new thread. */
+  readonly start: () => Omit<ThreadStart, 'index' | 'toFirst'>;
+  /** Returns the plain bytes that all threads have sent and received. */
+  readonly totalBytes: () => number;
+  readonly onMessage: (thread: TransferThread, message: Exclude<FromThread, { kind: 'ready' | 'socket' }>) => void;
+  /** The thread has ended, so it no longer uses any file. */
+  readonly onExit: (thread: TransferThread) => void;
+}
+
+const RESTART_DELAY_MS = 1000;
+/** After a further thread has failed, no other one starts for this time. */
+const FAILURE_PAUSE_MS = 60_000;
+const MEASURE_EVERY_MS = 100;
+
+type State = 'starting' | 'ready' | 'ending';
+
+function cannotListen(cause: unknown): SwarmError {
+  const message = `cannot open the port for image data: ${messageOf(cause)}. Check network.bulkListen`;
+  return new SwarmError('SWARM_BAD_ADDRESS', message, { cause });
+}
+
+export function createTransferThreads(deps: ThreadsDeps): TransferThreads {
+  return new ThreadSet(deps);
+}
+
+class ThreadSet implements TransferThreads {
+  readonly #deps: ThreadsDeps;
+  /** The thread that was chosen last comes last, so equal threads take turns. */
+  readonly #states = new Map<TransferThread, State>();
+  readonly #listening = Promise.withResolvers<readonly number[]>();
+  #first: TransferThread | undefined;
+  #load: Load = NO_LOAD;
+  #pausedUntilMs = -Infinity;
+  #hasListened = false;
+  #isClosed = false;
+  #cancelRestart: (() => void) | undefined;
+  #cancelMeasuring: (() => void) | undefined;
+
+  constructor(deps: ThreadsDeps) {
+    this.#deps = deps;
+    this.#listening.promise.catch(() => {}); // the thread may fail before a caller waits
+  }
+
+  listen(): Promise<readonly number[]> {
+    this.first();
+    return this.#listening.promise;
+  }
+
+  first(): TransferThread {
+    this.#cancelRestart?.();
+    return (this.#first ??= this.#start(0, undefined));
+  }
+
+  choose(): TransferThread {
+    return this.#choose('stream') ?? this.first();
+  }
+
+  noteStream(): void {
+    if (!this.#isClosed) this.#adjust();
+  }
+
+  shouldLeave(thread: TransferThread): boolean {
+    return shouldMove(thread, this.#open());
+  }
+
+  broadcast(message: ToThread): void {
+    for (const thread of this.#states.keys()) thread.send(message);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#cancelRestart?.();
+    this.#cancelMeasuring?.();
+    await Promise.all([...this.#states.keys()].map((thread) => this.#stop(thread)));
+  }
+
+  /** The threads that take new work. */
+  #open(): TransferThread[] {
+    const ready = [...this.#states.keys()].filter((thread) => this.#states.get(thread) === 'ready');
+    return isSpreading(this.#load) ? ready : ready.filter((thread) => thread === this.#first);
+  }
+
+  #choose(work: 'stream' | 'connection'): TransferThread | undefined {
+    const thread = leastUsed(this.#open(), work);
+    if (thread && this.#states.delete(thread)) this.#states.set(thread, 'ready');
+    return thread;
+  }
+
+  /** Measures the load, and starts and ends threads. Repeats that while a stream or a further thread runs. */
+  #adjust(): void {
+    const { clock, totalBytes } = this.#deps;
+    this.#load = loadAt(this.#load, clock.now(), totalBytes());
+    const threads = [...this.#states.keys()];
+    const streams = threads.reduce((sum, thread) => sum + thread.streams, 0);
+    for (let index = 1; index < threadsWanted(this.#load, streams); index += 1)
+      if (!threads.some((thread) => thread.index === index)) this.#startFurther(index);
+    for (const [thread, state] of this.#states)
+      if (state === 'ready' && thread !== this.#first && mayEnd(this.#load, thread)) void this.#stop(thread);
+    if (streams === 0 && threads.every((thread) => thread === this.#first)) return;
+    this.#cancelMeasuring ??= clock.after(MEASURE_EVERY_MS, () => {
+      this.#cancelMeasuring = undefined;
+      this.#adjust();
+    });
+  }
+
+  #startFurther(index: number): void {
+    if (!this.#first || this.#deps.clock.now() < this.#pausedUntilMs) return;
+    const { port1, port2 } = new MessageChannel();
+    try {
+      this.#start(index, port1);
+      this.#first.send({ kind: 'join', port: port2 }, port2);
+    } catch (error) {
+      port2.close();
+      this.#noteFailure(error);
+    }
+  }
+
+  #start(index: number, toFirst: MessagePort | undefined): TransferThread {
+    const start = { ...this.#deps.start(), index, toFirst };
+    const thread = startTransferThread(start, {
+      onMessage: (message) => this.#handle(thread, message),
+      onExit: (cause) => {
+        const wasStopped = this.#states.get(thread) === 'ending';
+        this.#states.delete(thread);
+        if (index === 0) this.#handleExitOfFirst(cause, start.listen.length > 0);
+        else if (!wasStopped) this.#noteFailure(cause);
+        this.#deps.onExit(thread);
+      },
+    });
+    this.#states.set(thread, 'starting');
+    return thread;
+  }
+
+  #stop(thread: TransferThread): Promise<void> {
+    this.#states.set(thread, 'ending');
+    return thread.stop();
+  }
+
+  #handle(thread: TransferThread, message: FromThread): void {
+    if (message.kind === 'socket') {
+      const chosen = this.#choose('connection');
+      if (chosen) chosen.send(message);
+      else closeSync(message.fd);
+    } else if (message.kind === 'ready') {
+      if (this.#states.get(thread) === 'starting') this.#states.set(thread, 'ready');
+      this.#hasListened = true;
+      this.#listening.resolve(message.ports);
+    } else this.#deps.onMessage(thread, message);
+  }
+
+  #handleExitOfFirst(cause: unknown, hasDataPort: boolean): void {
+    const { clock, logger } = this.#deps;
+    this.#first = undefined;
+    // The other threads cannot keep the limits alone.
+    for (const thread of this.#states.keys()) void this.#stop(thread);
+    if (!this.#hasListened) this.#listening.reject(cannotListen(cause));
+    if (this.#isClosed || (hasDataPort && !this.#hasListened)) return;
+    logger.error('the transfer thread has ended. Starting it again', { error: messageOf(cause) });
+    // Without a data port, the next stream starts the thread.
+    if (hasDataPort) this.#cancelRestart = clock.after(RESTART_DELAY_MS, () => void this.first());
+  }
+
+  #noteFailure(cause: unknown): void {
+    const { clock, logger } = this.#deps;
+    this.#pausedUntilMs = clock.now() + FAILURE_PAUSE_MS;
+    logger.error('a further transfer thread has failed. The others take its work', { error: messageOf(cause) });
+  }
+}

@@ -1,0 +1,105 @@
+// Both ends of the port are in this thread, so they share one virtual clock.
+import { once } from 'node:events';
+import { MessageChannel } from 'node:worker_threads';
+import type { PeerId } from '@quarry/content';
+import { createVirtualClock } from '@quarry/runtime';
+import { expect, onTestFinished, test } from 'vitest';
+import { createOwnLimits, createRemoteLimits } from '../src/thread/host-limits.ts';
+import type { ByteLimit } from '../src/thread/host-limits.ts';
+
+const RATE = 1e6;
+const RATES = { uploadBytesPerSecond: RATE, downloadBytesPerSecond: RATE };
+const peer = 'peer' as PeerId;
+
+function startThreads() {
+  const clock = createVirtualClock();
+  const certified: string[] = [];
+  const first = createOwnLimits(clock, RATES, { noteCertified: (address) => void certified.push(address) });
+  const { port1, port2 } = new MessageChannel();
+  const further = createRemoteLimits(clock, RATES, port1);
+  const stop = new AbortController();
+  first.serve(port2);
+  onTestFinished(() => {
+    stop.abort();
+    port1.close();
+  });
+  /** Resolves when all earlier messages on the port have their replies. */
+  const roundTrip = (): Promise<unknown> => further.admitsProbe('round trip' as PeerId);
+  const run = async (ms: number): Promise<void> => {
+    for (let passed = 0; passed < ms; passed += 5) {
+      await roundTrip();
+      await clock.advance(5);
+      await roundTrip();
+    }
+  };
+  const startFlow = (limit: ByteLimit, turn: { readonly owner?: string; readonly isUrgent?: boolean } = {}) => {
+    const flow = { bytes: 0 };
+    const take = async (): Promise<void> => {
+      for (const bytes = limit.slice(2 ** 18); ; flow.bytes += bytes)
+        await limit.take(bytes, { ...turn, signal: stop.signal });
+    };
+    take().catch(() => {}); // the test has ended
+    return flow;
+  };
+  return { clock, first, further, certified, ports: [port1, port2] as const, roundTrip, run, startFlow };
+}
+
+test.each(['upload', 'download'] as const)('flows on two threads share one %s limit equally', async (direction) => {
+  const { first, further, run, startFlow } = startThreads();
+  const flows = [first, further].map((limits) => startFlow(limits[direction]));
+  await run(2000);
+  for (const { bytes } of flows) expect(bytes / (2 * RATE)).toBeCloseTo(0.5, 1);
+});
+
+test('a peer gets no more of the limit with connections on more threads', async () => {
+  const { first, further, run, startFlow } = startThreads();
+  for (const limits of [first, first, further, further]) startFlow(limits.upload, { owner: 'greedy' });
+  const modest = startFlow(further.upload, { owner: 'modest' });
+  await run(2000);
+  expect(modest.bytes / (2 * RATE)).toBeGreaterThan(0.45);
+});
+
+test('urgent flows on a further thread get three quarters', async () => {
+  const { first, further, run, startFlow } = startThreads();
+  startFlow(first.download);
+  const urgent = [1, 2].map(() => startFlow(further.download, { isUrgent: true }));
+  await run(2000);
+  expect(urgent.reduce((sum, { bytes }) => sum + bytes, 0) / (2 * RATE)).toBeCloseTo(0.75, 1);
+});
+
+test('a limit that is not reached costs no call for each record, until its rate changes', async () => {
+  const { first, further, clock } = startThreads();
+  const waiting = first.upload.take(1);
+  await clock.advance(50);
+  await waiting;
+  await further.upload.take(1000);
+  expect(further.upload.take(1000)).toBeUndefined();
+  further.setRates(RATES);
+  await expect(further.upload.take(1000)).resolves.toBeUndefined();
+});
+
+test.each(['is cancelled', 'has lost its thread'])('a call that %s delays no other', async (how) => {
+  const { first, further, clock, ports, roundTrip } = startThreads();
+  const cancel = new AbortController();
+  further.upload.take(1000 * RATE, cancel)?.catch(() => {}); // cancelled below
+  await roundTrip();
+  const next = first.upload.take(1000);
+  if (how === 'is cancelled') {
+    cancel.abort();
+    await roundTrip();
+  } else {
+    ports[0].close();
+    await once(ports[1], 'close');
+  }
+  await clock.advance(2);
+  await next;
+  expect(first.isShared()).toBe(how === 'is cancelled');
+});
+
+test('the probes and the handshakes of all threads count together', async () => {
+  const { first, further, certified } = startThreads();
+  further.noteCertified('192.0.2.7', peer);
+  const probes = Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? first : further).admitsProbe(peer));
+  expect((await Promise.all(probes)).filter(Boolean)).toHaveLength(128);
+  expect(certified).toEqual(['192.0.2.7']);
+});
