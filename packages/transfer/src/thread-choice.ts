@@ -15,7 +15,7 @@ export interface Load {
 export const NO_LOAD: Load = { atMs: -Infinity, totalBytes: 0, recentBytes: 0, heavyAtMs: -Infinity };
 
 const LOAD_WINDOW_MS = 1000;
-/** A thread costs 10 MiB and a tenth of a second to start. So a small image or a slow link starts none. */
+/** A thread costs 14 MiB and a tenth of a second to start. So a small image or a slow link starts none. */
 const HEAVY_BYTES = 32 * 2 ** 20;
 /** After this time without heavy load, only the first thread takes new streams and connections. */
 const SPREAD_MS = 30_000;
