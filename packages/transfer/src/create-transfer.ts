@@ -111,7 +111,7 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   };
 }
 
-/** These are copies, because a message to a thread would copy the whole buffer of a view. */
+/** Returns copies, because a message to a thread would copy the whole buffer of a view. */
 function ownKeysOf({ identity, certificate, cluster }: TransferDeps): OwnKeys {
   return {
     peerId: identity.peerId,

@@ -105,6 +105,7 @@ export async function runJob(
   const delayMs = deps.clock.now() - stream.startedMs;
   const file = { target, writes: new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)) };
   const loan: Loan = { file, recalls: new Set() };
+  const job = { id, peer, route, request, layout, ...file, into, isUrgent, counters };
   stream.attempts.push(counters);
   const { outcome, firstByteMs, writeError } = await new Promise<JobResult>((resolve) => {
     const finish = (result: JobResult): void => {
@@ -116,10 +117,7 @@ export async function runJob(
     };
     state.jobs.set(id, { thread, finish });
     thread.streams += 1;
-    thread.send(
-      { kind: 'receive', job: { id, peer, route, request, layout, ...file, into, isUrgent, counters } },
-      port,
-    );
+    thread.send({ kind: 'receive', job }, port);
     threads.noteStream();
     signal.addEventListener('abort', abort, { once: true });
     stream.loan = loan;

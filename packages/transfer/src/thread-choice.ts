@@ -2,7 +2,7 @@
 
 export const MAX_THREADS = 4;
 
-/** What all threads together have carried, in plain bytes. */
+/** The plain bytes that all threads together have sent and received. */
 export interface Load {
   readonly atMs: number;
   readonly totalBytes: number;

@@ -24,7 +24,7 @@ const main = parentPort as MessagePort;
 const post = (message: FromThread): void => main.postMessage(message);
 const counters = allCounters[index] as Counters;
 
-// Only the first thread uses these two.
+// Only the first thread uses `handshakes` and `ownLimits`.
 const handshakes = createHandshakeQueue(clock);
 const ownLimits = createOwnLimits(clock, rates, handshakes);
 handshakes.setHosts(hosts);

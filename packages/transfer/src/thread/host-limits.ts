@@ -95,7 +95,7 @@ export function createOwnLimits(
 
 /** `port` leads to `OwnLimits.serve`. If the first thread ends, calls wait until this thread is stopped. */
 export function createRemoteLimits(clock: Clock, rates: TransferRates, port: MessagePort): HostLimits {
-  /** These only know the rates, and the size of their slices. */
+  // The local limits only provide the rates, and the size of their slices.
   const { limits, setRates } = createRateLimits(clock, rates);
   const spareBytes = { upload: 0, download: 0 };
   const waiting = new Map<number, (value: number) => void>();
