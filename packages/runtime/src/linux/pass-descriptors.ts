@@ -2,11 +2,11 @@
 import type { Socket } from 'node:net';
 import type { TypeObject } from 'koffi';
 import { errorCode } from '../coded-error.ts';
+import { duplicateSocket } from './duplicate-socket.ts';
 import { callLibc, native } from './libc.ts';
 
 const SOL_SOCKET = 1;
 const SCM_RIGHTS = 1;
-const F_DUPFD_CLOEXEC = 1030;
 const MSG_DONTWAIT = 0x40;
 const MSG_NOSIGNAL = 0x4000;
 const MSG_CMSG_CLOEXEC = 0x40000000;
@@ -53,10 +53,8 @@ export function receiveDescriptor(socketFd: number): number | undefined {
  * @throws Error with the `code` of the system: EBADF if the socket is closed
  */
 export function detachSocket(socket: Socket): number {
-  // Node has no public access to the descriptor of a socket.
-  const handle = Reflect.get(socket, '_handle') as { readonly fd: number } | null;
   try {
-    return callLibc('int fcntl(int, int, int)', handle?.fd ?? -1, F_DUPFD_CLOEXEC, 0);
+    return duplicateSocket(socket);
   } finally {
     socket.destroy();
   }
