@@ -38,12 +38,6 @@ export interface GlanceImage extends PendingImage {
   readonly isSigned?: boolean | undefined;
 }
 
-/** Size and hash of the data that was ingested. */
-export interface SeenImage {
-  readonly imageBytes: number;
-  readonly hash: ImageHash;
-}
-
 /** Takes the source of a download's figures, before its first bytes are ready. */
 type Follow = (source: ProgressSource) => void;
 
@@ -56,8 +50,9 @@ export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
  * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
  *   cluster or `origin` sends them, and applies the limit.
  * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm`
- *   gets the size and hash of all bytes. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image
- *   remains. It must not delay the reader before it for longer than the disk needs.
+ *   gets the size of all bytes, and resolves to Glance's hash. That hash proves nothing about these bytes until a seeder
+ *   has compared them with it. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains.
+ *   It must not delay the reader before it for longer than the disk needs.
  * - `forget` deletes the image on this host, and reports the deletion to the seeders.
  * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
  */
@@ -82,9 +77,7 @@ export interface ImageService {
     image: PendingImage,
     bytes: AsyncIterable<Uint8Array>,
     options: {
-      /** Glance's hash algorithm if it is known, otherwise sha512. */
-      readonly algorithm: ImageHash['algorithm'];
-      readonly confirm: (seen: SeenImage) => Promise<void>;
+      readonly confirm: (imageBytes: number) => Promise<ImageHash>;
       readonly signal: AbortSignal;
       /** Called with each of the buffers when it is not needed any more. */
       readonly onDone?: ((bytes: Uint8Array) => void) | undefined;

@@ -20,7 +20,7 @@ export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cu
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
 export { publishView } from './ingest/publish-view.ts';
-export type { IngestDeps, IngestOptions, IngestProgress, IngestResult, IngestedData } from './ingest/ingest-image.ts';
+export type { IngestDeps, IngestOptions, IngestProgress, IngestResult } from './ingest/ingest-image.ts';
 export type { ImageSource, IngestReport } from './ingest/ingest-port.ts';
 export { imageDefaults } from './options.ts';
 export { openBatch, type FileBatch } from './range-reader.ts';

@@ -32,19 +32,23 @@ function ingest(
 }
 
 describe('an ingest that has to be confirmed', () => {
-  test('shows size and hash of a stream of unknown length, and publishes when that is confirmed', async () => {
+  test('publishes size and hash of a stream of unknown length when that is confirmed, and not before', async () => {
     const node = createTestNode();
-    const seen: unknown[] = [];
     const { record, manifest } = await ingest(node, streamOf(image, [100_000]), {
-      confirm: async (each) => {
-        seen.push(each);
-        expect(await node.catalog.findRecords(imageRef('snapshot'))).toEqual([]);
-      },
+      confirm: async () => expect(await node.catalog.findRecords(imageRef('snapshot'))).toEqual([]),
     });
     const value = createHash('sha512').update(image).digest('hex');
-    expect(seen).toEqual([{ imageBytes: image.length, hash: { algorithm: 'sha512', value } }]);
+    expect(record).toMatchObject({ imageBytes: image.length, hash: { algorithm: 'sha512', value } });
     expect(await node.catalog.findRecords(imageRef('snapshot'))).toEqual([record]);
     expect((await readImage(node, manifest)).equals(image)).toBe(true);
+  });
+
+  test('does not sign a stated hash with the cluster key unless it computes one', async () => {
+    const node = createTestNode();
+    const seeder = { ...node, signer: { ...node.signer, authority: node.signer } };
+    const statedHash = async () => ({ algorithm: 'sha256', value: '00'.repeat(32) }) as const;
+    const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(image), statedHash };
+    await expect(ingestImage(seeder, source)).rejects.toThrow(TypeError);
   });
 
   test('leaves what was there before and nothing else when it is refused', async () => {

@@ -60,7 +60,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
     },
     limit: (bytes, { signal, caller }) =>
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
-    async ingest(image, bytes, { algorithm, confirm, signal, onDone }) {
+    async ingest(image, bytes, { confirm, signal, onDone }) {
       let reference: PackReference | undefined;
       let cancelTick = (): void => {};
       const tick = (): void => {
@@ -82,19 +82,18 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
                 findViewPacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // the snapshot then has its own copy of these chunks
             : undefined;
-        // The record is this host's offer. See `images/offers.ts`.
+        // The record of a node is an offer, and a seeder checks its hash. See `images/offers.ts`.
+        // Hosts believe the record of a seeder at once. So a seeder that has a gateway computes Glance's usual hash.
+        const hash = deps.signer.authority && 'sha512';
         await ingestImage(
           deps,
-          { ref, domain, bytes, hash: algorithm, ...(onDone && { pool: givingTo(onDone) }) },
+          { ref, domain, bytes, hash, statedHash: confirm, ...(onDone && { pool: givingTo(onDone) }) },
           {
             signal,
             remotePacks,
             discardOnFailure: true,
             // Glance keeps the image. After a crash it is read from Glance again, so Nova need not wait for this disk.
             isDurable: false,
-            async confirm({ hash, imageBytes }) {
-              if (hash) await confirm({ hash, imageBytes });
-            },
           },
         );
       } finally {

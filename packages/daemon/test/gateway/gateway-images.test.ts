@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, signImageRecord } from '@quarry/content';
-import type { ImageCatalog, ImageReads, PackStore, Swarm } from '@quarry/content';
+import type { ImageCatalog, ImageHash, ImageReads, PackStore, Signer, Swarm } from '@quarry/content';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
@@ -26,6 +26,7 @@ const { signal } = new AbortController();
 function service(
   publishers: readonly Uint8Array[] = [],
   reads: Partial<ImageReads> = {},
+  ownSigner: Signer = createSigner(),
 ): {
   readonly images: ImageService;
   readonly disk: { readonly store: PackStore; readonly catalog: ImageCatalog };
@@ -50,7 +51,7 @@ function service(
       swarm,
       reads: { ...swarm, ...reads },
       compute: createCompute({ maxThreads: 0 }),
-      signer: createSigner(),
+      signer: ownSigner,
       trust: { keys: publishers },
       onRequested: () => {},
       forget: async () => {},
@@ -91,7 +92,8 @@ const opening = {
 };
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
-const ingesting = { algorithm: 'sha256' as const, signal, confirm: async () => {} };
+const upload = (images: ImageService, uploaded: Uint8Array, hash: ImageHash): Promise<void> =>
+  images.ingest(image, inBlocks(uploaded), { signal, confirm: async () => hash });
 
 test('an image that no seeder signs comes from Glance, and is not stored', async () => {
   const { images, disk } = service([createSigner().publicKey]);
@@ -108,14 +110,26 @@ test('the error of Glance before the first byte is passed on', async () => {
   await expect(service().images.open(image, { ...opening, origin: { ...origin, open } })).rejects.toThrow('is down');
 });
 
-test('an upload becomes an offer with its hash, which its own host does not believe', async () => {
+test.for([
+  ['the same', bytes],
+  ['other', bytes.toReversed()],
+] as const)("an upload is an offer with Glance's hash, which its host does not believe: %s bytes", async ([, sent]) => {
   const { images, disk } = service([createSigner().publicKey]);
-  const pending = { ...image, hash: undefined, imageBytes: undefined };
-  await images.ingest(pending, inBlocks(), ingesting);
+  await upload(images, sent, image.hash);
   expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash: image.hash, imageBytes: bytes.length }]);
   const opened = await images.open(image, opening);
   expect((await collect(opened)).equals(bytes)).toBe(true);
   expect(opened).toMatchObject({ isSigned: false, isFromCluster: false });
+});
+
+test("a seeder signs its own upload only if that has Glance's hash", async () => {
+  const authority = createSigner();
+  const { images, disk } = service([authority.publicKey], {}, { ...createSigner(), authority });
+  const hash = { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const;
+  await expect(upload(images, bytes.toReversed(), hash)).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
+  expect([await disk.catalog.findRecords(image.ref), [...disk.store.inventory()]]).toEqual([[], []]);
+  await upload(images, bytes, hash);
+  expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash }]);
 });
 
 test('Nova gets its image from Glance if the limit itself fails', async () => {

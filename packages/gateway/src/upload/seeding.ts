@@ -2,7 +2,7 @@ import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import type { ImageDetails } from '../glance/image-metadata.ts';
-import type { ImageService, PendingImage, SeenImage } from '../ports.ts';
+import type { ImageService, PendingImage } from '../ports.ts';
 
 /** The result of ingesting an upload. */
 export interface SeedingEnd {
@@ -15,7 +15,7 @@ export interface SeedingEnd {
 export interface Seeding {
   /** Bytes that the ingest has read so far. */
   readBytes(): number;
-  /** Glance has accepted the upload. The image is published if Glance reports the same size and hash. */
+  /** Glance has accepted the upload. The image is offered with Glance's hash, if Glance reports the same size. */
   accept(): void;
   /** Aborts the ingest and deletes its data. */
   refuse(reason: unknown): void;
@@ -34,7 +34,6 @@ export function startSeeding(
   { images, logger, show }: SeedingDeps,
   image: PendingImage,
   bytes: AsyncIterable<Uint8Array>,
-  algorithm: ImageHash['algorithm'],
   onDone?: (bytes: Uint8Array) => void,
 ): Seeding {
   const refusing = new AbortController();
@@ -46,7 +45,7 @@ export function startSeeding(
   });
   accepted.catch(() => {}); // the ingest may fail before it awaits this
 
-  const confirm = async (seen: SeenImage): Promise<void> => {
+  const confirm = async (uploadedBytes: number): Promise<ImageHash> => {
     await accepted;
     const { status, record } = await show({ signal });
     const refuse = (why: string): GatewayError =>
@@ -57,14 +56,10 @@ export function startSeeding(
     if (record.status !== 'active') throw refuse(`its status in Glance is ${record.status}`);
     if (record.domain !== image.domain) throw refuse('its owner changed');
     const { hash, imageBytes } = record;
-    if (imageBytes !== seen.imageBytes)
-      throw refuse(`Glance has ${imageBytes} bytes, but ${seen.imageBytes} were uploaded`);
-    if (hash?.algorithm !== seen.hash.algorithm || hash.value !== seen.hash.value) {
-      throw refuse(
-        `its ${hash?.algorithm ?? 'hash'} in Glance is ${hash?.value ?? 'unknown'}, but the uploaded data has ${seen.hash.value}`,
-      );
-    }
+    if (imageBytes !== uploadedBytes) throw refuse(`Glance has ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
+    if (!hash) throw refuse('Glance has no hash of it that Quarry supports');
     signal.throwIfAborted();
+    return hash;
   };
 
   let readBytes = 0;
@@ -76,7 +71,7 @@ export function startSeeding(
   };
   const ingest = async (): Promise<SeedingEnd> => {
     try {
-      await images.ingest(image, counted(), { algorithm, confirm, signal, onDone });
+      await images.ingest(image, counted(), { confirm, signal, onDone });
       return { isSeeded: true, reason: undefined };
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;

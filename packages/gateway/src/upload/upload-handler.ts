@@ -3,7 +3,6 @@
  * unshelve needs nothing from the store. Glance decides the answer. If the ingest fails or stalls, the upload goes on
  * without it.
  */
-import type { ImageHash } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
 import { writeHeadOf } from '../exchange.ts';
 import { answerError } from '../ranges/write-body.ts';
@@ -22,20 +21,13 @@ const NOT_SEEDED: SeedingEnd = { isSeeded: false, reason: undefined };
 
 export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): Handler {
   const { images, clock, numbers, logger, observer } = deps;
-  // Glance reports the algorithm only with the data. It is the same for all images unless an operator changes
-  // [DEFAULT]hashing_algorithm.
-  let algorithm: ImageHash['algorithm'] = 'sha512';
 
   return async (exchange) => {
     const { route, request, response } = exchange;
     const ref = route.image;
     if (ref === undefined) throw new TypeError('an upload belongs to an image');
     const client = createClientBody(request, response, { clock }, { idleMs: numbers.clientIdleMs });
-    const show: SeedingDeps['show'] = async (options) => {
-      const imageDetails = await showImage(deps, ref, request.rawHeaders, options);
-      algorithm = imageDetails.record?.hash?.algorithm ?? algorithm;
-      return imageDetails;
-    };
+    const show: SeedingDeps['show'] = (options) => showImage(deps, ref, request.rawHeaders, options);
     let seeding: Seeding | undefined;
     let failure: unknown;
     const history = permits.take(exchange);
@@ -48,7 +40,7 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         client,
         record,
         seed(image, bytes, onDone) {
-          seeding = startSeeding({ images, logger, show }, image, bytes, algorithm, onDone);
+          seeding = startSeeding({ images, logger, show }, image, bytes, onDone);
           return seeding;
         },
       });

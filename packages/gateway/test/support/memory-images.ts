@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto';
 import type { OriginRead } from '@quarry/content';
 import { CodedError, systemClock, type Abortable, type Clock, type AbortOptions } from '@quarry/runtime';
 import { limitedBytes, limitedOrigin } from '../../../download/src/direct/limited-origin.ts';
@@ -96,7 +95,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       return openDriver(driver);
     },
     limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
-    async ingest(image, bytes, { algorithm, confirm, signal }) {
+    async ingest(image, bytes, { confirm, signal }) {
       let ended: () => void = () => {};
       const entry: Taken = {
         image,
@@ -114,8 +113,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
           blocks.push(block);
         }
         entry.bytes = Buffer.concat(blocks);
-        const value = createHash(algorithm).update(entry.bytes).digest('hex');
-        await confirm({ imageBytes: entry.bytes.length, hash: { algorithm, value } });
+        await confirm(entry.bytes.length);
         entry.outcome = 'published';
       } catch (error) {
         entry.outcome = 'nothing';

@@ -18,7 +18,7 @@ async function open(options: Parameters<typeof startUploadGateway>[0] = {}): Pro
 afterEach(() => running.close());
 
 describe('an upload', () => {
-  test('goes to Glance and, once Glance shows the same hash, into the chunks of this host', async () => {
+  test('goes to Glance and, once Glance shows the same size, into the chunks of this host', async () => {
     const { glance, images, uploaded, put } = await open();
     const base = '9a4d0f8e-0d53-4a86-8d1e-6a1f4a2f9b77';
     const { id } = glance.add({ base_image_ref: base, instance_uuid: 'i-1' });
@@ -279,7 +279,6 @@ describe('an upload', () => {
 
 describe('the ingest of an upload', () => {
   test.for([
-    ['another hash', { os_hash_value: 'ab'.repeat(64) }],
     ['another size', { size: 1 }],
     ['another status', { status: 'deactivated' }],
     ['no hash', { os_hash_value: null }],
@@ -297,8 +296,8 @@ describe('the ingest of an upload', () => {
     expect(images.published.size).toBe(0);
   });
 
-  test('learns which hash Glance makes', async () => {
-    const { glance, images, put } = await open();
+  test('gets the hash that Glance has made, whatever its algorithm', async () => {
+    const { glance, images, uploaded, put } = await open();
     glance.puts = [
       async (scene) => {
         const body = await scene.read();
@@ -307,10 +306,10 @@ describe('the ingest of an upload', () => {
         scene.answer(204);
       },
     ];
-    const [first, second] = [glance.add(), glance.add()];
-    await put(first.id, MIB);
-    await put(second.id, MIB);
-    expect([...images.published.keys()]).toEqual([second.id]);
+    const record = glance.add();
+    await put(record.id, MIB);
+    await uploaded();
+    expect(images.published.get(record.id)?.hash).toEqual({ algorithm: 'sha256', value: record.os_hash_value });
   });
 
   test('that fails harms nobody', async () => {

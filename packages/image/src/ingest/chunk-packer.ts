@@ -99,10 +99,15 @@ export class ChunkPacker implements ChunkSink {
     while (this.#pending.length > shareOf(imageDefaults.batchesUnderWay, 0)) await this.#placeFirstBatch();
   }
 
-  /** Finishes the last pack and adds all chunks to the manifest. */
-  async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'cutter' | 'durationMs'>> {
+  /** Writes all chunks, and finishes the last pack. Resolves to the ids of the new packs. No chunk may follow. */
+  async flush(): Promise<readonly PackId[]> {
     while (this.#pending.length > 0) await this.#placeFirstBatch();
-    const ids = await this.#writer.finish();
+    return await this.#writer.finish();
+  }
+
+  /** Flushes, and adds all chunks to the manifest. */
+  async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'cutter' | 'durationMs'>> {
+    const ids = await this.flush();
     for (const pack of this.#log.replay(builder, ids)) {
       const access = this.#deps.store.access(pack);
       if (access?.kind === 'secret') builder.addSecret(pack, access.secret);

@@ -47,7 +47,7 @@ export interface IngestOptions {
    * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
    * the same error, and nothing of the image remains.
    */
-  readonly confirm?: ((seen: IngestedData) => Promise<void>) | undefined;
+  readonly confirm?: (() => Promise<void>) | undefined;
   /**
    * Whether new packs are also deleted after any other failure: for images that the caller may not have been allowed to
    * read. Default false: a second try finds them.
@@ -58,13 +58,6 @@ export interface IngestOptions {
    * chunks although this host may lack them, so the caller must make sure that a host keeps them.
    */
   readonly remotePacks?: ReadonlySet<PackId> | undefined;
-}
-
-/** Size and hash of the data that was ingested. */
-export interface IngestedData {
-  readonly imageBytes: number;
-  /** Undefined where none was expected or asked for. */
-  readonly hash: ImageHash | undefined;
 }
 
 export interface IngestProgress {
@@ -97,7 +90,7 @@ export async function ingestImage(
   const startedAtMs = clock.now();
   using _counted = countIngest();
   const reading = beginLater(source.bytes);
-  checkHashes(source);
+  checkHashes(source, signer);
   const algorithm = source.expectedHash?.algorithm ?? source.hash;
   const seed = source.domain === publicDomain ? undefined : await saltSeed(signer, source);
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
@@ -114,9 +107,13 @@ export async function ingestImage(
   try {
     const cutOptions = { signal, hasher, onBatch };
     const { imageBytes, cutter } = await cutImage(compute, { ...source, bytes: reading }, packer, cutOptions);
-    const hash = await hasher?.finish();
+    const computedHash = await hasher?.finish();
     checkSize(source, imageBytes);
-    checkHash(source, hash);
+    checkHash(source, computedHash);
+    await packer.flush();
+    const statedHash = await source.statedHash?.(imageBytes);
+    if (computedHash) checkHash({ ref: source.ref, expectedHash: statedHash }, computedHash);
+    const hash = statedHash ?? computedHash;
     const builder = createManifestBuilder({ domain: source.domain, cutter, hash });
     const { newPacks, ...sums } = await packer.finish(builder);
     const manifest = builder.build();
@@ -135,7 +132,7 @@ export async function ingestImage(
     // The chunks must be on disk before their manifest is published.
     const syncing = (options.isDurable ?? true) ? store.sync() : Promise.resolve();
     syncing.catch(() => {}); // awaited below, unless `confirm` fails
-    await options.confirm?.({ imageBytes, hash }).catch((error: unknown) => {
+    await options.confirm?.().catch((error: unknown) => {
       isRefused = true;
       throw error;
     });
@@ -221,7 +218,8 @@ async function discardNew({ store, catalog, logger }: IngestDeps, packs: readonl
   }
 }
 
-function checkHashes({ ref, expectedHash, hash, viewOf }: ImageSource): void {
+function checkHashes({ ref, expectedHash, hash, statedHash, viewOf }: ImageSource, signer: Signer): void {
+  if (statedHash && signer.authority && !hash) throw new TypeError(`the cluster key must not sign ${ref} unchecked`);
   if (!viewOf) refuseViewName(ref);
   if (viewOf && (ref !== guestViewRef(viewOf.ref) || expectedHash || hash))
     throw new TypeError(`the guest view of ${viewOf.ref} has the reference ${guestViewRef(viewOf.ref)} and no hash`);
@@ -235,7 +233,7 @@ function checkSize(source: ImageSource, imageBytes: number): void {
   if (expected !== imageBytes) throw sizeMismatch(source, expected, `${imageBytes}`);
 }
 
-function checkHash({ ref, expectedHash }: ImageSource, hash: ImageHash | undefined): void {
+function checkHash({ ref, expectedHash }: Pick<ImageSource, 'ref' | 'expectedHash'>, hash: ImageHash | undefined): void {
   if (expectedHash === undefined || expectedHash.value === hash?.value) return;
   const message = `image ${ref} has the ${expectedHash.algorithm} hash ${hash?.value} instead of ${expectedHash.value}: it changed, or was damaged in transfer`;
   throw new ImageError('IMAGE_HASH_MISMATCH', message, {

@@ -23,6 +23,12 @@ export interface ImageSource {
   /** Algorithm of the hash to compute and publish if there is no expected hash. */
   readonly hash?: ImageHash['algorithm'] | undefined;
   /**
+   * Called with the size of the image after its last byte. Resolves to the hash that the origin states, which is then
+   * published. The ingest compares it only if it computes a hash, so a signer with the cluster key must also set `hash`.
+   * The record of any other signer is an offer, which a seeder checks.
+   */
+  readonly statedHash?: ((imageBytes: number) => Promise<ImageHash>) | undefined;
+  /**
    * The bytes are the raw form of this image, and are published as its guest view. `ref` must be `guestViewRef` of the
    * image, and no hash may be asked for.
    */

@@ -1,10 +1,10 @@
-import { createHash } from 'node:crypto';
 import { once } from 'node:events';
+import type { ImageHash } from '@quarry/content';
 import type { GlanceImage, ImageService, PendingImage } from '../../../src/ports.ts';
 
 /** Keeps whole images in memory. Published ones must be right, and unconfirmed ones must be gone. */
 export interface IngestingImages extends ImageService {
-  readonly published: Map<string, { readonly image: PendingImage; readonly bytes: Buffer }>;
+  readonly published: Map<string, { readonly image: PendingImage; readonly bytes: Buffer; readonly hash: ImageHash }>;
   /** How many ingests are under way. */
   readonly ingesting: number;
   readonly begun: PendingImage[];
@@ -29,11 +29,10 @@ export function createIngestingImages(): IngestingImages {
     async open() {
       throw new Error('no host knows the image');
     },
-    async ingest(image, bytes, { algorithm, confirm, signal }) {
+    async ingest(image, bytes, { confirm, signal }) {
       ingesting += 1;
       images.begun.push(image);
       try {
-        const hash = createHash(algorithm);
         const blocks: Uint8Array[] = [];
         let imageBytes = 0;
         const aborted = once(signal, 'abort').then(() => Promise.reject(signal.reason as Error));
@@ -44,12 +43,11 @@ export function createIngestingImages(): IngestingImages {
           const { done, value } = await Promise.race([reader.next(), aborted]);
           if (done) break;
           await images.onBlock(imageBytes);
-          hash.update(value);
           blocks.push(Buffer.from(value));
           imageBytes += value.length;
         }
-        await confirm({ imageBytes, hash: { algorithm, value: hash.digest('hex') } });
-        published.set(image.ref, { image, bytes: Buffer.concat(blocks) });
+        const hash = await confirm(imageBytes);
+        published.set(image.ref, { image, hash, bytes: Buffer.concat(blocks) });
       } finally {
         ingesting -= 1;
       }
