@@ -3,6 +3,7 @@
  * images or peers.
  */
 export { allocateBlock, BLOCK_OFFSET_BYTES, createBufferAllocator } from './buffer-pool.ts';
+export { copyBytes } from './copy-bytes.ts';
 export type { BufferPool, BufferAllocator } from './buffer-pool.ts';
 export { createClientConnections } from './client-connections.ts';
 export type { ClientConnections } from './client-connections.ts';

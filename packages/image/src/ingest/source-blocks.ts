@@ -1,5 +1,5 @@
 import { limits, type ImageRef } from '@quarry/content';
-import { messageOf } from '@quarry/runtime';
+import { copyBytes, messageOf } from '@quarry/runtime';
 import type { BufferPool } from '@quarry/runtime';
 import { ImageError } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
@@ -77,7 +77,7 @@ export async function* gatherBlocks(
         filled = 0;
       }
       const count = Math.min(bufferBytes - filled, buffer.length - at);
-      block.set(buffer.subarray(at, at + count), filled);
+      copyBytes(buffer.subarray(at, at + count), block, filled);
       filled += count;
       at += count;
       if (filled < bufferBytes) continue;

@@ -1,0 +1,20 @@
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { copyBytes } from '../src/copy-bytes.ts';
+
+test('a copy into shared memory has the result of `set`, and changes no byte outside of its target', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 40 }), fc.nat(9), fc.nat(40), (bytes, start, offset) => {
+      const source = bytes.subarray(start);
+      const expected = new Uint8Array(80).fill(7);
+      const actual = new Uint8Array(new SharedArrayBuffer(80)).fill(7);
+      const copy = (): void => copyBytes(source, actual.subarray(start, start + 40), offset);
+      if (offset + source.length > 40) expect(copy).toThrow(RangeError);
+      else {
+        expected.set(source, start + offset);
+        copy();
+      }
+      expect([...actual]).toEqual([...expected]);
+    }),
+  );
+});
