@@ -1,11 +1,9 @@
-import type { BufferPool } from '@quarry/runtime';
+import { copyBytes } from '@quarry/runtime';
 import type { Spool, SpoolFile } from './spool.ts';
 
 interface BacklogDeps {
   readonly spool: Spool | undefined;
-  /** Buffers for reading the files. */
-  readonly pool: BufferPool;
-  /** Called with each pushed buffer that `take` will not return, because it is in a file or was discarded. */
+  /** Called with each pushed buffer when it was taken, written to a file, or discarded. */
   readonly onDone: (bytes: Uint8Array) => void;
 }
 
@@ -21,6 +19,8 @@ export class Backlog {
   /** The oldest file comes first. Only the last one can have room. */
   readonly #files: SpoolFile[] = [];
   readonly #buffers: Uint8Array[] = [];
+  /** Bytes of the first buffer that were taken already. */
+  #takenBytes = 0;
   #memoryBytes = 0;
   #isWriting = false;
 
@@ -43,14 +43,13 @@ export class Backlog {
     this.#memoryBytes += costOf(bytes);
   }
 
-  /** Removes the oldest bytes. Requires `canTake`. Calls must not overlap. */
-  async take(): Promise<Uint8Array> {
+  /**
+   * Moves some of the oldest bytes into the start of `into`. Resolves to their number. Requires `canTake`. Calls must
+   * not overlap.
+   */
+  async take(into: Uint8Array): Promise<number> {
     const file = this.#findUnreadFile();
-    if (file) return await this.#read(file);
-    const bytes = this.#buffers.shift();
-    if (!bytes) throw new TypeError('the backlog is empty');
-    this.#memoryBytes -= costOf(bytes);
-    return bytes;
+    return file ? await this.#read(file, into) : this.#copy(into);
   }
 
   /**
@@ -66,8 +65,10 @@ export class Backlog {
       this.#files.push(file);
     }
     const buffers = this.#buffers.splice(0, countFitting(this.#buffers, Math.min(maxBytes, file.roomBytes())));
+    const untaken = buffers.map((bytes, index) => (index === 0 ? bytes.subarray(this.#takenBytes) : bytes));
+    this.#takenBytes = 0;
     this.#isWriting = true;
-    await file.append(buffers);
+    await file.append(untaken);
     this.#isWriting = false;
     this.#forget(buffers);
     return true;
@@ -84,10 +85,26 @@ export class Backlog {
     return file && file.unreadBytes() > 0 ? file : undefined;
   }
 
-  async #read(file: SpoolFile): Promise<Uint8Array> {
-    const bytes = await file.read(this.#deps.pool);
+  async #read(file: SpoolFile, into: Uint8Array): Promise<number> {
+    const readBytes = await file.read(into);
     if (file.unreadBytes() === 0 && file.roomBytes() === 0) await this.#files.shift()?.release();
-    return bytes;
+    return readBytes;
+  }
+
+  #copy(into: Uint8Array): number {
+    let copiedBytes = 0;
+    let wholeBuffers = 0;
+    for (const bytes of this.#buffers) {
+      const part = bytes.subarray(this.#takenBytes, this.#takenBytes + into.length - copiedBytes);
+      copyBytes(part, into, copiedBytes);
+      copiedBytes += part.length;
+      this.#takenBytes += part.length;
+      if (this.#takenBytes < bytes.length) break;
+      this.#takenBytes = 0;
+      wholeBuffers += 1;
+    }
+    this.#forget(this.#buffers.splice(0, wholeBuffers));
+    return copiedBytes;
   }
 
   #forget(buffers: readonly Uint8Array[]): void {

@@ -11,7 +11,6 @@ import { withDefaults, type GatewayNumbers } from './options.ts';
 import { answerError } from './ranges/write-body.ts';
 import { forwardMetadata } from './read/prepared-disks.ts';
 import { FileRequest } from './read/serve-file.ts';
-import { createHostLoad } from './host-load.ts';
 import { createUploadHandler } from './upload/upload-handler.ts';
 import { createUploadPermits, type UploadPermits } from './upload/upload-permits.ts';
 
@@ -176,12 +175,10 @@ function createHandlers(
   numbers: GatewayNumbers,
   permits: UploadPermits,
 ): Handlers {
-  const load = createHostLoad(deps);
   const parts = {
     ...deps,
     upstream,
     numbers,
-    load,
     preparations: new Map(),
     endedWaits: new Map(),
     downloads: new Map(),

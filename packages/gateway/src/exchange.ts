@@ -8,7 +8,6 @@ import { endToEndHeaders } from './headers.ts';
 import type { GatewayNumbers } from './options.ts';
 import type { GlanceCaller, GatewayObserver, ImageService, Preparation, PreparedDisks } from './ports.ts';
 import type { Spool } from './spool.ts';
-import type { HostLoad } from './host-load.ts';
 
 /** One request and its answer. */
 export interface Exchange {
@@ -63,7 +62,6 @@ export interface GatewayDeps {
 export interface HandlerDeps extends GatewayDeps {
   readonly upstream: Upstream;
   readonly numbers: GatewayNumbers;
-  readonly load: HostLoad;
   /** Preparations for downloads whose client got the metadata without the hash, by `downloadKey`. */
   readonly preparations: Map<string, Preparation>;
   /** Why a download has stopped waiting for a seeder, by `downloadKey`. */

@@ -57,7 +57,7 @@ export const gatewayDefaults = {
    * then.
    */
   publishMs: 250,
-  /** The answer does not wait if more than this is not ingested yet: hashing it takes longer than `publishMs`. */
+  /** The answer does not wait if more than this is not ingested yet: cutting it takes longer than `publishMs`. */
   publishBytes: 134_217_728,
   /** Largest record of an image that is read, after long strings are cut. A usual one has about 1 KiB. */
   maxRecordBytes: 1_048_576,

@@ -1,5 +1,6 @@
 import type { BytesBySource, Domain, ImageHash, ImageRef, OpenedImage } from '@quarry/content';
 import type { DownloadBytes, DownloadEnd, Origin, ProgressSource, DownloadClient } from '@quarry/content';
+import type { BufferPool } from '@quarry/runtime';
 
 /**
  * Headers that identify the caller. They are never written to a log or a file. Glance gets all of them, and a seeder
@@ -38,6 +39,9 @@ export interface GlanceImage extends PendingImage {
   readonly isSigned?: boolean | undefined;
 }
 
+/** Reads an upload once, into buffers of `pool`. All but the last one are full. The caller gives them back. */
+export type ReadUpload = (pool: BufferPool) => AsyncIterable<Uint8Array>;
+
 /** Takes the source of a download's figures, before its first bytes are ready. */
 type Follow = (source: ProgressSource) => void;
 
@@ -51,7 +55,7 @@ export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
  *   cluster or `origin` sends them, and applies the limit.
  * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm`
  *   gets the size of all bytes, and resolves to Glance's hash. That hash proves nothing about these bytes until a seeder
- *   has compared them with it. If `confirm` or `bytes` reject, or the signal aborts, nothing of the image remains.
+ *   has compared them with it. If `confirm` or `read` reject, or the signal aborts, nothing of the image remains.
  *   It must not delay the reader before it for longer than the disk needs.
  * - `forget` deletes the image on this host, and reports the deletion to the seeders.
  * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
@@ -75,13 +79,8 @@ export interface ImageService {
   ): Promise<OpenedImage>;
   ingest(
     image: PendingImage,
-    bytes: AsyncIterable<Uint8Array>,
-    options: {
-      readonly confirm: (imageBytes: number) => Promise<ImageHash>;
-      readonly signal: AbortSignal;
-      /** Called with each of the buffers when it is not needed any more. */
-      readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
-    },
+    read: ReadUpload,
+    options: { readonly confirm: (imageBytes: number) => Promise<ImageHash>; readonly signal: AbortSignal },
   ): Promise<void>;
   /** Called before `open`, `PreparedDisks.plan` and the end of `ingest`, with the caller whose request it is. */
   noteCaller?(image: ImageRef, caller: GlanceCaller): void;

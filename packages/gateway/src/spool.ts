@@ -1,6 +1,6 @@
 import { mkdir, open, readdir, statfs, unlink, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { allocateBlock, errorCode, type BufferPool, type Logger } from '@quarry/runtime';
+import { errorCode, type Logger } from '@quarry/runtime';
 import { GatewayError } from './gateway-error.ts';
 
 /** Temporary files for uploads that pass the gateway faster than this host cuts them. See `Backlog`. */
@@ -25,8 +25,8 @@ export interface SpoolFile {
    * @throws GatewayError GATEWAY_NO_SPOOL if the disk is full or fails
    */
   append(buffers: readonly Uint8Array[]): Promise<void>;
-  /** Reads some of the unread bytes. Large buffers come from `pool`. Calls must not overlap. */
-  read(pool: BufferPool): Promise<Uint8Array>;
+  /** Reads some of the unread bytes into the start of `into`. Resolves to their number. Calls must not overlap. */
+  read(into: Uint8Array): Promise<number>;
   /** Waits for running calls, and frees the disk space. Call it once. It never rejects. */
   release(): Promise<void>;
 }
@@ -118,14 +118,12 @@ function createSpoolFile(
         throw noSpool('cannot write a temporary file', cause);
       });
     },
-    async read(pool) {
-      const length = Math.min(pool.bufferBytes, writtenBytes - readBytes);
-      // Readers limit their memory by the length of the data, so a short read must not hold a large buffer.
-      const buffer = length >= pool.bufferBytes / 4 ? pool.take() : allocateBlock(length);
-      const { bytesRead } = await handle.read(buffer, 0, length, readBytes);
+    async read(into) {
+      const length = Math.min(into.length, writtenBytes - readBytes);
+      const { bytesRead } = await handle.read(into, 0, length, readBytes);
       if (bytesRead === 0) throw new Error(`a temporary file became shorter (${readBytes} of ${writtenBytes} bytes)`);
       readBytes += bytesRead;
-      return buffer.subarray(0, bytesRead);
+      return bytesRead;
     },
     release: () => release(handle),
   };

@@ -3,19 +3,18 @@
  * memory, and beyond `maxAheadBytes` in temporary files. If those are full or slow, the first reader waits. If one such
  * wait lasts `stallMs`, the second reader is dropped, and the first goes on alone.
  *
- * The source is read only while `first` is read. Both get the same buffers: neither may write into them.
- * `second` ends without an error only if `first` was read to the end of a source that ended without an error.
+ * The source is read only while `first` is read. The first reader gets the buffers of the source, and must not write
+ * into them. The second gets copies in large blocks of its own, so it cannot change what the first one reads.
+ * It ends without an error only if `first` was read to the end of a source that ended without an error.
  */
-import { BLOCK_OFFSET_BYTES, createBufferAllocator, type Clock } from '@quarry/runtime';
+import { BLOCK_OFFSET_BYTES, type BufferPool, type Clock } from '@quarry/runtime';
 import { Backlog } from './backlog.ts';
 import { GatewayError } from './gateway-error.ts';
-import type { HostLoad } from './host-load.ts';
 import type { Spool } from './spool.ts';
 
 export interface TeeDeps {
   readonly clock: Clock;
   readonly spool?: Spool | undefined;
-  readonly load?: HostLoad;
 }
 
 export interface TeeOptions {
@@ -23,7 +22,7 @@ export interface TeeOptions {
   readonly maxAheadBytes: number;
   /** Timeout for each wait of the first reader. */
   readonly stallMs: number;
-  /** Called with each buffer of the source that both readers have released. */
+  /** Called with each buffer of the source that the first reader has released, and the second does not need. */
   readonly onDone?: ((bytes: Uint8Array) => void) | undefined;
 }
 
@@ -31,8 +30,8 @@ export interface TeeOptions {
 const MAX_SHARES = 3;
 /** Maximum bytes per write. Larger writes use large folios, which take four times as long in a virtual machine. */
 const WRITE_BYTES = 448 * 1024;
-/** Bytes per read from a file. */
-const READ_BYTES = 2 ** 20;
+/** The second reader wakes when this part of a share waits in memory. A turn for each buffer would cost more. */
+const WAKE_SHARES = 1 / 16;
 
 /** A stream gets at least this part of `maxAheadBytes`, however many there are. */
 const MIN_SHARE = 1 / 16;
@@ -42,11 +41,6 @@ const keeping = new Set<Tee>();
 export class Tee {
   /** To be read once. Rejects with the error of the source. */
   readonly first: AsyncIterable<Uint8Array>;
-  /**
-   * To be read once, or not at all. Rejects with the source's error, with GATEWAY_TEE_DROPPED after a stall, with
-   * GATEWAY_NO_SPOOL if the disk fails, or with the reason given to `drop`.
-   */
-  readonly second: AsyncIterable<Uint8Array>;
   /** Called when the second reader is dropped after a stall. A reader that hangs would not notice that by itself. */
   onStall: (reason: GatewayError) => void = () => {};
   readonly #deps: TeeDeps;
@@ -54,31 +48,48 @@ export class Tee {
   readonly #backlog: Backlog;
   #isEnded = false;
   #isSpilling = false;
-  #wasSpoolFull = false;
   #dropped: { readonly reason: unknown } | undefined;
   // Each reader waits for one thing at a time.
   #wakeFirst = (): void => {};
   #wakeSecond = (): void => {};
-  /** How many readers have not released a buffer yet. */
-  readonly #users = new WeakMap<Uint8Array, number>();
-  /** Buffers for reading the files. They are reused, because the kernel has to map and clear each new one. */
-  readonly #pool = createBufferAllocator({ bufferBytes: READ_BYTES }).openPool();
+  /** The buffers that either the first reader or the backlog has released. The other one still needs them. */
+  readonly #halfDone = new WeakSet<Uint8Array>();
 
   constructor(source: AsyncIterable<Uint8Array>, deps: TeeDeps, options: TeeOptions) {
     this.#deps = deps;
     this.#options = options;
-    this.#backlog = new Backlog({ spool: deps.spool, pool: this.#pool, onDone: this.done });
+    this.#backlog = new Backlog({ spool: deps.spool, onDone: this.done });
     this.first = this.#readFirst(source);
-    this.second = this.#readSecond();
   }
 
-  /** A reader releases a buffer. Buffers that are never released are left to the garbage collector. */
+  /** The first reader releases a buffer, at most once. Other buffers are left to the garbage collector. */
   readonly done = (bytes: Uint8Array): void => {
-    this.#pool.give(bytes); // ignores buffers of the source
-    const left = (this.#users.get(bytes) ?? 0) - 1;
-    if (left > 0) return void this.#users.set(bytes, left);
-    if (this.#users.delete(bytes)) this.#options.onDone?.(bytes);
+    if (this.#halfDone.delete(bytes)) this.#options.onDone?.(bytes);
+    else this.#halfDone.add(bytes);
   };
+
+  /**
+   * Yields the stream in buffers of `pool`. All but the last one are full. Call it once, or not at all.
+   * @throws the source's error; GatewayError GATEWAY_TEE_DROPPED after a stall, GATEWAY_NO_SPOOL if the disk fails; the
+   * reason given to `drop`
+   */
+  async *readSecond(pool: BufferPool): AsyncGenerator<Uint8Array, void, undefined> {
+    try {
+      while (await this.#awaitBacklog()) {
+        const block = pool.take();
+        let filledBytes = 0;
+        while (filledBytes < block.length && (await this.#awaitBacklog())) {
+          // A write to a file may have begun since the wait ended.
+          if (this.#backlog.canTake) filledBytes += await this.#backlog.take(block.subarray(filledBytes));
+          this.#startSpilling(); // a file may have become free
+          this.#wakeFirst();
+        }
+        yield block.subarray(0, filledBytes);
+      }
+    } finally {
+      this.close();
+    }
+  }
 
   /** Ends the second reader, unless the first has read everything. */
   drop(reason: unknown): void {
@@ -93,7 +104,6 @@ export class Tee {
   async *#readFirst(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void, undefined> {
     try {
       for await (const bytes of source) {
-        this.#users.set(bytes, 2);
         if (this.#dropped) this.done(bytes);
         else this.#keep(bytes);
         yield bytes;
@@ -111,33 +121,13 @@ export class Tee {
     }
   }
 
-  async *#readSecond(): AsyncGenerator<Uint8Array, void, undefined> {
-    try {
-      for (;;) {
-        await this.#rest();
-        if (this.#dropped) throw this.#dropped.reason;
-        if (this.#backlog.canTake) {
-          const bytes = await this.#backlog.take();
-          this.#startSpilling(); // a file may have become free
-          this.#wakeFirst();
-          yield bytes;
-        } else if (this.#isEnded && this.#backlog.memoryBytes === 0) return;
-        else await new Promise<void>((resolve) => (this.#wakeSecond = resolve));
-      }
-    } finally {
-      this.close();
-    }
-  }
-
-  /**
-   * Lets the first reader go first: waits for one turn of the event loop, and while the host is busy. That ends when
-   * the spool is full, because the first reader then waits for the second.
-   */
-  async #rest(): Promise<void> {
-    const { spool, load } = this.#deps;
-    while (spool && !this.#wasSpoolFull && !this.#isEnded && !this.#dropped) {
-      await nextTurn();
-      if ((await load?.isBusy()) !== true) return;
+  /** Waits until the backlog has bytes to take. Resolves to false at the end of the stream. */
+  async #awaitBacklog(): Promise<boolean> {
+    for (;;) {
+      if (this.#dropped) throw this.#dropped.reason;
+      if (this.#backlog.canTake) return true;
+      if (this.#isEnded && this.#backlog.memoryBytes === 0) return false;
+      await new Promise<void>((resolve) => (this.#wakeSecond = resolve));
     }
   }
 
@@ -157,6 +147,7 @@ export class Tee {
       this.onStall(reason);
     });
     this.#startSpilling(); // the share may have become smaller
+    this.#wakeSecond();
     while (this.#exceedsShares(MAX_SHARES)) await new Promise<void>((resolve) => (this.#wakeFirst = resolve));
     cancel();
   }
@@ -165,7 +156,7 @@ export class Tee {
     keeping.add(this);
     this.#backlog.push(bytes);
     this.#startSpilling();
-    this.#wakeSecond();
+    if (this.#exceedsShares(WAKE_SHARES)) this.#wakeSecond();
   }
 
   #startSpilling(): void {
@@ -179,10 +170,7 @@ export class Tee {
       while (this.#exceedsShares(1)) {
         // Many small writes would not catch up, because each of them waits its turn.
         const isFarBehind = this.#backlog.memoryBytes > (MAX_SHARES - 1) * this.#options.maxAheadBytes;
-        if (!(await this.#backlog.spill(isFarBehind ? Infinity : WRITE_BYTES))) {
-          this.#wasSpoolFull = true;
-          break;
-        }
+        if (!(await this.#backlog.spill(isFarBehind ? Infinity : WRITE_BYTES))) break;
         this.#wakeFirst();
         this.#wakeSecond();
       }

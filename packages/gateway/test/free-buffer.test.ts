@@ -1,4 +1,4 @@
-import { createVirtualClock } from '@quarry/runtime';
+import { createBufferAllocator, createVirtualClock } from '@quarry/runtime';
 import { describe, expect, it } from 'vitest';
 import { freeBuffer, Tee } from '../src/tee.ts';
 
@@ -22,6 +22,7 @@ describe('a tee', () => {
   const source = async function* (count: number): AsyncGenerator<Uint8Array, void, undefined> {
     for (let i = 0; i < count; i += 1) yield Uint8Array.of(i);
   };
+  const secondOf = (tee: Tee, bufferBytes: number) => tee.readSecond(createBufferAllocator({ bufferBytes }).openPool());
   const start = (count: number) => {
     const freed: number[] = [];
     const options = { maxAheadBytes: 1 << 20, stallMs: 1000 };
@@ -31,15 +32,14 @@ describe('a tee', () => {
 
   it('is done with a buffer when both readers are, whoever is first', async () => {
     const { tee, freed } = start(3);
-    const [ofFirst, ofSecond]: Uint8Array[][] = [[], []];
-    for await (const bytes of tee.first) ofFirst?.push(bytes);
-    for await (const bytes of tee.second) ofSecond?.push(bytes);
-    const at = (list: Uint8Array[] | undefined, i: number): Uint8Array => list?.[i] ?? expect.fail('there are three');
-    tee.done(at(ofFirst, 0));
-    tee.done(at(ofSecond, 1));
+    const ofFirst = await Array.fromAsync(tee.first);
+    const second = secondOf(tee, 1);
+    tee.done(ofFirst[0] as Uint8Array);
     expect(freed).toEqual([]);
-    tee.done(at(ofSecond, 0));
-    tee.done(at(ofFirst, 1));
+    await second.next();
+    await second.next();
+    expect(freed).toEqual([0]);
+    tee.done(ofFirst[1] as Uint8Array);
     expect(freed).toEqual([0, 1]);
     tee.done(Uint8Array.of(9)); // none of its own
     expect(freed).toEqual([0, 1]);
@@ -50,24 +50,22 @@ describe('a tee', () => {
       for (let i = 0; i < 20; i += 1) yield new Uint8Array(10_000);
     };
     const tee = new Tee(blocks(), { clock }, { stallMs: 1000, maxAheadBytes: 50_000, onDone: freeBuffer });
-    const second = tee.second[Symbol.asyncIterator]();
+    const second = secondOf(tee, 10_000);
     for await (const bytes of tee.first) {
       tee.done(bytes);
-      tee.done((await second.next()).value as Uint8Array);
+      await second.next();
     }
     expect(await second.next()).toMatchObject({ done: true });
   });
 
-  it('keeps nothing for a second reader that was left behind, but what that one has', async () => {
+  it('keeps nothing for a second reader that was left behind', async () => {
     const { tee, freed } = start(4);
     const ofFirst: Uint8Array[] = [];
     for (let i = 0; i < 3; i += 1) ofFirst.push((await tee.first[Symbol.asyncIterator]().next()).value as Uint8Array);
-    const held = (await tee.second[Symbol.asyncIterator]().next()).value as Uint8Array;
+    await secondOf(tee, 1).next();
     tee.drop(new Error('too slow'));
     for await (const bytes of tee.first) ofFirst.push(bytes);
     for (const bytes of ofFirst) tee.done(bytes);
-    expect(freed).toEqual([1, 2, 3]);
-    tee.done(held);
-    expect(freed).toEqual([1, 2, 3, 0]);
+    expect(freed).toEqual([0, 1, 2, 3]);
   });
 });

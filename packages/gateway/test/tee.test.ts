@@ -1,7 +1,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createVirtualClock, silentLogger } from '@quarry/runtime';
+import { createBufferAllocator, createVirtualClock, silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type Spool } from '../src/spool.ts';
@@ -57,12 +57,16 @@ async function drain(bytes: AsyncIterable<Uint8Array>): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
+function secondOf(tee: Tee, bufferBytes = 1000): AsyncIterable<Uint8Array> {
+  return tee.readSecond(createBufferAllocator({ bufferBytes, isShared: true }).openPool());
+}
+
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 describe('a tee', () => {
   test('gives both readers everything', async () => {
-    const { first, second } = new Tee(chunksOf(50), { clock }, OPTIONS);
-    const [one, two] = await Promise.all([drain(first), drain(second)]);
+    const tee = new Tee(chunksOf(50), { clock }, OPTIONS);
+    const [one, two] = await Promise.all([drain(tee.first), drain(secondOf(tee))]);
     expect(one).toEqual(await drain(chunksOf(50)));
     expect(two).toEqual(one);
   });
@@ -74,7 +78,7 @@ describe('a tee', () => {
       yield Buffer.alloc(1);
     })();
     const tee = new Tee(source, { clock }, OPTIONS);
-    const second = drain(tee.second);
+    const second = drain(secondOf(tee));
     await turn();
     expect(requested).toBe(0);
     await drain(tee.first);
@@ -85,7 +89,7 @@ describe('a tee', () => {
     const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     expect((await drain(tee.first)).length).toBe(100_000);
     while (spool.usedBytes === 0) await turn();
-    expect(await drain(tee.second)).toEqual(await drain(chunksOf(100)));
+    expect(await drain(secondOf(tee))).toEqual(await drain(chunksOf(100)));
     while (spool.usedBytes > 0) await turn();
   });
 
@@ -101,30 +105,14 @@ describe('a tee', () => {
     while (spool.usedBytes > 0) await turn();
   });
 
-  test('reads its file into buffers that the second reader has released, and into no others', async () => {
-    const tee = new Tee(chunksOf(3, MIB), { clock, spool }, OPTIONS);
-    await drain(tee.first);
-    const blocks: Uint8Array[] = [];
-    for await (const bytes of tee.second) {
-      if (blocks.push(bytes) > 1) tee.done(bytes);
-    }
-    expect(new Set(blocks.map(({ buffer }) => buffer)).size).toBe(2);
-    expect(blocks[0]?.includes(1)).toBe(false);
-  });
-
-  test('on a busy host gives the second reader nothing before the first has ended', async () => {
-    const load = { isBusy: async () => true };
-    const tee = new Tee(chunksOf(3), { clock, spool, load }, OPTIONS);
-    let seen = 0;
-    const second = (async () => {
-      for await (const _ of tee.second) seen += 1;
-    })();
-    await tee.first[Symbol.asyncIterator]().next();
-    for (let i = 0; i < 10; i += 1) await turn();
-    expect(seen).toBe(0);
-    await drain(tee.first);
-    await second;
-    expect(seen).toBe(3);
+  test('fills the blocks of the second reader from files and from memory alike', async () => {
+    const tee = new Tee(chunksOf(100), { clock, spool }, OPTIONS);
+    const sent = await drain(tee.first);
+    expect(spool.usedBytes).toBeGreaterThan(0);
+    const blocks = await Array.fromAsync(secondOf(tee, 30_500));
+    expect(blocks.map(({ length }) => length)).toEqual([30_500, 30_500, 30_500, 8500]);
+    expect(blocks.every(({ buffer }) => buffer instanceof SharedArrayBuffer)).toBe(true);
+    expect(Buffer.concat(blocks).equals(sent)).toBe(true);
   });
 
   test('frees the files that the second reader has read, and then needs no more', async () => {
@@ -133,7 +121,7 @@ describe('a tee', () => {
     for (let i = 0; i < 200; i += 1) await first.next();
     expect(spool.usedBytes).toBeGreaterThan(150_000);
     let readBytes = 0;
-    for await (const { length } of tee.second) {
+    for await (const { length } of secondOf(tee)) {
       readBytes += length;
       expect(spool.usedBytes).toBeLessThanOrEqual(Math.max(0, 200_000 - readBytes) + 2 * FILE_BYTES);
       if (readBytes >= 200_000) await first.next();
@@ -141,22 +129,16 @@ describe('a tee', () => {
     expect(readBytes).toBe(400_000);
   });
 
-  test.for([
-    { files: 0, isBusy: false },
-    { files: 0, isBusy: true },
-    { files: 1, isBusy: true },
-    { files: 5, isBusy: false },
-    { files: 5, isBusy: true },
-  ])('slows down streams that are larger than the spool, and loses none: %o', async ({ files, isBusy }) => {
+  test.for([0, 1, 5])('slows down streams that are larger than a spool of %i files, and loses none', async (files) => {
     await useSpool(files * FILE_BYTES);
     const pass = async (): Promise<Buffer> => {
-      const tee = new Tee(chunksOf(250), { clock, spool, load: { isBusy: async () => isBusy } }, OPTIONS);
+      const tee = new Tee(chunksOf(250), { clock, spool }, OPTIONS);
       let aheadBytes = 0;
       const sending = (async () => {
         for await (const { length } of tee.first) aheadBytes += length;
       })();
       const blocks: Uint8Array[] = [];
-      for await (const bytes of tee.second) {
+      for await (const bytes of secondOf(tee)) {
         blocks.push(bytes);
         aheadBytes -= bytes.length;
         expect(aheadBytes).toBeLessThan(files * FILE_BYTES + 3 * OPTIONS.maxAheadBytes);
@@ -172,7 +154,7 @@ describe('a tee', () => {
   test('waits for a slow second reader for any time, if that makes progress', async () => {
     const tee = new Tee(chunksOf(100), { clock }, OPTIONS);
     const sending = drain(tee.first);
-    for await (const _ of tee.second) {
+    for await (const _ of secondOf(tee)) {
       for (let i = 0; i < 5; i += 1) await turn();
       await clock.advance(OPTIONS.stallMs - 1);
     }
@@ -183,7 +165,7 @@ describe('a tee', () => {
     const slow = beforeWrites(() => clock.advance(OPTIONS.stallMs / 3));
     const tee = new Tee(chunksOf(100), { clock, spool: slow }, OPTIONS);
     const sent = await drain(tee.first);
-    expect(sent.equals(await drain(tee.second))).toBe(true);
+    expect(sent.equals(await drain(secondOf(tee)))).toBe(true);
   });
 
   test.for(['the second reader', 'the disk'])('goes on alone and frees its files if %s stalls', async (part) => {
@@ -199,7 +181,7 @@ describe('a tee', () => {
     await writing.promise;
     expect((await outwait(sending)).length).toBe(100_000);
     expect(await stalled).toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
-    await expect(drain(tee.second)).rejects.toBe(await stalled);
+    await expect(drain(secondOf(tee))).rejects.toBe(await stalled);
     while (spool.usedBytes > 0) await turn();
   });
 
@@ -207,13 +189,13 @@ describe('a tee', () => {
     const failing = beforeWrites(() => Promise.reject(new Error('the disk is broken')));
     const tee = new Tee(chunksOf(100), { clock, spool: failing }, OPTIONS);
     expect((await drain(tee.first)).length).toBe(100_000);
-    await expect(drain(tee.second)).rejects.toThrow('the disk is broken');
+    await expect(drain(secondOf(tee))).rejects.toThrow('the disk is broken');
   });
 
   test('goes on alone where the second reader fails', async () => {
     const tee = new Tee(chunksOf(100), { clock, spool }, { ...OPTIONS, maxAheadBytes: 60_000 });
     const failing = (async () => {
-      for await (const _ of tee.second) throw new Error('the disk is full');
+      for await (const _ of secondOf(tee)) throw new Error('the disk is full');
     })();
     const failed = expect(failing).rejects.toThrow('the disk is full');
     expect((await drain(tee.first)).length).toBe(100_000);
@@ -223,7 +205,7 @@ describe('a tee', () => {
 
   test('does not end well for the second where the first leaves in the middle', async () => {
     const tee = new Tee(chunksOf(5), { clock }, OPTIONS);
-    const second = drain(tee.second);
+    const second = drain(secondOf(tee));
     const refused = expect(second).rejects.toMatchObject({ code: 'GATEWAY_TEE_DROPPED' });
     let seen = 0;
     for await (const _ of tee.first) if (++seen === 3) break;
@@ -233,11 +215,11 @@ describe('a tee', () => {
   test('tells the second reader why it was dropped, but not when the first has everything', async () => {
     const early = new Tee(chunksOf(5), { clock }, OPTIONS);
     early.drop(new Error('Glance said no'));
-    await expect(drain(early.second)).rejects.toThrow('Glance said no');
+    await expect(drain(secondOf(early))).rejects.toThrow('Glance said no');
     const late = new Tee(chunksOf(3), { clock }, OPTIONS);
     await drain(late.first);
     late.drop(new Error('Glance said no'));
-    expect((await drain(late.second)).length).toBe(3000);
+    expect((await drain(secondOf(late))).length).toBe(3000);
   });
 
   test('removes the file of a second reader that never began', async () => {
@@ -256,11 +238,12 @@ describe('a tee', () => {
           sizes: fc.array(fc.integer({ min: 1, max: 4000 }), { maxLength: 40 }),
           speeds: fc.tuple(speed, speed, speed),
           files: fc.nat(8),
+          blockBytes: fc.integer({ min: 500, max: 40_000 }),
           sourceFailsAt: index,
           firstLeavesAt: index,
           secondFailsAt: index,
         }),
-        async ({ sizes, speeds, files, sourceFailsAt, firstLeavesAt, secondFailsAt }) => {
+        async ({ sizes, speeds, files, blockBytes, sourceFailsAt, firstLeavesAt, secondFailsAt }) => {
           const [atSource, atFirst, atSecond] = speeds;
           await useSpool(files * FILE_BYTES);
           const pause = async (turns: readonly number[], i: number): Promise<void> => {
@@ -295,7 +278,7 @@ describe('a tee', () => {
           };
           const [first, second] = await Promise.all([
             read(tee.first, atFirst, firstLeavesAt),
-            read(tee.second, atSecond, secondFailsAt),
+            read(secondOf(tee, blockBytes), atSecond, secondFailsAt),
           ]);
           const expected = Buffer.concat(whole);
           for (const { how, seen } of [first, second]) {

@@ -3,11 +3,12 @@ import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@
 import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
-import { ingestImage, type IngestDeps } from '@quarry/image';
-import { errorCode, messageOf, within, type Abortable, type BufferPool, type Logger } from '@quarry/runtime';
+import { ingestImage, type Compute, type IngestDeps } from '@quarry/image';
+import { errorCode, messageOf, unlessAborted, within, type Abortable, type Logger } from '@quarry/runtime';
 import { findLocalManifest } from '../images/list-images.ts';
 
 interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
+  readonly compute: Compute;
   readonly reads: ImageReads;
   /** Called when an image is asked for. */
   readonly onRequested: (image: GlanceImage) => void;
@@ -38,7 +39,7 @@ const SEARCH_MS = 1000;
 const INGEST_TICK_MS = 5000;
 
 export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
-  const { store, catalog } = deps;
+  const { store, catalog, compute } = deps;
   const reads = failingOpen(deps.reads, deps.logger);
   const parts = { ...deps, reads };
   const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
@@ -60,7 +61,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
     },
     limit: (bytes, { signal, caller }) =>
       limitedBytes(reads, { signal, caller: caller?.headers['x-auth-token'] }, () => bytes),
-    async ingest(image, bytes, { confirm, signal, onDone }) {
+    async ingest(image, read, { confirm, signal }) {
       let reference: PackReference | undefined;
       let cancelTick = (): void => {};
       const tick = (): void => {
@@ -82,12 +83,15 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
                 findViewPacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // the snapshot then has its own copy of these chunks
             : undefined;
+        // Without a thread, the main thread would hash the first chunks.
+        await unlessAborted(compute.warmUp(), { signal });
+        const pool = compute.blocks.openPool();
         // The record of a node is an offer, and a seeder checks its hash. See `images/offers.ts`.
         // Hosts believe the record of a seeder at once. So a seeder that has a gateway computes Glance's usual hash.
         const hash = deps.signer.authority && 'sha512';
         await ingestImage(
           deps,
-          { ref, domain, bytes, hash, statedHash: confirm, ...(onDone && { pool: givingTo(onDone) }) },
+          { ref, domain, bytes: read(pool), pool, hash, statedHash: confirm },
           {
             signal,
             remotePacks,
@@ -138,9 +142,4 @@ function failingOpen(reads: ImageReads, logger: Logger): ImageReads {
         return { take: async () => {}, release() {} };
       }),
   };
-}
-
-/** A pool that passes returned buffers to `give`. An ingest never takes buffers from it. */
-function givingTo(give: (bytes: Uint8Array) => void): BufferPool {
-  return { bufferBytes: 0, take: () => new Uint8Array(0), give };
 }

@@ -135,7 +135,7 @@ function laterParts(findParts: (options: AbortOptions) => Promise<PassingParts>)
   return {
     images: {
       open: async (image, options) => (await findParts(options)).images.open(image, options),
-      ingest: async (image, bytes, options) => (await findParts(options)).images.ingest(image, bytes, options),
+      ingest: async (image, read, options) => (await findParts(options)).images.ingest(image, read, options),
       noteCaller: (image, caller) => void findParts({}).then(({ images }) => images.noteCaller?.(image, caller)),
       forget: async (image) => (await findParts({})).images.forget(image),
       async *limit(bytes, options) {

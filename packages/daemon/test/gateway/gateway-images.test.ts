@@ -93,7 +93,7 @@ const opening = {
 const collect = async (opened: { readonly bytes: AsyncIterable<Uint8Array> }): Promise<Buffer> =>
   Buffer.concat(await Array.fromAsync(opened.bytes));
 const upload = (images: ImageService, uploaded: Uint8Array, hash: ImageHash): Promise<void> =>
-  images.ingest(image, inBlocks(uploaded), { signal, confirm: async () => hash });
+  images.ingest(image, () => inBlocks(uploaded), { signal, confirm: async () => hash });
 
 test('an image that no seeder signs comes from Glance, and is not stored', async () => {
   const { images, disk } = service([createSigner().publicKey]);

@@ -5,12 +5,13 @@ import type { GlanceMetadata } from '../glance/image-metadata.ts';
 import type { GlanceDeps } from '../glance/upstream.ts';
 import type { UpstreamAnswer } from '../glance/upstream-messages.ts';
 import { endToEndHeaders } from '../headers.ts';
+import type { ReadUpload } from '../ports.ts';
 import { freeBuffer, Tee } from '../tee.ts';
 import type { ClientBody } from './client-body.ts';
 import type { Seeding } from './seeding.ts';
 
-/** Starts to ingest an upload. `onDone` releases each buffer. */
-type Seed = (record: GlanceMetadata, bytes: AsyncIterable<Uint8Array>, onDone: (bytes: Uint8Array) => void) => Seeding;
+/** Starts to ingest an upload. */
+type Seed = (record: GlanceMetadata, read: ReadUpload) => Seeding;
 
 interface Upload {
   readonly exchange: Exchange;
@@ -22,12 +23,12 @@ interface Upload {
 
 /** Passes the data on to Glance as it comes, and to the ingest. */
 export async function streamUpload(deps: HandlerDeps, { exchange, client, record, seed }: Upload): Promise<PutAnswer> {
-  const { overflow, load, clock, numbers } = deps;
+  const { overflow, clock, numbers } = deps;
   if (client.isEmpty) return await putImage(deps, exchange, undefined);
   const teeOptions = { maxAheadBytes: numbers.teeBytes, stallMs: numbers.stallMs, onDone: freeBuffer };
-  const tee = record && new Tee(client.read(), { spool: overflow, load, clock }, teeOptions);
+  const tee = record && new Tee(client.read(), { spool: overflow, clock }, teeOptions);
   if (tee && record) {
-    const seeding = seed(record, tee.second, tee.done);
+    const seeding = seed(record, (pool) => tee.readSecond(pool));
     tee.onStall = (reason) => seeding.refuse(reason);
     void seeding.ended.then(() => tee.close());
   }

@@ -2,7 +2,7 @@ import type { ImageHash } from '@quarry/content';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { GatewayError } from '../gateway-error.ts';
 import type { ImageDetails } from '../glance/image-metadata.ts';
-import type { ImageService, PendingImage } from '../ports.ts';
+import type { ImageService, PendingImage, ReadUpload } from '../ports.ts';
 
 /** The result of ingesting an upload. */
 export interface SeedingEnd {
@@ -30,12 +30,7 @@ export interface SeedingDeps {
   readonly show: (options: { readonly signal: AbortSignal }) => Promise<ImageDetails>;
 }
 
-export function startSeeding(
-  { images, logger, show }: SeedingDeps,
-  image: PendingImage,
-  bytes: AsyncIterable<Uint8Array>,
-  onDone?: (bytes: Uint8Array) => void,
-): Seeding {
+export function startSeeding({ images, logger, show }: SeedingDeps, image: PendingImage, read: ReadUpload): Seeding {
   const refusing = new AbortController();
   const { signal } = refusing;
   let accept: () => void = () => {};
@@ -56,22 +51,23 @@ export function startSeeding(
     if (record.status !== 'active') throw refuse(`its status in Glance is ${record.status}`);
     if (record.domain !== image.domain) throw refuse('its owner changed');
     const { hash, imageBytes } = record;
-    if (imageBytes !== uploadedBytes) throw refuse(`Glance has ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
+    if (imageBytes !== uploadedBytes)
+      throw refuse(`Glance has ${imageBytes} bytes, but ${uploadedBytes} were uploaded`);
     if (!hash) throw refuse('Glance has no hash of it that Quarry supports');
     signal.throwIfAborted();
     return hash;
   };
 
   let readBytes = 0;
-  const counted = async function* (): AsyncGenerator<Uint8Array> {
-    for await (const block of bytes) {
+  const counted: ReadUpload = async function* (pool) {
+    for await (const block of read(pool)) {
       readBytes += block.length;
       yield block;
     }
   };
   const ingest = async (): Promise<SeedingEnd> => {
     try {
-      await images.ingest(image, counted(), { confirm, signal, onDone });
+      await images.ingest(image, counted, { confirm, signal });
       return { isSeeded: true, reason: undefined };
     } catch (error) {
       const why = signal.aborted ? (signal.reason as unknown) : error;

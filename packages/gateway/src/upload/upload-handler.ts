@@ -39,8 +39,8 @@ export function createUploadHandler(deps: HandlerDeps, permits: UploadPermits): 
         exchange,
         client,
         record,
-        seed(image, bytes, onDone) {
-          seeding = startSeeding({ images, logger, show }, image, bytes, onDone);
+        seed(image, read) {
+          seeding = startSeeding({ images, logger, show }, image, read);
           return seeding;
         },
       });

@@ -1,5 +1,12 @@
 import type { OriginRead } from '@quarry/content';
-import { CodedError, systemClock, type Abortable, type Clock, type AbortOptions } from '@quarry/runtime';
+import {
+  CodedError,
+  systemClock,
+  type Abortable,
+  type Clock,
+  type AbortOptions,
+  createBufferAllocator,
+} from '@quarry/runtime';
 import { limitedBytes, limitedOrigin } from '../../../download/src/direct/limited-origin.ts';
 import { openDriver } from '../../../download/src/download.ts';
 import { Driver } from '../../../download/src/driver.ts';
@@ -95,7 +102,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       return openDriver(driver);
     },
     limit: (bytes, { signal }) => limitedBytes(reads, { signal }, () => bytes),
-    async ingest(image, bytes, { confirm, signal }) {
+    async ingest(image, read, { confirm, signal }) {
       let ended: () => void = () => {};
       const entry: Taken = {
         image,
@@ -108,7 +115,7 @@ export function createMemoryImages(clock: Clock = systemClock, chosen: Partial<D
       taken.push(entry);
       try {
         const blocks: Uint8Array[] = [];
-        for await (const block of bytes) {
+        for await (const block of read(createBufferAllocator({ bufferBytes: 65_536 }).openPool())) {
           signal.throwIfAborted();
           blocks.push(block);
         }

@@ -1,7 +1,7 @@
 import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createBufferAllocator, silentLogger } from '@quarry/runtime';
+import { silentLogger } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openSpool, type SpoolOptions } from '../../src/spool.ts';
 
@@ -41,12 +41,12 @@ describe('a spool', () => {
   });
 
   test('has files that return each byte once', async () => {
-    const pool = createBufferAllocator({ bufferBytes: MIB }).openPool();
+    const into = Buffer.alloc(MIB);
     const file = (await (await open()).create()) ?? expect.fail('the spool is full');
     for (const text of ['first', 'second']) {
       await file.append([]);
       await file.append([Buffer.from(text), Buffer.from('!')]);
-      expect(Buffer.from(await file.read(pool)).toString()).toBe(`${text}!`);
+      expect(into.toString('utf8', 0, await file.read(into))).toBe(`${text}!`);
       expect(file.unreadBytes()).toBe(0);
     }
     await file.release();

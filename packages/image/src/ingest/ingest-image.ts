@@ -233,7 +233,10 @@ function checkSize(source: ImageSource, imageBytes: number): void {
   if (expected !== imageBytes) throw sizeMismatch(source, expected, `${imageBytes}`);
 }
 
-function checkHash({ ref, expectedHash }: Pick<ImageSource, 'ref' | 'expectedHash'>, hash: ImageHash | undefined): void {
+function checkHash(
+  { ref, expectedHash }: Pick<ImageSource, 'ref' | 'expectedHash'>,
+  hash: ImageHash | undefined,
+): void {
   if (expectedHash === undefined || expectedHash.value === hash?.value) return;
   const message = `image ${ref} has the ${expectedHash.algorithm} hash ${hash?.value} instead of ${expectedHash.value}: it changed, or was damaged in transfer`;
   throw new ImageError('IMAGE_HASH_MISMATCH', message, {

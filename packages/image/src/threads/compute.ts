@@ -15,8 +15,8 @@ import { DIGEST_BYTES, perform } from './compute-tasks.ts';
 import type { ComputeReplies, ComputeTask, WriteFailure, WriteTask } from './compute-tasks.ts';
 
 /**
- * Hashing and writing for ingests and reads: on other threads if the bytes are in shared memory and a
- * thread runs, otherwise on the calling one, with the same results. Bytes must not change before the call has ended.
+ * Hashing and writing for ingests and reads: on other threads if one runs, otherwise on the calling one, with the same
+ * results. Bytes that are not in shared memory are copied for the thread. They must not change before the call ends.
  * @throws ImageError IMAGE_THREAD_FAILED
  */
 export interface Compute {
@@ -66,7 +66,7 @@ export function createCompute({ maxThreads = defaultThreads(), clock }: ComputeO
   async function run<Kind extends ComputeTask['kind']>(
     task: ComputeTask & { readonly kind: Kind },
   ): Promise<ComputeReplies[Kind]> {
-    if (pool?.isReady && isForThreads(task)) return (await pool.run(task)) as ComputeReplies[Kind];
+    if (pool?.isReady) return (await pool.run(forThread(task))) as ComputeReplies[Kind];
     if (made.add(bytesOf(task)) >= imageDefaults.threadsFromBytes) void pool?.warmUp();
     return perform(task) as ComputeReplies[Kind];
   }
@@ -128,9 +128,12 @@ function createRecentBytes(clock: Clock | undefined): { add(bytes: number): numb
   };
 }
 
-/** Whether another thread pays off. Copying bytes that are not shared takes half as long as hashing them. */
-function isForThreads(task: ComputeTask): boolean {
-  return !('bytes' in task) || task.bytes.buffer instanceof SharedArrayBuffer;
+/** A message copies all memory behind a view that is not shared. So a part of a buffer gets memory of its own. */
+function forThread(task: ComputeTask): ComputeTask {
+  if (!('bytes' in task)) return task;
+  const { buffer, length } = task.bytes;
+  const isPart = buffer instanceof ArrayBuffer && buffer.byteLength > length;
+  return isPart ? { ...task, bytes: new Uint8Array(task.bytes) } : task;
 }
 
 function bytesOf(task: ComputeTask): number {

@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import type { ImageHash } from '@quarry/content';
+import { createBufferAllocator } from '@quarry/runtime';
 import type { GlanceImage, ImageService, PendingImage } from '../../../src/ports.ts';
 
 /** Keeps whole images in memory. Published ones must be right, and unconfirmed ones must be gone. */
@@ -29,7 +30,7 @@ export function createIngestingImages(): IngestingImages {
     async open() {
       throw new Error('no host knows the image');
     },
-    async ingest(image, bytes, { confirm, signal }) {
+    async ingest(image, read, { confirm, signal }) {
       ingesting += 1;
       images.begun.push(image);
       try {
@@ -37,7 +38,7 @@ export function createIngestingImages(): IngestingImages {
         let imageBytes = 0;
         const aborted = once(signal, 'abort').then(() => Promise.reject(signal.reason as Error));
         aborted.catch(() => {});
-        const reader = bytes[Symbol.asyncIterator]();
+        const reader = read(createBufferAllocator({ bufferBytes: 65_536 }).openPool())[Symbol.asyncIterator]();
         for (;;) {
           signal.throwIfAborted();
           const { done, value } = await Promise.race([reader.next(), aborted]);
