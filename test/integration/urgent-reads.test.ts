@@ -76,7 +76,8 @@ test('an urgent fetch gets its chunks in memory if the disk is full', async () =
   const { id } = pack.descriptor;
   await symlink('/dev/full', join(node.directory, 'packs', id.slice(0, 2), `${id}.pack`));
   const pieces: VerifiedPiece[] = [];
-  await node.fetcher.fetch(wantsOf(pack, 14, 5), { priority: 'urgent', onUnstored: (piece) => pieces.push(piece) });
+  const onUnstored = (piece: VerifiedPiece): void => void pieces.push({ ...piece, bytes: piece.bytes.slice() });
+  await node.fetcher.fetch(wantsOf(pack, 14, 5), { priority: 'urgent', onUnstored });
   const bytes = Buffer.concat(pieces.sort((a, b) => a.piece - b.piece).map((piece) => piece.bytes));
   expect(Buffer.compare(bytes, pack.run(14, 5))).toBe(0);
   await expect(node.fetcher.fetch(wantsOf(pack, 14, 5))).rejects.toMatchObject({ code: 'STORE_DISK_FULL' });

@@ -169,7 +169,7 @@ export function createWorld() {
       const { descriptor } = sampleOf(pack);
       const count = [...chunksOf(chunks)].length;
       if (options?.onUnstored)
-        options.onUnstored(sampleOf(pack).piece(0, pieceMask(chunks, 0, descriptor.chunksPerPiece)));
+        void options.onUnstored(sampleOf(pack).piece(0, pieceMask(chunks, 0, descriptor.chunksPerPiece)));
       else await writeChunks(store, pack, chunksOf(chunks));
       state[options?.onUnstored ? 'unstoredChunks' : 'storedChunks'] += count;
     };

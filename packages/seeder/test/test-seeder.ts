@@ -80,9 +80,15 @@ export function createTestSeeder(settings: Settings = {}) {
       if (onUnstored) {
         const pieces: VerifiedPiece[] = [];
         const report = await createStoreBackedSwarm(store, hosts).fetch(wants, {
-          onUnstored: (one) => pieces.push(one),
+          onUnstored: (one) => void pieces.push(one),
         });
-        for (const piece of pieces) await receive(piece).then(() => onUnstored(piece));
+        for (const piece of pieces) {
+          await receive(piece);
+          // The real swarm reuses the memory, too.
+          const bytes = new Uint8Array(new SharedArrayBuffer(piece.bytes.length));
+          bytes.set(piece.bytes);
+          void Promise.resolve(onUnstored({ ...piece, bytes })).then(() => bytes.fill(0xff));
+        }
         return report;
       }
       const writePiece: PackStore['writePiece'] = (piece, options) =>

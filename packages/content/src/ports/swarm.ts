@@ -65,9 +65,10 @@ export interface Swarm {
       readonly priority?: FetchPriority | undefined;
       /**
        * With this callback, an urgent fetch does not use the store. All its chunks arrive in memory and go to the
-       * callback, which may keep them. Each want must then have its descriptor.
+       * callback. Their memory is shared, and is reused when the callback has returned and its promise has settled.
+       * Each want must then have its descriptor.
        */
-      readonly onUnstored?: ((piece: VerifiedPiece) => void) | undefined;
+      readonly onUnstored?: ((piece: VerifiedPiece) => Promise<void> | void) | undefined;
       readonly origin?: OriginSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**

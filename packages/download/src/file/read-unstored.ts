@@ -27,7 +27,8 @@ export async function readUnstored(
 
   const arrived = new Map<string, Uint8Array>();
   const onUnstored = (piece: VerifiedPiece): void => {
-    for (const [chunk, bytes] of chunksOfPiece(piece)) arrived.set(`${piece.descriptor.id} ${chunk}`, bytes);
+    for (const [chunk, bytes] of chunksOfPiece(piece))
+      arrived.set(`${piece.descriptor.id} ${chunk}`, new Uint8Array(bytes));
   };
   await deps.swarm.fetch(wants, { ...options, priority: 'urgent', onUnstored });
 

@@ -69,7 +69,7 @@ export function createStoreBackedSwarm(store: PackStore, peers: readonly Peer[])
         durationMs: 0,
       });
       const take = async (kind: SourceKind, piece: ReturnType<typeof verifyPiece>): Promise<void> => {
-        if (onUnstored) onUnstored(piece);
+        if (onUnstored) void onUnstored(piece);
         else await store.writePiece(piece, { signal });
         bytesBySource[kind] += piece.bytes.length;
         fetchedBytes += piece.bytes.length;

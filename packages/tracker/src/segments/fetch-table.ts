@@ -114,19 +114,21 @@ export class FetchTable {
     return served;
   }
 
-  /** Records that the chunks have arrived in memory. */
-  arrivedUnstored(piece: VerifiedPiece, from: Provenance): void {
+  /** Records that the chunks have arrived in memory. Resolves when no fetch uses their bytes any more. */
+  arrivedUnstored(piece: VerifiedPiece, from: Provenance): Promise<unknown> {
     const pack = piece.descriptor.id;
     const served = [...this.all].filter((fetch) => fetch.isUnstored && fetch.lacking(pack, piece) !== 0);
     creditOnce(served, pack, piece, from);
+    const uses: Promise<void>[] = [];
     for (const fetch of served) {
       try {
-        fetch.options.onUnstored?.(piece);
+        uses.push(Promise.resolve(fetch.options.onUnstored?.(piece)));
         this.#advanced(fetch);
       } catch (error) {
         this.fail(fetch, error);
       }
     }
+    return Promise.allSettled(uses);
   }
 
   /** An upload or a copy has written chunks, or the store has dropped some. Undefined: the pack is gone. */

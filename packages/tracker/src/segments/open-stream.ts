@@ -16,7 +16,7 @@ const ORIGIN_RETRY_MS = 2000;
 
 interface OpenerEvents {
   readonly onOriginFailure: (fetch: RunningFetch) => void;
-  readonly onUnstored: (stream: AssignedStream, piece: VerifiedPiece) => void;
+  readonly onUnstored: (stream: AssignedStream, piece: VerifiedPiece) => Promise<unknown>;
 }
 
 /** The result returns undefined if the source is unknown. */

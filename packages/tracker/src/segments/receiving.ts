@@ -37,7 +37,7 @@ export class Receiving {
       onOriginFailure: (fetch) => fetch.packs.keys().forEach((pack) => reporter.changed(pack)),
       onUnstored: (stream, piece) => {
         this.#count(stream);
-        fetches.arrivedUnstored(piece, stream.provenance());
+        return fetches.arrivedUnstored(piece, stream.provenance());
       },
     });
     this.streams = new Streams({
