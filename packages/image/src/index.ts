@@ -33,6 +33,7 @@ export {
 } from './remove-image.ts';
 export { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, selectRanges } from './select-chunks.ts';
 export type { ChunkTest } from './select-chunks.ts';
-export { checkImageHash, readStoredImage, writeStoredImage, type StoredImageDeps } from './stored-image.ts';
+export { readStoredImage, writeStoredImage, type StoredImageDeps } from './stored-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
-export { createImageHasher } from './threads/image-hasher.ts';
+export type { DataPart, HashPart } from './threads/hash-tasks.ts';
+export { createImageHasher, type ImageHasher } from './threads/image-hasher.ts';

@@ -1,5 +1,5 @@
 // For a seeder, which has all chunks of its images. A host that may lack chunks uses `ImageFile`.
-import type { ImageHash, Manifest, PackStore } from '@quarry/content';
+import type { Manifest, PackStore } from '@quarry/content';
 import { createBufferAllocator, type AbortOptions, type Random } from '@quarry/runtime';
 import { openBlockReader, type BlockReaderDeps } from './block-reader.ts';
 import { createPartFile } from './file/part-file.ts';
@@ -7,7 +7,6 @@ import { ImageError } from './image-error.ts';
 import { dataBytesOf } from './image-layout.ts';
 import { createDescriptorCache, rangeOf, type ImageRange, type VerifiedStep } from './image-steps.ts';
 import { imageDefaults } from './options.ts';
-import { createImageHasher } from './threads/image-hasher.ts';
 
 export interface StoredImageDeps extends BlockReaderDeps {
   readonly store: BlockReaderDeps['store'] & Pick<PackStore, 'findPack' | 'reference'>;
@@ -40,33 +39,6 @@ export async function* readStoredImage(
     }
   } finally {
     reference.release();
-  }
-}
-
-/**
- * Compares an image with its hash. `onBytes` is called with the length of each block.
- * @throws ImageError IMAGE_HASH_MISMATCH, and as `readStoredImage`
- */
-export async function checkImageHash(
-  deps: StoredImageDeps,
-  manifest: Manifest,
-  options: AbortOptions & { readonly expectedHash: ImageHash; readonly onBytes?: (bytes: number) => void },
-): Promise<void> {
-  const { expectedHash, onBytes, signal } = options;
-  const { algorithm, value: expected } = expectedHash;
-  const hasher = createImageHasher(algorithm, manifest.imageBytes);
-  try {
-    for await (const { length, bytes } of readStoredImage(deps, manifest, { signal })) {
-      await (bytes ? hasher.update(bytes) : hasher.updateZeros(length));
-      onBytes?.(length);
-    }
-    const { value: actual } = await hasher.finish();
-    if (actual === expected) return;
-    const message = `the image from manifest ${manifest.id} has the ${algorithm} hash ${actual} instead of ${expected}`;
-    const details = { manifest: manifest.id, algorithm, expected, actual };
-    throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
-  } finally {
-    await hasher.discard();
   }
 }
 

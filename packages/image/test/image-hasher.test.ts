@@ -1,8 +1,11 @@
 import { createHash } from 'node:crypto';
-import type { ImageHash } from '@quarry/content';
+import { publicDomain, type ImageHash } from '@quarry/content';
+import { createBufferAllocator } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { ingestImage } from '../src/index.ts';
 import { createImageHasher } from '../src/threads/image-hasher.ts';
-import { noise } from './support/any-image.ts';
+import { diskImage, noise } from './support/any-image.ts';
+import { anyRef, createTestNode } from './support/test-node.ts';
 
 const MIB = 1024 * 1024;
 
@@ -33,6 +36,21 @@ describe('the whole-image hash', () => {
       value: createHash('sha256').update(bytes).digest('hex'),
     });
     await hasher.discard();
+  });
+
+  test('of an ingest is right if its source reuses shared memory as soon as it gets it back', async () => {
+    const image = diskImage(40 * 16, 5);
+    const pool = createBufferAllocator({ bufferBytes: MIB, isShared: true }).openPool();
+    async function* read(): AsyncGenerator<Uint8Array> {
+      for (let at = 0; at < image.length; at += MIB) {
+        const block = pool.take();
+        block.set(image.subarray(at, at + MIB));
+        yield block;
+      }
+    }
+    const source = { ref: anyRef, domain: publicDomain, bytes: read(), pool, imageBytes: image.length };
+    const { record } = await ingestImage(createTestNode(), { ...source, hash: 'sha512' });
+    expect(record.hash?.value).toBe(createHash('sha512').update(image).digest('hex'));
   });
 
   test('is not waited for in vain when its thread fails or is ended', async () => {

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto';
 import {
   chmod,
   link,
@@ -18,7 +17,7 @@ import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { destinationFailure } from '../src/file/destination.ts';
-import { checkImageHash, checkRoom, createPartFile, dataBytesOf, writeStoredImage } from '../src/index.ts';
+import { checkRoom, createPartFile, dataBytesOf, writeStoredImage } from '../src/index.ts';
 import { diskImage, noise } from './support/any-image.ts';
 import { plantRotten } from './support/rotten-pack.ts';
 import { createTestNode, ingestBytes } from './support/test-node.ts';
@@ -57,25 +56,6 @@ describe('a stored image', () => {
     const { manifest } = await ingestBytes(node, Buffer.alloc(0));
     await writeStoredImage(node, manifest, join(directory, 'image'));
     expect(await readFile(join(directory, 'image'))).toEqual(Buffer.alloc(0));
-  });
-
-  test('is held against the hash of the whole when one is given', async () => {
-    const node = createTestNode();
-    const { manifest } = await ingestBytes(node, image);
-    for (const algorithm of ['sha512', 'sha256', 'sha384', 'blake2b512'] as const) {
-      const value = createHash(algorithm).update(image).digest('hex');
-      const seen: number[] = [];
-      await checkImageHash(node, manifest, {
-        expectedHash: { algorithm, value },
-        onBytes: (n) => seen.push(n / CHUNK),
-      });
-      expect(seen).toEqual([3, 40, 5, 7]);
-    }
-    const wrong = { algorithm: 'sha256' as const, value: '00'.repeat(32) };
-    await expect(checkImageHash(node, manifest, { expectedHash: wrong })).rejects.toMatchObject({
-      code: 'IMAGE_HASH_MISMATCH',
-      details: { expected: wrong.value },
-    });
   });
 });
 

@@ -38,15 +38,20 @@ export async function cutImage(
   };
   const blockPool = pool.openPool();
   let blocks: Uint8Array[] = [];
+  /** Settles when the hashing thread has read all blocks so far. */
+  let hashed: Promise<unknown> | undefined;
   let batchBytes = 0;
   const endBatch = async (zeroBytes = 0): Promise<void> => {
     const used = blocks;
-    const release = (): void => {
+    const usedHashed = hashed;
+    const giveBack = (): void => {
       for (const block of used) {
         blockPool.give(block); // a pool ignores buffers of other pools
         source.pool?.give(block);
       }
     };
+    // A failure of the thread ends the ingest in `hasher.finish`.
+    const release = usedHashed ? () => void usedHashed.then(giveBack, giveBack) : giveBack;
     blocks = [];
     batchBytes = 0;
     await sink.endBatch(release, zeroBytes);
@@ -58,7 +63,9 @@ export async function cutImage(
       throw sizeMismatch(source, source.imageBytes, `at least ${readBytes + block.length}`);
     }
     cut ??= begin(block);
-    await hasher?.update(block);
+    if (hasher?.isThreaded && block.buffer instanceof SharedArrayBuffer)
+      hashed = (await hasher.updateInPlace([{ source: block }])).damaged;
+    else await hasher?.update(block);
     // A source may give far more than a batch at once.
     for (let at = 0; at < block.length; at += imageDefaults.batchBytes) {
       const part = block.subarray(at, at + imageDefaults.batchBytes);

@@ -24,8 +24,8 @@ export interface ImageSource {
   readonly hash?: ImageHash['algorithm'] | undefined;
   /**
    * Called with the size of the image after its last byte. Resolves to the hash that the origin states, which is then
-   * published. The ingest compares it only if it computes a hash, so a signer with the cluster key must also set `hash`.
-   * The record of any other signer is an offer, which a seeder checks.
+   * published. The ingest compares it only if it computes a hash, so a signer with the cluster key must also set
+   * `hash`. The record of any other signer is an offer, which a seeder checks.
    */
   readonly statedHash?: ((imageBytes: number) => Promise<ImageHash>) | undefined;
   /**

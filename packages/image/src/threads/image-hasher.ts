@@ -5,16 +5,23 @@ import { freeBytes } from '@quarry/content/chunk-bytes';
 import { createSemaphore, createSharedThreads } from '@quarry/runtime';
 import { imageDefaults } from '../options.ts';
 import { diedError, startThread } from './compute.ts';
-import { hashZeros, type HashTask } from './hash-tasks.ts';
+import { hashParts, type HashPart, type HashTask } from './hash-tasks.ts';
 
 /**
  * The hash of a whole image, computed on another thread: SHA-512 runs at 300 to 660 MB/s, slower than any other step.
  * All images of this process share the threads, and the memory for the bytes that wait for them.
- * Bytes are copied before `update` resolves, which it does as soon as the threads are not too far behind. One call at a
- * time, in order.
+ * Each update resolves as soon as the threads are not too far behind. One call at a time, in order.
  */
 export interface ImageHasher {
+  /** Copies the bytes. */
   update(bytes: Uint8Array): Promise<void>;
+  /**
+   * Copies nothing. The parts must stay as they are until `damaged` has settled, or `discard` has resolved. `damaged`
+   * resolves as `hashParts` returns, and rejects if the thread fails.
+   */
+  updateInPlace(parts: readonly HashPart[]): Promise<{ readonly damaged: Promise<readonly number[]> }>;
+  /** Whether another thread hashes. If not, a part in a file would make the calling thread wait for the disk. */
+  readonly isThreaded: boolean;
   /** Hashes `count` zero bytes without sending them to the thread. */
   updateZeros(count: number): Promise<void>;
   finish(): Promise<ImageHash>;
@@ -28,7 +35,9 @@ const MAX_ZEROS_PER_TASK = 16 * 1024 * 1024;
 const MAX_THREADS = availableParallelism();
 const MAX_UNHASHED_BLOCKS = imageDefaults.unhashedBlocksPerThread * Math.max(2, MAX_THREADS);
 
-const threads = createSharedThreads<string, HashTask | 'finish', ArrayBuffer | string | undefined>({
+type Reply = ArrayBuffer | readonly number[] | string;
+
+const threads = createSharedThreads<string, HashTask | 'finish', Reply>({
   start: () => startThread('hash-worker'),
   maxThreads: MAX_THREADS,
   diedError,
@@ -65,6 +74,10 @@ function hashUnknownSize(algorithm: ImageHash['algorithm']): ImageHasher {
       bufferedBytes += bytes.length;
       buffered.push(new Uint8Array(bytes));
     },
+    updateInPlace: async (parts) => (await choose(Infinity)).updateInPlace(parts),
+    get isThreaded() {
+      return chosen?.isThreaded ?? false;
+    },
     updateZeros: async (count) => (await choose(Infinity)).updateZeros(count),
     finish: async () => (await choose(0)).finish(),
     async discard() {
@@ -78,12 +91,12 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
   const { hashBlockBytes } = imageDefaults;
   const job = threads.open(algorithm, imageBytes);
   /** Resolves when the thread has the task. If a task fails, `finish` fails too. */
-  const add = (makeTask: () => HashTask): Promise<void> =>
+  const add = (makeTask: () => HashTask): Promise<{ readonly hashing: Promise<Reply> }> =>
     new Promise((resolve, reject) => {
       const hash = async (): Promise<void> => {
         const task = makeTask();
         const hashing = job.run(task, 'bytes' in task ? [task.bytes] : []);
-        resolve();
+        resolve({ hashing });
         const reply = await hashing;
         if (reply instanceof ArrayBuffer) free.push(reply);
       };
@@ -105,9 +118,14 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
         });
       }
     },
+    async updateInPlace(parts) {
+      const { hashing } = await add(() => ({ parts }));
+      return { damaged: hashing as Promise<readonly number[]> };
+    },
+    isThreaded: true,
     async updateZeros(count) {
       for (let rest = count; rest > 0; rest -= MAX_ZEROS_PER_TASK)
-        await add(() => ({ zeros: Math.min(rest, MAX_ZEROS_PER_TASK) }));
+        await add(() => ({ parts: [{ zeros: Math.min(rest, MAX_ZEROS_PER_TASK) }] }));
     },
     async finish() {
       try {
@@ -124,7 +142,9 @@ function hashHere(algorithm: ImageHash['algorithm']): ImageHasher {
   const hash = createHash(algorithm);
   return {
     update: async (bytes) => void hash.update(bytes),
-    updateZeros: async (count) => hashZeros(hash, count),
+    updateInPlace: async (parts) => ({ damaged: Promise.resolve(hashParts(hash, parts)) }),
+    isThreaded: false,
+    updateZeros: async (zeros) => void hashParts(hash, [{ zeros }]),
     finish: async () => ({ algorithm, value: hash.digest('hex') }),
     discard: async () => {},
   };

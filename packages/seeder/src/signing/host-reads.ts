@@ -1,9 +1,9 @@
 /** Reads chunks from hosts into memory, so that a seeder needs no room for an image that it hashes or inspects. */
 import { addRun, chunkOffset, createChunkSet, fullChunkSet } from '@quarry/content';
-import type { Domain, PackStore, ReadChunks, VerifiedPiece } from '@quarry/content';
+import type { Domain, PackId, PackStore, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
 import { chunksOfPiece } from '@quarry/download';
 import { hasRun, type StoredImageDeps } from '@quarry/image';
-import { CodedError, type Abortable } from '@quarry/runtime';
+import { CodedError, copyBytes, type Abortable } from '@quarry/runtime';
 import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
@@ -17,30 +17,52 @@ interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
   readonly awaitsSource: boolean;
 }
 
+interface ChunkReceiver {
+  /** Gets each wanted chunk, and maybe others. The bytes are verified, and in shared memory. */
+  readonly onChunk: (pack: PackId, chunk: number, bytes: Uint8Array) => void;
+  /** The bytes are valid until this promise resolves. Default: until `onChunk` returns. */
+  readonly returned?: Promise<void>;
+}
+
 /**
- * The result returns verified bytes, and stores nothing.
- * It rejects with SEEDER_LATE_OFFER if the hosts are too slow, with SWARM_NO_SOURCE, and with the signal's reason.
+ * Stores nothing. Each want must have its descriptor.
+ * @throws SeederError SEEDER_LATE_OFFER if the hosts are too slow; SWARM_NO_SOURCE; the signal's reason
  */
-export function createHostReader({ store, swarm, clock }: HostReadDeps, options: HostReadOptions): ReadChunks {
-  const { slack, awaitsSource, signal } = options;
+export type FetchFromHosts = (wants: readonly PackWant[], receiver: ChunkReceiver) => Promise<void>;
+
+export function createHostFetch(
+  { swarm, clock }: Omit<HostReadDeps, 'store'>,
+  options: HostReadOptions,
+): FetchFromHosts {
+  const { slack, awaitsSource } = options;
+  return async (wants, { onChunk, returned }) => {
+    const onUnstored = (piece: VerifiedPiece): Promise<void> | undefined => {
+      for (const [chunk, bytes] of chunksOfPiece(piece)) onChunk(piece.descriptor.id, chunk, bytes);
+      return returned;
+    };
+    // The reads of one block overlap. Each has its own copy of the slack, so that their common wait counts once.
+    const own = { ...slack };
+    await withinSlack(clock, own, options, (paced) => {
+      const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUnstored });
+      return awaitsSource ? fetch(paced) : unlessNoSource(paced, fetch);
+    }).finally(() => (slack.leftMs = own.leftMs));
+  };
+}
+
+/** The result returns a copy of verified bytes. It rejects as `FetchFromHosts` does. */
+export function createHostReader(deps: HostReadDeps, options: HostReadOptions): ReadChunks {
+  const fetchFromHosts = createHostFetch(deps, options);
   return async (pack, first, count, { into } = {}) => {
-    const descriptor = await store.findPack(pack, { signal });
+    const descriptor = await deps.store.findPack(pack, { signal: options.signal });
     if (!descriptor) throw new CodedError('SWARM_NO_SOURCE', `this seeder has lost the descriptor of pack ${pack}`);
     const chunks = createChunkSet(descriptor.chunkCount);
     addRun(chunks, first, count);
     const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, first);
     const result = into ?? new Uint8Array(offsetOf(first + count));
-    const onUnstored = (piece: VerifiedPiece): void => {
-      for (const [chunk, bytes] of chunksOfPiece(piece))
-        if (chunk >= first && chunk < first + count) result.set(bytes, offsetOf(chunk));
+    const onChunk = (_pack: PackId, chunk: number, bytes: Uint8Array): void => {
+      if (chunk >= first && chunk < first + count) copyBytes(bytes, result, offsetOf(chunk));
     };
-    // The reads of one block overlap. Each has its own copy of the slack, so that their common wait counts once.
-    const own = { ...slack };
-    await withinSlack(clock, own, options, (paced) => {
-      const fetch = (more: Abortable) =>
-        swarm.fetch([{ pack, chunks, descriptor }], { ...paced, ...more, priority: 'urgent', onUnstored });
-      return awaitsSource ? fetch(paced) : unlessNoSource(paced, fetch);
-    }).finally(() => (slack.leftMs = own.leftMs));
+    await fetchFromHosts([{ pack, chunks, descriptor }], { onChunk });
     return result;
   };
 }

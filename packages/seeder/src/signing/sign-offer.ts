@@ -1,13 +1,15 @@
 /** Checks the offer of a host. Its chunks come from hosts and from the cache, and never from the image in Glance. */
-import { imageKeyOf } from '@quarry/content';
-import type { ImageHash, Manifest } from '@quarry/content';
+import { imageKeyOf, isEmpty } from '@quarry/content';
+import type { ImageHash, Manifest, PackId } from '@quarry/content';
 import { fillFromSwarm } from '@quarry/download';
-import { checkImageHash, withoutThoseInUse } from '@quarry/image';
+import { createImageHasher, ImageError, withoutThoseInUse } from '@quarry/image';
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
 import { addOfferedPacks, requestOffered } from './check-offer.ts';
 import { cutOffer } from './cut-offer.ts';
 import { copyForeignPacks, createForeignReader } from './foreign-chunks.ts';
-import { createHostReader, readThrough } from './host-reads.ts';
+import { hashManifest } from './hash-manifest.ts';
+import { createHostFetch } from './host-reads.ts';
+import { createChunkLender } from './lend-chunks.ts';
 import { tryReserve, usingRoom } from './room.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
 import { withinSlack } from './slack.ts';
@@ -37,8 +39,9 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
     }
     const newBytes = await countMissingBytes(deps, manifest, job);
     job.progress.leftBytes = newBytes + image.imageBytes;
+    const freshPacks = findEmptyPacks(deps, manifest);
     await storeIfFitting(deps, job, manifest, newBytes);
-    await compareHash(deps, job, manifest, key.hash);
+    await compareHash(deps, job, manifest, { expected: key.hash, freshPacks });
     await job.confirm?.();
     await signManifest(deps, image, manifest, job);
     return { manifest, way: 'offered', newBytes };
@@ -60,13 +63,35 @@ async function storeIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, n
     await withinSlack(deps.clock, job.slack, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
 }
 
-async function compareHash(deps: SigningDeps, job: Job, manifest: Manifest, expectedHash: ImageHash): Promise<void> {
-  const { logger, compute } = deps;
+function findEmptyPacks({ store }: SigningDeps, { packs }: Manifest): ReadonlySet<PackId> {
+  const hasNoChunk = (pack: PackId): boolean => {
+    const present = store.present(pack);
+    return present !== undefined && isEmpty(present);
+  };
+  return new Set(packs.filter(hasNoChunk));
+}
+
+/** @throws ImageError IMAGE_HASH_MISMATCH, and as `hashManifest` */
+async function compareHash(
+  deps: SigningDeps,
+  job: Job,
+  manifest: Manifest,
+  { expected, freshPacks }: { readonly expected: ImageHash; readonly freshPacks: ReadonlySet<PackId> },
+): Promise<void> {
+  const { store, logger, compute } = deps;
   const { signal, onBytes, slack } = job;
-  const readAbsent = createHostReader(deps, { signal, onBytes, slack, awaitsSource: true });
+  const { algorithm } = expected;
+  const fetchAbsent = createHostFetch(deps, { signal, onBytes, slack, awaitsSource: true });
   const readForeign = createForeignReader(deps, job);
   await copyForeignPacks(deps, job, manifest, readForeign);
   job.room?.shrink(0);
-  const store = readThrough(deps.store, { readAbsent, readForeign });
-  await checkImageHash({ store, logger, compute }, manifest, { expectedHash, onBytes, signal });
+  const hasher = createImageHasher(algorithm, manifest.imageBytes);
+  const chunkFiles = hasher.isThreaded ? store.chunkFiles : undefined;
+  const pool = compute.blocks.openPool();
+  const lender = createChunkLender({ store, chunkFiles, pool, fetchAbsent, readForeign }, { signal });
+  const { value } = await hashManifest({ store, logger, lender, hasher }, manifest, { freshPacks, onBytes, signal });
+  if (value === expected.value) return;
+  const message = `manifest ${manifest.id} has the ${algorithm} hash ${value} instead of ${expected.value}`;
+  const details = { manifest: manifest.id, algorithm, expected: expected.value, actual: value };
+  throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
 }

@@ -1,0 +1,135 @@
+/** Computes the hash of an image from its manifest. The main thread passes ranges, and no bytes. */
+import { addChunk, chunkDigest, createChunkSet } from '@quarry/content';
+import type { ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import { createDescriptorCache, ImageError, imageSteps, storeFailure } from '@quarry/image';
+import type { HashPart, ImageHasher, ImageStep, StepPart } from '@quarry/image';
+import type { Abortable, Logger } from '@quarry/runtime';
+import { chunksOfPart, type ChunkLender, type LentChunks } from './lend-chunks.ts';
+
+interface HashDeps {
+  readonly store: Pick<PackStore, 'findPack' | 'dropChunks'>;
+  readonly logger: Logger;
+  readonly lender: ChunkLender;
+  /** The hasher is finished or discarded afterwards. */
+  readonly hasher: ImageHasher;
+}
+
+interface HashOptions extends Abortable {
+  /** Packs whose chunks were all compared with their digests a moment ago, when they arrived. */
+  readonly freshPacks: ReadonlySet<PackId>;
+  /** Called with the number of further bytes of the image. */
+  readonly onBytes: (bytes: number) => void;
+}
+
+/** Maximum bytes in one task of the thread. Other images wait for the thread meanwhile. */
+const BATCH_BYTES = 8 * 2 ** 20;
+/** Maximum bytes of a batch that are not in files. The transfer reuses only buffers of up to this size. */
+const BATCH_MEMORY_BYTES = 2 * 2 ** 20;
+/** The thread has this many batches while the next one arrives, so that it need not wait for a message. */
+const BATCHES_UNDER_WAY = 2;
+
+/** A part for the thread, and the chunk that it is. */
+interface Entry {
+  readonly part: HashPart;
+  readonly location?: { readonly descriptor: PackDescriptor; readonly chunk: number };
+}
+
+/**
+ * The caller references the packs. The result covers only chunks that match their digests.
+ * @throws ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
+ * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_PARTS, IMAGE_STORE_FAILED, IMAGE_THREAD_FAILED; as the lender and the signal
+ */
+export async function hashManifest(deps: HashDeps, manifest: Manifest, options: HashOptions): Promise<ImageHash> {
+  const { lender, hasher } = deps;
+  const { freshPacks, onBytes, signal } = options;
+  const steps = imageSteps(manifest, createDescriptorCache(deps, manifest, { signal }));
+  const loans = new Set<PromiseWithResolvers<void>>();
+  const underWay: (() => Promise<void>)[] = [];
+  try {
+    for await (const batch of batchesOf(steps, lender.needsMemory)) {
+      signal.throwIfAborted();
+      const loan = Promise.withResolvers<void>();
+      loans.add(loan);
+      const parts = batch.flatMap((step) => step.parts);
+      const entries = entriesOf(batch, await lender.lend(parts, loan.promise), freshPacks);
+      const { damaged } = await hasher.updateInPlace(entries.map(({ part }) => part));
+      const giveBack = (): void => {
+        loan.resolve();
+        loans.delete(loan);
+      };
+      damaged.then(giveBack, giveBack);
+      underWay.push(async () => {
+        await rejectDamaged(deps, entries, await damaged, { signal });
+        onBytes(batch.reduce((sum, { length }) => sum + length, 0));
+      });
+      if (underWay.length > BATCHES_UNDER_WAY) await underWay.shift()?.();
+    }
+    for (const finishBatch of underWay) await finishBatch();
+    return await hasher.finish();
+  } finally {
+    await hasher.discard(); // the thread must have stopped reading before its files close
+    for (const loan of loans) loan.resolve();
+  }
+}
+
+/** Combines steps, and divides long runs of zeros. */
+async function* batchesOf(
+  steps: AsyncIterable<ImageStep>,
+  needsMemory: (part: StepPart) => boolean,
+): AsyncGenerator<ImageStep[], void, undefined> {
+  let batch: ImageStep[] = [];
+  let totalBytes = 0;
+  let memoryBytes = 0;
+  for await (const step of steps) {
+    const stepMemoryBytes = step.parts.filter(needsMemory).reduce((sum, { length }) => sum + length, 0);
+    // Only a step of zeros is longer than a batch.
+    for (let at = 0; at < step.length; at += BATCH_BYTES) {
+      const length = Math.min(BATCH_BYTES, step.length - at);
+      if (totalBytes + length > BATCH_BYTES || memoryBytes + stepMemoryBytes > BATCH_MEMORY_BYTES) {
+        yield batch;
+        batch = [];
+        totalBytes = 0;
+        memoryBytes = 0;
+      }
+      batch.push({ ...step, offset: step.offset + at, length });
+      totalBytes += length;
+      memoryBytes += stepMemoryBytes;
+    }
+  }
+  yield batch;
+}
+
+function entriesOf(batch: readonly ImageStep[], lent: LentChunks, freshPacks: ReadonlySet<PackId>): Entry[] {
+  const entryOf = (descriptor: PackDescriptor, chunk: number): Entry => {
+    const { source, isVerified } = lent.find(descriptor.id, chunk);
+    const isChecked = !isVerified && !freshPacks.has(descriptor.id);
+    const digest = isChecked ? Buffer.from(chunkDigest(descriptor, chunk)).toString('base64') : undefined;
+    return { part: { source, digest }, location: { descriptor, chunk } };
+  };
+  return batch.flatMap(({ parts, length }): Entry[] => {
+    if (parts.length === 0) return [{ part: { zeros: length } }];
+    return parts.flatMap((part) => chunksOfPart(part).map((chunk) => entryOf(part.descriptor, chunk)));
+  });
+}
+
+/** Deletes the entries with these indexes from the cache, and throws if there are any. */
+async function rejectDamaged(
+  { store, logger }: HashDeps,
+  entries: readonly Entry[],
+  indexes: readonly number[],
+  { signal }: Abortable,
+): Promise<void> {
+  if (indexes.length === 0) return;
+  const locations = indexes.flatMap((index) => entries[index]?.location ?? []);
+  for (const [descriptor, group] of Map.groupBy(locations, (location) => location.descriptor)) {
+    const chunks = group.map(({ chunk }) => chunk);
+    logger.warn('chunks in the store are damaged', { pack: descriptor.id, chunks });
+    const dropped = createChunkSet(descriptor.chunkCount);
+    for (const chunk of chunks) addChunk(dropped, chunk);
+    await store.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
+      throw storeFailure('damaged chunks were deleted', error, signal);
+    });
+  }
+  const message = `the cache of this seeder had ${indexes.length} damaged chunks of the image. They are deleted now`;
+  throw new ImageError('IMAGE_CHUNK_BAD', message, { canRetry: true });
+}

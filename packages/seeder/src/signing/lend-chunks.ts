@@ -1,0 +1,156 @@
+/** Makes chunks readable for another thread: as ranges of the cache's files, or in shared memory. */
+import { addRun, chunkLength, chunkOffset, createChunkSet, pieceChunks } from '@quarry/content';
+import type { ChunkFile, PackDescriptor, PackId, PackStore, PackWant, PieceRun, ReadChunks } from '@quarry/content';
+import { hasRun, storeFailure } from '@quarry/image';
+import type { DataPart, StepPart } from '@quarry/image';
+import type { Abortable, BufferPool } from '@quarry/runtime';
+import type { FetchFromHosts } from './host-reads.ts';
+
+interface LentChunk extends Pick<DataPart, 'source'> {
+  /** Whether the chunk has just arrived, and was compared with its digest then. */
+  readonly isVerified: boolean;
+}
+
+export interface ChunkLender {
+  /** Whether `lend` would put this part into memory. */
+  readonly needsMemory: (part: StepPart) => boolean;
+  /**
+   * The files stay open, and the memory is not reused, until `returned` resolves. That holds after an error too.
+   * @throws ImageError IMAGE_STORE_FAILED; as `FetchFromHosts` and the signal
+   */
+  lend(parts: readonly StepPart[], returned: Promise<void>): Promise<LentChunks>;
+}
+
+interface LenderDeps {
+  readonly store: Pick<PackStore, 'readable' | 'readChunks' | 'isInForeignFile'>;
+  /** Undefined: all chunks of the cache are read into memory. */
+  readonly chunkFiles: PackStore['chunkFiles'];
+  /** Shared memory. A buffer has room for any part. */
+  readonly pool: BufferPool;
+  readonly fetchAbsent: FetchFromHosts;
+  /** Reads the chunks that are in the origin's files. */
+  readonly readForeign: ReadChunks;
+}
+
+export class LentChunks {
+  readonly #packs = new Map<PackId, Map<number, LentChunk>>();
+
+  add(pack: PackId, chunk: number, lent: LentChunk): void {
+    const chunks = this.#packs.get(pack) ?? new Map<number, LentChunk>();
+    this.#packs.set(pack, chunks.set(chunk, lent));
+  }
+
+  find(pack: PackId, chunk: number): LentChunk {
+    const lent = this.#packs.get(pack)?.get(chunk);
+    if (!lent) throw new TypeError(`chunk ${chunk} of pack ${pack} was not lent`);
+    return lent;
+  }
+}
+
+interface Loan extends Abortable {
+  readonly lent: LentChunks;
+  readonly returned: Promise<void>;
+}
+
+export function createChunkLender(deps: LenderDeps, { signal }: Abortable): ChunkLender {
+  const { store, chunkFiles } = deps;
+  const wayOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
+    if (!hasRun(store.readable(id), firstChunk, count)) return 'hosts';
+    return chunkFiles && !store.isInForeignFile?.(id) ? 'file' : 'read';
+  };
+  return {
+    needsMemory: (part) => wayOf(part) !== 'file',
+    async lend(parts, returned) {
+      const loan = { lent: new LentChunks(), returned, signal };
+      const { hosts = [], read = [], file = [] } = Object.groupBy(parts, wayOf);
+      // Hosts and the origin can take long. So the files come last: the cache cannot close while they are lent.
+      await lendFromHosts(deps, hosts, loan);
+      await lendByReading(deps, read, loan);
+      for (const [descriptor, ofPack] of Map.groupBy(file, (part) => part.descriptor))
+        if (!(await lendFile(deps, descriptor, ofPack, loan))) await lendByReading(deps, ofPack, loan);
+      return loan.lent;
+    },
+  };
+}
+
+/** The numbers of the chunks within their pack. */
+export function chunksOfPart({ firstChunk, count }: StepPart): number[] {
+  return Array.from({ length: count }, (_, i) => firstChunk + i);
+}
+
+async function lendFromHosts({ fetchAbsent }: LenderDeps, parts: readonly StepPart[], loan: Loan): Promise<void> {
+  if (parts.length === 0) return;
+  const wants = new Map<PackId, PackWant>();
+  for (const { descriptor, firstChunk, count } of parts) {
+    const pack = descriptor.id;
+    const want = wants.get(pack) ?? { pack, descriptor, chunks: createChunkSet(descriptor.chunkCount) };
+    addRun(want.chunks, firstChunk, count);
+    wants.set(pack, want);
+  }
+  const onChunk = (pack: PackId, chunk: number, source: Uint8Array): void =>
+    loan.lent.add(pack, chunk, { source, isVerified: true });
+  await fetchAbsent([...wants.values()], { onChunk, returned: loan.returned });
+}
+
+async function lendByReading(deps: LenderDeps, parts: readonly StepPart[], loan: Loan): Promise<void> {
+  const { store, pool, readForeign } = deps;
+  const { lent, returned, signal } = loan;
+  let free: Uint8Array = new Uint8Array(0);
+  const allocate = (length: number): Uint8Array => {
+    if (free.length < length) {
+      const block = pool.take();
+      void returned.then(() => pool.give(block));
+      free = block;
+    }
+    const bytes = free.subarray(0, length);
+    free = free.subarray(length);
+    return bytes;
+  };
+  const readPart = async (part: StepPart): Promise<void> => {
+    const { descriptor, firstChunk, count, length } = part;
+    const pack = descriptor.id;
+    const into = allocate(length);
+    if (store.isInForeignFile?.(pack)) await readForeign(pack, firstChunk, count, { into, signal });
+    else await store.readChunks(pack, firstChunk, count, { into, signal });
+    const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
+    for (const chunk of chunksOfPart(part))
+      lent.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
+  };
+  // All reads end before an error is passed on, so that none writes into memory that is used again.
+  for (const result of await Promise.allSettled(parts.map(readPart)))
+    if (result.status === 'rejected') throw storeFailure('an image was read', result.reason, signal);
+}
+
+/** Resolves to false if the cache has no file of its own with all these chunks. */
+function lendFile(
+  { chunkFiles }: LenderDeps,
+  descriptor: PackDescriptor,
+  parts: readonly StepPart[],
+  { lent, returned }: Loan,
+): Promise<boolean> {
+  const chunks = parts.flatMap(chunksOfPart);
+  const run = piecesAround(descriptor, Math.min(...chunks), Math.max(...chunks));
+  const { promise, resolve } = Promise.withResolvers<boolean>();
+  const use = async ({ fds, positions, isWritten, state }: ChunkFile): Promise<void> => {
+    if (state !== undefined || chunks.some((chunk) => !isWritten[chunk - run.first])) return;
+    for (const chunk of chunks) {
+      const fd = fds[chunk - run.first] ?? -1;
+      const position = positions[chunk - run.first] ?? 0;
+      const source = { fd, position, length: chunkLength(descriptor, chunk) };
+      lent.add(descriptor.id, chunk, { source, isVerified: false });
+    }
+    resolve(true);
+    await returned;
+  };
+  // After an error the caller reads the chunks, and that reports what is wrong with them.
+  const giveUp = (): void => resolve(false);
+  Promise.resolve(chunkFiles?.read(descriptor.id, run, use)).then(giveUp, giveUp);
+  return promise;
+}
+
+function piecesAround(descriptor: PackDescriptor, firstChunk: number, lastChunk: number): PieceRun {
+  const pieceOf = (chunk: number): PieceRun => pieceChunks(descriptor, Math.floor(chunk / descriptor.chunksPerPiece));
+  const { first } = pieceOf(firstChunk);
+  const last = pieceOf(lastChunk);
+  return { first, count: last.first + last.count - first };
+}

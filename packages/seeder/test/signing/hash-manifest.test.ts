@@ -1,0 +1,99 @@
+import { createHash } from 'node:crypto';
+import { open, readdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { addChunk, createChunkSet, imageRef, publicDomain } from '@quarry/content';
+import type { Manifest, PackId, PackStore } from '@quarry/content';
+import { createImageHasher, ingestImage } from '@quarry/image';
+import fc from 'fast-check';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { streamOf } from '../../../image/test/support/streams.ts';
+import { hashManifest } from '../../src/signing/hash-manifest.ts';
+import { createHostFetch } from '../../src/signing/host-reads.ts';
+import { createChunkLender } from '../../src/signing/lend-chunks.ts';
+import { createSlack } from '../../src/signing/slack.ts';
+import { openDiskSeeder, type DiskSeeder } from '../test-seeder.ts';
+import { CHUNK_BYTES, diskChunks } from './offering.ts';
+
+interface Options {
+  readonly onBytes?: (bytes: number) => void;
+  readonly files?: PackStore['chunkFiles'];
+}
+
+const chunks = diskChunks(200, 1);
+let seeder: DiskSeeder;
+let images = 0;
+
+beforeEach(async () => {
+  seeder = await openDiskSeeder({});
+  seeder.addHost();
+});
+afterEach(() => seeder.close());
+
+/** Cuts an image on the seeder and on its host. */
+async function cut(bytes: Uint8Array): Promise<Manifest> {
+  images += 1;
+  const source = { ref: imageRef(`image-${images}`), domain: publicDomain };
+  for (const host of seeder.hosts) await ingestImage(host, { ...source, bytes: streamOf(bytes) });
+  return (await ingestImage(seeder, { ...source, bytes: streamOf(bytes) })).manifest;
+}
+
+describe.for([
+  { where: 'on another thread', isThreaded: true },
+  { where: 'on the main thread', isThreaded: false },
+])('the hash of a manifest $where', ({ isThreaded }) => {
+  async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.store.chunkFiles }: Options = {}) {
+    const { store, logger, compute } = seeder;
+    const { signal } = new AbortController();
+    const slack = createSlack(publicDomain);
+    const fetchAbsent = createHostFetch(seeder, { signal, slack, awaitsSource: true, onBytes() {} });
+    const sources = { store, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
+    const chunkFiles = isThreaded ? files : undefined;
+    const lender = createChunkLender({ ...sources, chunkFiles, pool: compute.blocks.openPool() }, { signal });
+    const hasher = createImageHasher('sha256', isThreaded ? Infinity : 0);
+    const options = { freshPacks: new Set<PackId>(), onBytes, signal };
+    return (await hashManifest({ store, logger, lender, hasher }, manifest, options)).value;
+  }
+  const sha256 = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
+
+  test('is that of the image, whichever chunks are zeros, in the cache, or only on hosts', async () => {
+    const [pack] = (await cut(Buffer.concat(chunks))).packs as [PackId];
+    const anyRun = fc.record({ first: fc.nat(199), count: fc.nat(150), isZeros: fc.boolean() });
+    await fc.assert(
+      fc.asyncProperty(fc.array(anyRun, { maxLength: 5 }), fc.array(fc.nat(199)), async (runs, absent) => {
+        await seeder.swarm.fetch([{ pack, chunks: seeder.hosts[0]?.store.present(pack) ?? expect.fail('lost') }]);
+        const parts = runs.flatMap(({ first, count, isZeros }) =>
+          isZeros ? [Buffer.alloc(count * CHUNK_BYTES)] : chunks.slice(first, first + count),
+        );
+        const image = Buffer.concat([...chunks.slice(0, 1), ...parts]);
+        const manifest = await cut(image);
+        const dropped = createChunkSet(chunks.length);
+        for (const chunk of absent) addChunk(dropped, chunk);
+        await seeder.store.dropChunks(pack, dropped);
+        let countedBytes = 0;
+        expect(await hash(manifest, { onBytes: (bytes) => void (countedBytes += bytes) })).toBe(sha256(image));
+        expect(countedBytes).toBe(image.length);
+      }),
+      { numRuns: 8 },
+    );
+  });
+
+  test('is the same if the cache lends no file', async () => {
+    const image = Buffer.concat(chunks);
+    const files = { ...seeder.store.chunkFiles, read: async () => false } as PackStore['chunkFiles'];
+    expect(await hash(await cut(image), { files })).toBe(sha256(image));
+  });
+
+  test('fails for a damaged chunk in the cache, and takes that from a host the next time', async () => {
+    const image = Buffer.concat(chunks);
+    const manifest = await cut(image);
+    const [pack] = manifest.packs as [PackId];
+    const directory = join(dirname(seeder.directory), 'store');
+    const names = await readdir(directory, { recursive: true });
+    const name = names.find((each) => each.endsWith(`${pack}.pack`)) ?? expect.fail('the pack has no file');
+    await using file = await open(join(directory, name), 'r+');
+    await file.write('damage', 150.5 * CHUNK_BYTES);
+    await expect(hash(manifest)).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
+    expect(seeder.logged('chunks in the store are damaged')).toEqual([{ pack, chunks: [150] }]);
+    expect(await hash(manifest)).toBe(sha256(image));
+  });
+});
