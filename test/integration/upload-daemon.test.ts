@@ -1,13 +1,15 @@
 // Uploads through real daemons: what is stored, and what becomes of one in whose middle the daemon is killed.
 import { once } from 'node:events';
 import http from 'node:http';
-import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { startUploadGlance, type UploadGlance } from '../../packages/gateway/test/upload/support/upload-glance.ts';
 import { blocks } from '../../packages/gateway/test/upload/support/upload-gateway.ts';
 import { uploadLikeNova, type RawAnswer } from '../../packages/gateway/test/upload/support/upload-like-nova.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { createCluster, type Cluster, type Member } from './support/cluster.ts';
-import { knows } from './support/gateway-node.ts';
+import { hasSigned, knows, startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { startSmallGlance } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;
 const DATA = Buffer.concat([Buffer.from('QFI\xfb', 'latin1'), ...blocks(8 * MIB)]);
@@ -79,4 +81,27 @@ describe('an upload through a daemon', () => {
     await show(id, 'req-2');
     expect((await put(id, 'req-2')).status).toBe(204);
   });
+});
+
+test('if an upload changes on its way to Glance, its host serves the bytes that Glance has', async () => {
+  const change = (bytes: Buffer): Buffer => bytes.fill('changed', 3 * MIB, 3 * MIB + 7);
+  const glance = await startSmallGlance([], change);
+  onTestFinished(() => glance.stop());
+  const cluster = await createCluster();
+  onTestFinished(() => cluster.stop());
+  const seeder = await startGlanceSeeder(cluster, glance.url);
+  const host = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
+  const id = glance.queueSnapshot();
+  const url = `${host.url}/v2/images/${id}/file`;
+  const headers = { 'x-auth-token': 'token' };
+  const download = async (): Promise<Buffer> => Buffer.from(await (await fetch(url, { headers })).arrayBuffer());
+  const inGlance = change(Buffer.from(DATA));
+
+  expect((await fetch(url, { method: 'PUT', headers, body: DATA })).status).toBe(204);
+  await knows(host, [id]);
+  expect((await download()).equals(inGlance)).toBe(true);
+  await seeder.seed(id, { getsView: false });
+  expect((await download()).equals(inGlance)).toBe(true);
+  await hasSigned(host, [id]);
+  expect(await seeder.countSigned()).toMatchObject({ offered: 0 });
 });

@@ -33,7 +33,8 @@ export function newImage(mebibytes: number, visibility: GlanceImage['visibility'
   return imageOfBytes(randomBytes(mebibytes * 2 ** 20), visibility);
 }
 
-export async function startSmallGlance(images: readonly GlanceImage[]) {
+/** `onUpload` may change the bytes of an upload before Glance hashes them. */
+export async function startSmallGlance(images: readonly GlanceImage[], onUpload?: (bytes: Buffer) => void) {
   const entries = new Map(
     images.map(({ id, bytes, visibility, fields }) => {
       const record = { ...glanceRecord(id, bytes), visibility, owner: 'a', ...fields };
@@ -60,6 +61,7 @@ export async function startSmallGlance(images: readonly GlanceImage[]) {
     if (!isFile) return sendJson(response, entry.record);
     if (request.method === 'PUT')
       return void buffer(request).then((bytes) => {
+        onUpload?.(bytes);
         entry.bytes = bytes;
         Object.assign(entry.record, glanceRecord(id, bytes), { disk_format: 'raw' });
         response.writeHead(204).end();

@@ -1,0 +1,75 @@
+// Counts the work of a shelve on its host, and of its signature on the seeder. No count depends on the speed of the
+// machine. The lower bounds show that the counters work.
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { usageOfThreads, type RunningProcess } from '@quarry/storm';
+import { expect, onTestFinished, test } from 'vitest';
+import { createCluster, daemonScript } from './support/cluster.ts';
+import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { startSmallGlance } from './support/small-glance.ts';
+
+const MIB = 2 ** 20;
+/** A seeder hashes an image of up to 32 MiB on its main thread, because a thread would cost more. */
+const IMAGE_BYTES = 96 * MIB;
+/** For manifests, messages, and the chunks that the seeder inspects for a guest view. */
+const OVERHEAD_BYTES = IMAGE_BYTES / 8;
+
+async function countsOf(process: RunningProcess, report: number) {
+  const numbersOf = async (word: string): Promise<number[]> =>
+    (await process.findLine((text) => text.startsWith(`${word} ${report} `))).split(' ').slice(2).map(Number);
+  process.signal('SIGUSR2');
+  const [[hashed = NaN, sha512 = NaN, mainHashed = NaN], [mainCopied = NaN]] = await Promise.all([
+    numbersOf('hashed'),
+    numbersOf('copied'),
+  ]);
+  const mainRead = (await usageOfThreads(process.pid)).find(({ name }) => name === 'main')?.readBytes ?? NaN;
+  return { hashed, sha512, mainHashed, mainCopied, mainRead };
+}
+
+type Counts = Awaited<ReturnType<typeof countsOf>>;
+
+/** Resolves to a function that returns by how much the counts have grown. */
+async function startCounting(process: RunningProcess): Promise<() => Promise<Counts>> {
+  const before = await countsOf(process, 1);
+  return async () => {
+    const counts = await countsOf(process, 2);
+    for (const name of Object.keys(counts) as (keyof Counts)[]) counts[name] -= before[name];
+    return counts;
+  };
+}
+
+test.for([
+  { cache: 'room', flags: [] },
+  { cache: 'no room', flags: ['--store-size', '16MiB'] },
+])('a shelve is hashed once on its host, and passes no main thread of a seeder with $cache', async ({ flags }) => {
+  const hooks = ['hashes', 'copies'].map((what) => `--import=${join(import.meta.dirname, `support/count-${what}.ts`)}`);
+  const glance = await startSmallGlance([]);
+  onTestFinished(() => glance.stop());
+  const cluster = await createCluster({ command: [...hooks, daemonScript] });
+  onTestFinished(() => cluster.stop());
+  const seeder = await startGlanceSeeder(cluster, glance.url, { flags });
+  const host = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
+  const countHost = await startCounting(host.process);
+  const countSeeder = await startCounting(seeder.member().process);
+
+  const id = glance.queueSnapshot();
+  const body = randomBytes(IMAGE_BYTES);
+  body.set([0x55, 0xaa], 510); // the signature of a boot sector, so that the image is cut as a disk
+  expect((await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', body })).status).toBe(204);
+  await hasSigned(host, [id]);
+  const onHost = await countHost();
+  const onSeeder = await countSeeder();
+
+  expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, cut: 0 });
+  expect.soft(onHost).toMatchObject({ sha512: 0, mainHashed: 0 });
+  expect.soft(onHost.hashed).toBeGreaterThanOrEqual(IMAGE_BYTES);
+  expect.soft(onHost.hashed).toBeLessThan(IMAGE_BYTES + OVERHEAD_BYTES);
+  expect.soft(onHost.mainRead).toBeGreaterThanOrEqual(IMAGE_BYTES);
+  expect.soft(onHost.mainCopied).toBeGreaterThan(0);
+
+  expect.soft(onSeeder.sha512).toBe(IMAGE_BYTES);
+  expect.soft(onSeeder.mainHashed).toBeLessThan(OVERHEAD_BYTES);
+  expect.soft(onSeeder.mainRead).toBeLessThan(OVERHEAD_BYTES);
+  expect.soft(onSeeder.mainCopied).toBeLessThan(OVERHEAD_BYTES);
+});
