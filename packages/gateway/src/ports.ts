@@ -54,9 +54,9 @@ export type GlanceOrigin = Pick<Origin, 'kind' | 'open' | 'canRange'>;
  * - `open` resolves when the first bytes are ready, so that earlier errors are rejections. It decides whether the
  *   cluster or `origin` sends them, and applies the limit.
  * - `ingest` reads an upload to its end, and offers the image to the seeders when `confirm` has resolved. `confirm`
- *   gets the size of all bytes, and resolves to Glance's hash. That hash proves nothing about these bytes until a seeder
- *   has compared them with it. If `confirm` or `read` reject, or the signal aborts, nothing of the image remains.
- *   It must not delay the reader before it for longer than the disk needs.
+ *   gets the size of all bytes, and resolves to Glance's hash. That hash proves nothing about these bytes until a
+ *   seeder has compared them with it. If `confirm` or `read` reject, or the signal aborts, nothing of the image
+ *   remains. It must not delay the reader before it for longer than the disk needs.
  * - `forget` deletes the image on this host, and reports the deletion to the seeders.
  * - `limit` passes on data that Glance sends past `open`, as fast as the limit on reads from Glance allows.
  */
