@@ -40,7 +40,7 @@ const gains = tableOf(
 const losses = tableOf(
   ['if', 'without Quarry', 'with Quarry'],
   [
-    'instances can boot from volumes: one unshelve from a volume, and from a local disk',
+    'instances can boot from volumes: one unshelve from a volume, and the first of a host from a local disk',
     'unshelve',
     times('volume.unshelve', 'prepared.128.unshelve'),
   ],

@@ -3,14 +3,14 @@ import { spawnSync } from 'node:child_process';
 import { mkdir, mkdtemp, readdir, readFile, rm, statfs } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
+import { syncDirectory, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { CHUNK, numbers, openRawFileHost, publishView } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { publishRelatedViews, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { writeDisk } from '../../packages/nova/src/placer/write-disk.ts';
 import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
-import { nodeCommand, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
+import { nodeCommand, runToEnd, startProcess } from '../../packages/storm/src/toolkit/processes.ts';
 import { describeIf, isInstalled } from '../setup/describe-with.ts';
 
 const MIB = 2 ** 20;
@@ -38,9 +38,17 @@ async function hostOn(mount: string, { hasStore = false } = {}) {
   await holder.findLine(() => true);
   const base = `/proc/${holder.pid}/root${directory}`;
   const host = await openRawFileHost(seeder, hasStore ? base : root, base);
-  closers.push(() => host.store.close());
+  closers.push(() => host.store.close().catch(() => {})); // it fails after a power cut
   const freeBytes = (): Promise<number> => statfs(base).then(({ bfree, bsize }) => bfree * bsize);
-  return { ...host, base, freeBytes };
+  /** XFS drops all that it has not written, as in a power cut. */
+  const cutPower = async (): Promise<void> => {
+    const inMounts = (script: string) =>
+      runToEnd(['nsenter', '-m', '-t', `${holder.pid}`, 'sh', '-c', script, directory]);
+    await inMounts('xfs_io -x -c shutdown "$0"');
+    await host.store.close().catch(() => {}); // its disk is gone
+    await inMounts('umount "$0" && mount -o loop "$0.img" "$0"');
+  };
+  return { ...host, base, freeBytes, cutPower };
 }
 
 /** Writes a disk with all clusters of the view, as the placer does. */
@@ -87,6 +95,18 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
     expect(before - (await host.freeBytes())).toBeLessThan(MIB);
     expect((await host.store.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
     expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
+  });
+
+  test.for([true, false])('a disk and a base file survive a power cut. They are clones: %s', async (hasStore) => {
+    const host = await hostOn(XFS, { hasStore });
+    const view = await publishView(seeder, 'snapshot', numbers(7000, 64), 'project:a');
+    const [disk, baseFile] = [join(host.base, 'disk'), join(host.base, 'base')];
+    await writeChanges(host, view, disk);
+    await host.place(view, 'base');
+    await syncDirectory(host.base);
+    await host.cutPower();
+    expect((await readFile(disk)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
+    expect((await readFile(baseFile)).equals(view.bytes)).toBe(true);
   });
 });
 

@@ -10,14 +10,14 @@ export interface CpuCost {
 
 export type CpuCosts = Readonly<Record<'unshelve' | 'send' | 'download', CpuCost>>;
 
-/** `npm run bench -- cpu` measures these. Each comment names the row of its table. */
+/** `npm run bench -- cpu --size 1GiB` has measured these on ext4. Each comment names the row of its table. */
 export const cpuCosts: CpuCosts = {
   /** "an unshelve, per GB of contiguous changes" */
-  unshelve: { all: 7.5, busiest: 1.5 },
+  unshelve: { all: 3.4, busiest: 0.72 },
   /** "sending these changes" */
-  send: { all: 1.4, busiest: 0.85 },
+  send: { all: 0.95, busiest: 0.25 },
   /** "a download from the cache" */
-  download: { all: 1.7, busiest: 0.6 },
+  download: { all: 1.3, busiest: 0.54 },
 };
 
 const FREE: CpuCost = { all: 0, busiest: 0 };
