@@ -74,9 +74,10 @@ export class Tee {
    * reason given to `drop`
    */
   async *readSecond(pool: BufferPool): AsyncGenerator<Uint8Array, void, undefined> {
+    let block: Uint8Array | undefined;
     try {
       while (await this.#awaitBacklog()) {
-        const block = pool.take();
+        block = pool.take();
         let filledBytes = 0;
         while (filledBytes < block.length && (await this.#awaitBacklog())) {
           // A write to a file may have begun since the wait ended.
@@ -84,9 +85,12 @@ export class Tee {
           this.#startSpilling(); // a file may have become free
           this.#wakeFirst();
         }
-        yield block.subarray(0, filledBytes);
+        const filled = block.subarray(0, filledBytes);
+        block = undefined;
+        yield filled;
       }
     } finally {
+      if (block) pool.give(block);
       this.close();
     }
   }

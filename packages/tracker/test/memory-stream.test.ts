@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { fullChunkSet } from '@quarry/content';
 import type { SegmentRequest, SegmentResult, Transfer } from '@quarry/content';
+import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { samplePack } from '../../content/test/conformance/sample-pack.ts';
 import { createMemoryStreams } from '../src/segments/memory-stream.ts';
@@ -13,7 +14,7 @@ test('the memory of a stream is lent without a copy, and reused only when each o
     targets.push(into?.buffer);
     return { receivedBytes: () => 0, done: Promise.resolve({ outcome: 'complete' } as SegmentResult) };
   };
-  const receiveInMemory = createMemoryStreams({ receive });
+  const receiveInMemory = createMemoryStreams({ receive }, createVirtualClock());
   const { signal } = new AbortController();
   const uses: PromiseWithResolvers<void>[] = [];
   /** Resolves to the memory of a new stream. Its pieces stay in use. */

@@ -1,9 +1,8 @@
 import { maskedBytes, pieceMask, plainBytesOf, receivedPiece } from '@quarry/content';
 import type { SegmentRequest, SegmentStream, Transfer, VerifiedPiece } from '@quarry/content';
-import type { Abortable } from '@quarry/runtime';
+import { createBufferAllocator, type Abortable, type Clock } from '@quarry/runtime';
 
-/** The garbage collector frees shared memory late. So this many buffers of this size are used again. */
-const SPARE_BUFFERS = 8;
+/** The garbage collector frees shared memory late. So buffers of this size are used again. */
 const BUFFER_BYTES = 2 * 2 ** 20;
 
 /**
@@ -15,20 +14,17 @@ export type ReceiveInMemory = (
   options: Abortable & { readonly onPiece: (piece: VerifiedPiece) => Promise<unknown> },
 ) => SegmentStream;
 
-export function createMemoryStreams(transfer: Pick<Transfer, 'receive'>): ReceiveInMemory {
-  const spare: Uint8Array[] = [];
+export function createMemoryStreams(transfer: Pick<Transfer, 'receive'>, clock: Clock): ReceiveInMemory {
+  const pool = createBufferAllocator({ bufferBytes: BUFFER_BYTES, isShared: true, clock }).openPool();
   const take = (bytes: number): Uint8Array =>
-    (bytes <= BUFFER_BYTES && spare.pop()) || new Uint8Array(new SharedArrayBuffer(Math.max(bytes, BUFFER_BYTES)));
-  const give = (buffer: Uint8Array): void => {
-    if (buffer.length === BUFFER_BYTES && spare.length < SPARE_BUFFERS) spare.push(buffer);
-  };
+    bytes <= BUFFER_BYTES ? pool.take() : new Uint8Array(new SharedArrayBuffer(bytes));
 
   return (request, { signal, onPiece }) => {
     const into = take(plainBytesOf(request.descriptor, request.chunks));
     const stream = transfer.receive({ ...request, into }, { signal });
     const done = stream.done.then((result) => {
       const pieces = result.outcome === 'complete' ? [...piecesIn(into, request)] : [];
-      void Promise.allSettled(pieces.map((piece) => onPiece(piece))).then(() => give(into));
+      void Promise.allSettled(pieces.map((piece) => onPiece(piece))).then(() => pool.give(into));
       return result;
     });
     return { ...stream, done };

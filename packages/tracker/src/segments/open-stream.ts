@@ -25,7 +25,7 @@ export function createStreamOpener(
   fetches: FetchTable,
   { onOriginFailure, onUnstored }: OpenerEvents,
 ): (stream: AssignedStream) => SegmentStream | undefined {
-  const receiveInMemory = createMemoryStreams(transfer);
+  const receiveInMemory = createMemoryStreams(transfer, clock);
 
   /** Each fetch can read only the chunks of its own image. Later ones find many of them present. */
   function* originParts(pack: PackId, asked: ChunkSet): Generator<OriginPart> {
