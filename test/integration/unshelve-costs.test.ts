@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { runToEnd, usageOfThreads } from '@quarry/storm';
 import type { RunningProcess } from '@quarry/storm';
 import { expect, test } from 'vitest';
+import { missingForCtime } from '../../packages/nova/test/support/nova-host.ts';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
 import { describeIf } from '../setup/describe-with.ts';
@@ -58,13 +59,13 @@ async function sumInMiB(counts: readonly Promise<number>[]): Promise<number> {
   return (await Promise.all(counts)).reduce((sum, bytes) => sum + bytes) / MIB;
 }
 
-function expectAbout(what: string, countedMiB: number, expectedMiB: number): void {
+function expectAbout(what: string, countedMiB: number, expectedMiB: number, optionalMiB = 0): void {
   expect.soft(countedMiB, what).toBeGreaterThanOrEqual(expectedMiB);
-  expect.soft(countedMiB, what).toBeLessThan(expectedMiB + OVERHEAD_MIB);
+  expect.soft(countedMiB, what).toBeLessThan(expectedMiB + optionalMiB + OVERHEAD_MIB);
 }
 
 describeWithOpenStack('an unshelve', () => {
-  describeIf(missingForFuse, 'with a lazy base file', () => {
+  describeIf([...missingForFuse, ...missingForCtime], 'with a lazy base file', () => {
     test('spares the store and the main threads, writes its changes twice, and repeats no pass', async () => {
       const hook = join(import.meta.dirname, 'support/count-hashes.ts');
       const site = await startUnshelveSite({ nodeFlags: [`--import=${hook}`], hasFuse: true });
@@ -104,7 +105,9 @@ describeWithOpenStack('an unshelve', () => {
           expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
           // The changes go to the cache, and from there to the disk.
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
-          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, (hasPass ? originalMiB : 0) + changedMiB);
+          // Changes that have arrived during the pass are hashed again before the placer copies them.
+          const [passMiB, earlyMiB] = hasPass ? [originalMiB, changedMiB] : [0, 0];
+          expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, passMiB + changedMiB, earlyMiB);
           // The first unshelve also loads code.
           if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);
           isWarm = true;

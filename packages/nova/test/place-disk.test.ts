@@ -27,6 +27,7 @@ import { connect } from '../../image/test/support/fetch-node.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
 import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
+import { PlacerError } from '../src/placer/placer.ts';
 import type { BaseDigests } from '../src/prepare/base-digests.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
 import { createOriginals } from '../src/prepare/originals.ts';
@@ -144,7 +145,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
    * `lazy`, plain files stand for those that FUSE would show.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const { original, isLazy = false, isGone = false, hasRoom = true, beforePass } = conditions;
+    const { original, isLazy = false, isGone = false, hasRoom = true, beforePass, error } = conditions;
     const view = await publish(snapshot, disk);
     const contents = new Map([[view.manifest.id, disk]]);
     if (original) contents.set((await publish(originalId, original)).manifest.id, original);
@@ -169,7 +170,10 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     return await placeDisk(
       { ...deps, originals: createOriginals(deps) },
       { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
-      (file, newDisk) => placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() }),
+      async (file, newDisk) => {
+        if (error) throw error;
+        await placer.place({ ...file, request, disk: newDisk }, { onBuilt: () => void host.download() });
+      },
       { signal },
     );
   }
@@ -233,6 +237,29 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     };
     expect(await prepare(disk, { ...conditions, ...(isSigned && { original }), beforePass })).toBe(2 * MIB);
     expectAsNova(disk);
+  });
+
+  test('takes no chunk that was damaged in the cache during the pass', async () => {
+    const original = noise(MIB, 21);
+    const disk = Buffer.concat([original, noise(MIB, 22)]);
+    writeFileSync(host.base(originalId), original);
+    const beforePass = async (manifest: Manifest): Promise<void> => {
+      await expect.poll(() => findAbsentRanges(store.packs, manifest)).toEqual([{ from: 0, to: MIB }]);
+      const names = readdirSync(pathOf('store'), { recursive: true, encoding: 'utf8' });
+      const path = join(pathOf('store'), names.find((name) => name.endsWith('.pack')) ?? '');
+      writeFileSync(path, Buffer.alloc(statSync(path).size, 1));
+    };
+    await prepare(disk, { isLazy: true, beforePass });
+    expectAsNova(disk);
+  });
+
+  test("leaves no chunks in the way of Nova's own download if the host's disk is full", async () => {
+    const disk = noise(2 * MIB, 23);
+    writeFileSync(host.base(originalId), disk.subarray(0, MIB));
+    const error = new PlacerError('PLACER_FAILED', 'ENOSPC: no space left on device, write');
+    await expect(prepare(disk, { error })).rejects.toBe(error);
+    expect(store.packs.usage().presentBytes).toBe(0);
+    await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
   });
 
   test('takes no damaged cluster from its original image', async () => {
@@ -312,6 +339,8 @@ interface Conditions {
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
   readonly hasRoom?: boolean;
+  /** The answer of the placer. */
+  readonly error?: Error;
   /** Delays the pass over the base file. Gets the manifest of the snapshot. */
   readonly beforePass?: (manifest: Manifest) => Promise<void>;
 }

@@ -1,6 +1,6 @@
 import type { DownloadProgress, ImageCatalog, OriginImage, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import type { Swarm } from '@quarry/content';
-import type { BlockReaderDeps, ChunkTest, FileBatch, ImageRange } from '@quarry/image';
+import type { BlockReaderDeps, FileBatch, ImageRange } from '@quarry/image';
 import type { AbortOptions, Clock, Random } from '@quarry/runtime';
 import type { LimitedOrigin } from '../direct/limited-origin.ts';
 import type { DownloadNumbers } from '../options.ts';
@@ -107,10 +107,7 @@ export interface FillOptions extends AbortOptions, FetchListener {
   readonly isBackground?: boolean | undefined;
 }
 
-export interface FileReadOptions extends Omit<ReadOptions, 'isUrgent'> {
-  /** From an earlier `selectOldChunks`, so that chunks which have arrived since are not hashed again. */
-  readonly isOld?: ChunkTest | undefined;
-}
+export type FileReadOptions = Omit<ReadOptions, 'isUrgent'>;
 
 export interface ReadOptions extends AbortOptions, FetchListener {
   /**

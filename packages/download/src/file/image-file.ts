@@ -74,12 +74,12 @@ class OpenFile implements ImageFile {
 
   async *readFiles(
     ranges: readonly ImageRange[],
-    { isOld: givenOld, ...options }: FileReadOptions = {},
+    options: FileReadOptions = {},
   ): AsyncGenerator<FileBatch, void, undefined> {
     const { signal } = this.#untilClosed(options);
     const { descriptorOf } = this.#packs;
     const batches = this.#readWith(ranges, { ...options, signal }, () => {
-      const isOld = givenOld ?? selectOldChunks(this.#deps.store, packsIn(this.manifest, ranges));
+      const isOld = selectOldChunks(this.#deps.store, packsIn(this.manifest, ranges));
       return (range, following) =>
         openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
     });

@@ -3,7 +3,7 @@
  * file. That misses only damage below the file system. No program can set a ctime: see inode(7).
  */
 import { constants, fstat, type BigIntStats } from 'node:fs';
-import { open, type FileHandle } from 'node:fs/promises';
+import { open, statfs, type FileHandle } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { limits, type DigestRanges } from '@quarry/content';
 import type { Compute } from '@quarry/image';
@@ -37,6 +37,8 @@ interface Pass extends FileDigests {
 const KEPT_MS = 3_600_000;
 /** A write within the same tick of the file system's clock would keep the ctime. Some tick only every two seconds. */
 const MIN_AGE_MS = 2000;
+/** The types of ext4, XFS and btrfs in statfs(2). On tmpfs, a write through a mapping can keep the ctime. */
+const RELIABLE_TYPES = new Set([0xef53, 0x58465342, 0x9123683e]);
 /** Enough for base files with 128 GiB of data. */
 const MAX_MEMORY_BYTES = 64 * 2 ** 20;
 
@@ -58,7 +60,8 @@ export function createBaseDigests(deps: {
     const beganMs = clock.now();
     const wallMs = clock.wallMs();
     const stats = await file.stat({ bigint: true });
-    const isSettled = wallMs - Number(stats.ctimeMs) > MIN_AGE_MS && (await protectPages(file));
+    const isOld = wallMs - Number(stats.ctimeMs) > MIN_AGE_MS;
+    const isSettled = isOld && (await hasReliableCtime(path)) && (await protectPages(file));
     const found = { rawBytes: Number(stats.size), digests: await digestFile(compute, file, { signal }) };
     const memoryBytes = found.digests.reduce((sum, { digests }) => sum + digests.length, 0);
     if (isSettled && memoryBytes <= MAX_MEMORY_BYTES)
@@ -94,6 +97,11 @@ export function openBase(path: string): Promise<FileHandle> {
 export async function statBase(path: string): Promise<BigIntStats> {
   await using file = await openBase(path);
   return await file.stat({ bigint: true });
+}
+
+/** Whether the file system of a path is known to set the ctime for each change. */
+export async function hasReliableCtime(path: string): Promise<boolean> {
+  return RELIABLE_TYPES.has((await statfs(path)).type);
 }
 
 /** A write through a mapping sets the ctime only if its page is clean. Resolves to false if the sync fails. */

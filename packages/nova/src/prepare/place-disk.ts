@@ -2,8 +2,7 @@
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
-import { bytesInRanges, chunksInImage, findAbsentRanges, selectOldChunks, selectRanges } from '@quarry/image';
-import type { ChunkTest, ImageRange } from '@quarry/image';
+import { bytesInRanges, chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { asErrorOfBaseImage } from '../slow/causes.ts';
@@ -11,6 +10,7 @@ import { openBase, type BaseDigests } from './base-digests.ts';
 import { digestsOfView, type DiskDigests } from './compare-disks.ts';
 import { fetchEarly } from './fetch-early.ts';
 import { findChanges, type Changes } from './find-changes.ts';
+import { freeingSpace } from './free-space.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
 import type { BackingFile, Originals } from './originals.ts';
 import type { DiskPlan } from './plan-disk.ts';
@@ -34,10 +34,15 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
 
 /**
  * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
- * has fetched for the snapshot. An original image that the host lacks is a download of its own.
+ * has fetched for the snapshot. An original image that the host lacks is a download of its own. If the host's disk
+ * becomes full, the new chunks are deleted: Nova needs the space for its own download.
  * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
  */
-export async function placeDisk(
+export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
+  return freeingSpace(deps.store, unshelve.view.manifest, () => fetchAndPlace(deps, unshelve, place, options));
+}
+
+async function fetchAndPlace(
   services: DiskDeps,
   unshelve: Unshelve,
   place: Place,
@@ -54,7 +59,6 @@ export async function placeDisk(
   return await deps.downloads.run(start, async (download) => {
     const { manifest } = view;
     const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
-    const isOld = selectOldChunks(deps.store, manifest.packs);
     const { below, lazyObstacle } = await readBacking(deps, { ...unshelve, digests, backing }, { download, signal });
     const changes = await findChanges(deps, { manifest, digests }, original, below, { signal });
     const { unchanged, base } = changes;
@@ -63,7 +67,7 @@ export async function placeDisk(
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
     download.follow(fallback);
     try {
-      const found = { ...unshelve, original, lazyObstacle, changes, copy, isOld };
+      const found = { ...unshelve, original, lazyObstacle, changes, copy };
       await placeChanges({ ...deps, swarm: fallback.swarm }, found, place, { download, signal });
     } catch (error) {
       // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
@@ -123,11 +127,11 @@ async function readBacking(
 
 async function placeChanges(
   deps: PreparerDeps,
-  unshelve: Unshelve & { readonly changes: Changes; readonly copy: string | undefined; readonly isOld: ChunkTest },
+  unshelve: Unshelve & { readonly changes: Changes; readonly copy: string | undefined },
   place: Place,
   { download, signal }: Running,
 ): Promise<void> {
-  const { image, view, instance, original, changes, copy, isOld } = unshelve;
+  const { image, view, instance, original, changes, copy } = unshelve;
   const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
   const { manifest } = view;
   await using snapshot = download.follow(openImageFile(deps, view));
@@ -146,7 +150,7 @@ async function placeChanges(
     takeFromCopy(deps, whole, { copy, ranges: unchanged }, { signal });
   const wanted = { image, view, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
   async function* readChanges(): AsyncGenerator<readonly FileRange[], void, undefined> {
-    for await (const { ranges } of snapshot.readFiles(changed, { isOld, signal })) yield ranges;
+    for await (const { ranges } of snapshot.readFiles(changed, { signal })) yield ranges;
   }
   const placeBoth = (file: BaseFile) => place(file, { ...disk, batches: readChanges() });
   await provideBaseFile(deps, wanted, placeBoth, { signal });

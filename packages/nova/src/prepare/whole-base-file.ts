@@ -1,9 +1,7 @@
-import { isEmpty } from '@quarry/content';
 import { openImageFile, type FoundManifest, type ImageFile, type ImageFileDeps } from '@quarry/download';
 import { ImageError } from '@quarry/image';
-import { codesOf, type AbortOptions } from '@quarry/runtime';
-
-const NO_SPACE = new Set(['STORE_DISK_FULL', 'IMAGE_NO_SPACE']);
+import type { AbortOptions } from '@quarry/runtime';
+import { freeingSpace, isNoSpace } from './free-space.ts';
 
 export interface WholeFileOptions extends AbortOptions {
   readonly directory: string;
@@ -23,19 +21,15 @@ export async function downloadBaseFile(
   view: FoundManifest,
   { directory, follow, prefill, signal }: WholeFileOptions,
 ): Promise<string> {
-  const { store } = deps;
-  const newPacks = view.manifest.packs.filter((pack) => {
-    const present = store.present(pack);
-    return !present || isEmpty(present);
-  });
   try {
-    await using file = openImageFile(deps, view, { storeFile: { directory } });
-    follow?.(file);
-    await prefill?.(file);
-    return await file.link({ signal });
+    return await freeingSpace(deps.store, view.manifest, async () => {
+      await using file = openImageFile(deps, view, { storeFile: { directory } });
+      follow?.(file);
+      await prefill?.(file);
+      return await file.link({ signal });
+    });
   } catch (error) {
-    if (!codesOf(error).some((code) => NO_SPACE.has(code))) throw error;
-    await store.evict(0, { only: new Set(newPacks) });
+    if (!isNoSpace(error)) throw error;
     const message = `there is no space for ${view.record.ref} in ${directory}. Free some space`;
     throw new ImageError('IMAGE_NO_SPACE', message, { cause: error, canRetry: true });
   }

@@ -11,11 +11,15 @@ import type { PlacerDeps } from '../../src/placer/open-placer.ts';
 import type { NewDisk, Placement } from '../../src/placer/placer.ts';
 import { parseNovaConfig } from '../../src/placer/nova-config.ts';
 import type { NovaConfig } from '../../src/placer/nova-config.ts';
+import { hasReliableCtime } from '../../src/prepare/base-digests.ts';
 
 export const snapshot = '11111111-2222-4333-8444-555555555555';
 export const original = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
+
+/** For `describeIf`: elsewhere, the digests of a base file are not remembered. */
+export const missingForCtime: readonly string[] = (await hasReliableCtime(tmpdir())) ? [] : ['TMPDIR on ext4 or XFS'];
 
 export const unshelving: NovaInstance = {
   vmState: 'shelved_offloaded',

@@ -1,0 +1,28 @@
+import { isEmpty, type Manifest, type PackStore } from '@quarry/content';
+import { codesOf, errorCode, messageOf } from '@quarry/runtime';
+
+const NO_SPACE = new Set(['STORE_DISK_FULL', 'IMAGE_NO_SPACE']);
+
+/**
+ * Runs `work`, which fetches chunks of the image, and closes its files before it ends. If it fails because the disk is
+ * full, the packs that had no chunks before are evicted. Rejects with the error of `work`.
+ */
+export async function freeingSpace<T>(store: PackStore, { packs }: Manifest, work: () => Promise<T>): Promise<T> {
+  const newPacks = packs.filter((pack) => {
+    const present = store.present(pack);
+    return !present || isEmpty(present);
+  });
+  try {
+    return await work();
+  } catch (error) {
+    // The placer has taken a whole base file before it writes the disk, so that file may still count as linked.
+    if (isNoSpace(error)) await store.evict(0, { only: new Set(newPacks), includesLinked: true });
+    throw error;
+  }
+}
+
+/** Whether the cache or the placer has found the disk full. */
+export function isNoSpace(error: unknown): boolean {
+  if (errorCode(error) === 'PLACER_FAILED') return messageOf(error).startsWith('ENOSPC');
+  return codesOf(error).some((code) => NO_SPACE.has(code));
+}
