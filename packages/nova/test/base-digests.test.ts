@@ -18,7 +18,7 @@ const BYTES = 16 * CLUSTER;
 const HOUR_MS = 3_600_000;
 const { signal } = new AbortController();
 
-/** By its clock, the base file has the age `ageMs` whenever a pass begins. */
+/** The clock gives the base file the age `ageMs` whenever a pass begins. */
 function start({ ageMs = 2100, parent = tmpdir() } = {}) {
   const directory = mkdtempSync(join(parent, 'quarry-digests-'));
   onTestFinished(() => rmSync(directory, { recursive: true }));

@@ -32,7 +32,7 @@ export interface ImageFile extends FoundManifest {
   read(ranges: readonly ImageRange[], options?: ReadOptions): AsyncGenerator<Uint8Array, void, undefined>;
   /**
    * Like `read`, but the bytes stay in the files of the store, which must have files. The descriptors are valid until
-   * the caller requests the next batch. What it has copied counts only if that request succeeds.
+   * the caller requests the next batch. A copy of a batch counts only if that request succeeds.
    */
   readFiles(ranges: readonly ImageRange[], options?: FileReadOptions): AsyncGenerator<FileBatch, void, undefined>;
   /** Resolves when each chunk of the ranges was in the store once. Default: the whole file. */

@@ -23,7 +23,7 @@ async function usageOf(pid: number): Promise<Usage> {
   return { cpuSeconds: (user + system) / TICKS_PER_SECOND, peakRssMiB };
 }
 
-/** What one thread has used since it began. */
+/** The CPU time and the bytes of one thread since it began. */
 export interface ThreadUsage {
   readonly id: number;
   /** `main` for the first thread. Otherwise the name in the kernel, which has at most 15 characters. */
