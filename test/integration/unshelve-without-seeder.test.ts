@@ -36,6 +36,8 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const { storedBytes } = (await client.call(showStatus)).store;
     await site.download(keeping, base);
     expect((await client.call(showStatus)).store.storedBytes).toBeGreaterThan(storedBytes);
+    // The download uses its chunks a moment longer than Nova reads. An eviction would take the copies instead.
+    await until(async () => (await client.call(evictPacks, { maxBytes: 2 * storedBytes })).protectedBytes === 0);
     await until(async () => (await client.call(evictPacks, { maxBytes: storedBytes })).keptBytes <= storedBytes);
 
     // After a power cut, each host comes back alone. No host has the private base image.
