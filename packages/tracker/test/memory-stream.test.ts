@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { samplePack } from '../../content/test/conformance/sample-pack.ts';
 import { createMemoryStreams } from '../src/segments/memory-stream.ts';
 
-test('the memory of a stream is lent without a copy, and reused only when each of its pieces is released', async () => {
+test('the memory of a stream is passed on without a copy, and reused only when each of its pieces is released', async () => {
   const { descriptor } = samplePack({ seed: 1, chunkCount: 20 });
   const request = { descriptor, segment: 0, chunks: fullChunkSet(descriptor.chunkCount) } as SegmentRequest;
   const targets: unknown[] = [];

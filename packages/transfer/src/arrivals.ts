@@ -8,11 +8,11 @@ export interface Arrival {
   /** A set of the whole pack. */
   readonly chunks: ChunkSet;
   /** Set while a thread has the target. Undefined while the stream connects or commits. */
-  loan: Loan | undefined;
+  relayed: RelayedFile | undefined;
 }
 
 /** Lets answers read the file of an arriving segment. The file stays open until each of them has returned it. */
-export interface Loan {
+export interface RelayedFile {
   readonly file: ArrivingFile;
   /** One for each grant with the file. It recalls the grant, and resolves when its thread no longer reads the file. */
   readonly recalls: Set<() => Promise<void>>;

@@ -70,23 +70,23 @@ function sendGrant(
 ): Promise<void> {
   if (answer.ended.signal.aborted) return Promise.resolve();
   const { id, chunks, request, client, counted } = answer;
-  const loan = stored && arrivals.streams.get(segmentKey(request.pack, request.segment))?.loan;
+  const relayed = stored && arrivals.streams.get(segmentKey(request.pack, request.segment))?.relayed;
   const returned = Promise.withResolvers<void>();
   const recall = (): void => client.thread.send({ kind: 'recall', id });
-  const recallLoan = (): Promise<void> => {
+  const recallFile = (): Promise<void> => {
     recall();
     return returned.promise;
   };
   const cancelTimer = clock.after(GRANT_MS, recall);
-  loan?.recalls.add(recallLoan);
+  relayed?.recalls.add(recallFile);
   answer.returnGrant = () => {
     answer.returnGrant = undefined;
     cancelTimer();
-    loan?.recalls.delete(recallLoan);
+    relayed?.recalls.delete(recallFile);
     recalled?.removeEventListener('abort', recall);
     returned.resolve();
   };
-  const segment = stored && { ...stored, arriving: loan?.file };
+  const segment = stored && { ...stored, arriving: relayed?.file };
   const grant = { chunks, linkBytesPerSecond: request.linkBytesPerSecond, counters: counted.counters, segment };
   client.thread.send({ kind: 'grant', id, grant });
   if (recalled?.aborted) recall();
@@ -118,7 +118,7 @@ async function untilAnswerable(
         throw new RangeError('it names chunks that do not exist');
       const present = store.present(pack);
       const stream = present && arrivals.streams.get(segmentKey(pack, segment));
-      const isWanted = stream?.loan?.file.target.isWanted;
+      const isWanted = stream?.relayed?.file.target.isWanted;
       isArriving = stream !== undefined && hasChunk(stream.chunks, first + chunk) && isWanted?.[chunk] !== 0;
       if (isArriving) answer.graceEndMs = undefined;
       if ((present && hasChunk(present, first + chunk)) || (isArriving && isWanted))

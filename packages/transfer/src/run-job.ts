@@ -3,7 +3,7 @@ import { makePackProof, segmentChunks } from '@quarry/content';
 import type { ChunkFiles, PeerId, SegmentRequest, SegmentSource } from '@quarry/content';
 import { messageOf, setRecent } from '@quarry/runtime';
 import type { Clock, Logger } from '@quarry/runtime';
-import type { Arrival, Arrivals, Loan } from './arrivals.ts';
+import type { Arrival, Arrivals, RelayedFile } from './arrivals.ts';
 import { countOf, LINK_BYTES, LINK_MS } from './counters.ts';
 import type { Counters } from './counters.ts';
 import { addSample, linkSpeedOf, NO_PACE } from './pace.ts';
@@ -104,14 +104,14 @@ export async function runJob(
   const abort = (): void => thread.send({ kind: 'abort', id });
   const delayMs = deps.clock.now() - stream.startedMs;
   const file = { target, writes: new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)) };
-  const loan: Loan = { file, recalls: new Set() };
+  const relayed: RelayedFile = { file, recalls: new Set() };
   const job = { id, peer, route, request, layout, ...file, into, isUrgent, counters };
   stream.attempts.push(counters);
   const { outcome, firstByteMs, writeError } = await new Promise<JobResult>((resolve) => {
     const finish = (result: JobResult): void => {
       state.jobs.delete(id);
       thread.streams -= 1;
-      stream.loan = undefined;
+      stream.relayed = undefined;
       stream.job = undefined;
       resolve(result);
     };
@@ -120,13 +120,13 @@ export async function runJob(
     thread.send({ kind: 'receive', job }, port);
     threads.noteStream();
     signal.addEventListener('abort', abort, { once: true });
-    stream.loan = loan;
+    stream.relayed = relayed;
     stream.job = { id, thread };
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);
   // The store may close the file after this call, and its descriptor may then name another file.
-  await Promise.all([...loan.recalls].map((recall) => recall()));
+  await Promise.all([...relayed.recalls].map((recall) => recall()));
   if (outcome === 'unreachable') setRecent(state.unreachable, peer, true, MAX_PEERS);
   else if (!port && firstByteMs !== undefined) state.unreachable.delete(peer);
   counted.end();

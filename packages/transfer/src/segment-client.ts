@@ -47,7 +47,7 @@ export function createSegmentClient(deps: ClientDeps): SegmentClient {
       if (closing.signal.aborted) stop.abort();
       const key = segmentKey(request.descriptor.id, request.segment);
       const signal = AbortSignal.any([options.signal, stop.signal]);
-      const unknown = { loan: undefined, job: undefined, firstByteMs: undefined };
+      const unknown = { relayed: undefined, job: undefined, firstByteMs: undefined };
       const stream: Stream = {
         ...unknown,
         request,

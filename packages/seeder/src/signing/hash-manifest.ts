@@ -4,12 +4,12 @@ import type { ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@qu
 import { createDescriptorCache, ImageError, imageSteps, storeFailure } from '@quarry/image';
 import type { HashPart, ImageHasher, ImageStep, StepPart } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
-import { chunksOfPart, type ChunkLender, type LentChunks } from './lend-chunks.ts';
+import { chunksOfPart, type ChunkLocator, type LocatedChunks } from './locate-chunks.ts';
 
 interface HashDeps {
   readonly store: Pick<PackStore, 'findPack' | 'dropChunks'>;
   readonly logger: Logger;
-  readonly lender: ChunkLender;
+  readonly locator: ChunkLocator;
   /** The hasher is finished or discarded afterwards. */
   readonly hasher: ImageHasher;
 }
@@ -37,25 +37,25 @@ interface Entry {
 /**
  * The caller references the packs. The result covers only chunks that match their digests.
  * @throws ImageError IMAGE_CHUNK_BAD if chunks in the cache were damaged, which are absent afterwards;
- * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_PARTS, IMAGE_STORE_FAILED, IMAGE_THREAD_FAILED; as the lender and the signal
+ * IMAGE_BAD_MANIFEST, IMAGE_UNKNOWN_PARTS, IMAGE_STORE_FAILED, IMAGE_THREAD_FAILED; as the locator and the signal
  */
 export async function hashManifest(deps: HashDeps, manifest: Manifest, options: HashOptions): Promise<ImageHash> {
-  const { lender, hasher } = deps;
+  const { locator, hasher } = deps;
   const { freshPacks, onBytes, signal } = options;
   const steps = imageSteps(manifest, createDescriptorCache(deps, manifest, { signal }));
-  const loans = new Set<PromiseWithResolvers<void>>();
+  const uses = new Set<PromiseWithResolvers<void>>();
   const underWay: (() => Promise<void>)[] = [];
   try {
-    for await (const batch of batchesOf(steps, lender.needsMemory)) {
+    for await (const batch of batchesOf(steps, locator.needsMemory)) {
       signal.throwIfAborted();
-      const loan = Promise.withResolvers<void>();
-      loans.add(loan);
+      const use = Promise.withResolvers<void>();
+      uses.add(use);
       const parts = batch.flatMap((step) => step.parts);
-      const entries = entriesOf(batch, await lender.lend(parts, loan.promise), freshPacks);
+      const entries = entriesOf(batch, await locator.locate(parts, use.promise), freshPacks);
       const { damaged } = await hasher.updateInPlace(entries.map(({ part }) => part));
       const giveBack = (): void => {
-        loan.resolve();
-        loans.delete(loan);
+        use.resolve();
+        uses.delete(use);
       };
       damaged.then(giveBack, giveBack);
       underWay.push(async () => {
@@ -68,7 +68,7 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
     return await hasher.finish();
   } finally {
     await hasher.discard(); // the thread must have stopped reading before its files close
-    for (const loan of loans) loan.resolve();
+    for (const use of uses) use.resolve();
   }
 }
 
@@ -99,9 +99,9 @@ async function* batchesOf(
   yield batch;
 }
 
-function entriesOf(batch: readonly ImageStep[], lent: LentChunks, freshPacks: ReadonlySet<PackId>): Entry[] {
+function entriesOf(batch: readonly ImageStep[], located: LocatedChunks, freshPacks: ReadonlySet<PackId>): Entry[] {
   const entryOf = (descriptor: PackDescriptor, chunk: number): Entry => {
-    const { source, isVerified } = lent.find(descriptor.id, chunk);
+    const { source, isVerified } = located.find(descriptor.id, chunk);
     const isChecked = !isVerified && !freshPacks.has(descriptor.id);
     const digest = isChecked ? Buffer.from(chunkDigest(descriptor, chunk)).toString('base64') : undefined;
     return { part: { source, digest }, location: { descriptor, chunk } };

@@ -9,7 +9,7 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { streamOf } from '../../../image/test/support/streams.ts';
 import { hashManifest } from '../../src/signing/hash-manifest.ts';
 import { createHostFetch } from '../../src/signing/host-reads.ts';
-import { createChunkLender } from '../../src/signing/lend-chunks.ts';
+import { createChunkLocator } from '../../src/signing/locate-chunks.ts';
 import { createSlack } from '../../src/signing/slack.ts';
 import { openDiskSeeder, type DiskSeeder } from '../test-seeder.ts';
 import { CHUNK_BYTES, diskChunks } from './offering.ts';
@@ -48,10 +48,10 @@ describe.for([
     const fetchAbsent = createHostFetch(seeder, { signal, slack, awaitsSource: true, onBytes() {} });
     const sources = { store, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
     const chunkFiles = isThreaded ? files : undefined;
-    const lender = createChunkLender({ ...sources, chunkFiles, pool: compute.blocks.openPool() }, { signal });
+    const locator = createChunkLocator({ ...sources, chunkFiles, pool: compute.blocks.openPool() }, { signal });
     const hasher = createImageHasher('sha256', isThreaded ? Infinity : 0);
     const options = { freshPacks: new Set<PackId>(), onBytes, signal };
-    return (await hashManifest({ store, logger, lender, hasher }, manifest, options)).value;
+    return (await hashManifest({ store, logger, locator, hasher }, manifest, options)).value;
   }
   const sha256 = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
 

@@ -6,22 +6,22 @@ import type { DataPart, StepPart } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
 import type { FetchFromHosts } from './host-reads.ts';
 
-interface LentChunk extends Pick<DataPart, 'source'> {
+interface LocatedChunk extends Pick<DataPart, 'source'> {
   /** Whether the chunk has just arrived, and was compared with its digest then. */
   readonly isVerified: boolean;
 }
 
-export interface ChunkLender {
-  /** Whether `lend` would put this part into memory. */
+export interface ChunkLocator {
+  /** Whether `locate` would put this part into memory. */
   readonly needsMemory: (part: StepPart) => boolean;
   /**
    * The files stay open, and the memory is not reused, until `returned` resolves. That holds after an error too.
    * @throws ImageError IMAGE_STORE_FAILED; as `FetchFromHosts` and the signal
    */
-  lend(parts: readonly StepPart[], returned: Promise<void>): Promise<LentChunks>;
+  locate(parts: readonly StepPart[], returned: Promise<void>): Promise<LocatedChunks>;
 }
 
-interface LenderDeps {
+interface LocatorDeps {
   readonly store: Pick<PackStore, 'readable' | 'readChunks' | 'isInForeignFile'>;
   /** Undefined: all chunks of the cache are read into memory. */
   readonly chunkFiles: PackStore['chunkFiles'];
@@ -32,27 +32,27 @@ interface LenderDeps {
   readonly readForeign: ReadChunks;
 }
 
-export class LentChunks {
-  readonly #packs = new Map<PackId, Map<number, LentChunk>>();
+export class LocatedChunks {
+  readonly #packs = new Map<PackId, Map<number, LocatedChunk>>();
 
-  add(pack: PackId, chunk: number, lent: LentChunk): void {
-    const chunks = this.#packs.get(pack) ?? new Map<number, LentChunk>();
-    this.#packs.set(pack, chunks.set(chunk, lent));
+  add(pack: PackId, chunk: number, located: LocatedChunk): void {
+    const chunks = this.#packs.get(pack) ?? new Map<number, LocatedChunk>();
+    this.#packs.set(pack, chunks.set(chunk, located));
   }
 
-  find(pack: PackId, chunk: number): LentChunk {
-    const lent = this.#packs.get(pack)?.get(chunk);
-    if (!lent) throw new TypeError(`chunk ${chunk} of pack ${pack} was not lent`);
-    return lent;
+  find(pack: PackId, chunk: number): LocatedChunk {
+    const located = this.#packs.get(pack)?.get(chunk);
+    if (!located) throw new TypeError(`chunk ${chunk} of pack ${pack} was not located`);
+    return located;
   }
 }
 
-interface Loan extends Abortable {
-  readonly lent: LentChunks;
+interface Use extends Abortable {
+  readonly located: LocatedChunks;
   readonly returned: Promise<void>;
 }
 
-export function createChunkLender(deps: LenderDeps, { signal }: Abortable): ChunkLender {
+export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): ChunkLocator {
   const { store, chunkFiles } = deps;
   const wayOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
     if (!hasRun(store.readable(id), firstChunk, count)) return 'hosts';
@@ -60,15 +60,15 @@ export function createChunkLender(deps: LenderDeps, { signal }: Abortable): Chun
   };
   return {
     needsMemory: (part) => wayOf(part) !== 'file',
-    async lend(parts, returned) {
-      const loan = { lent: new LentChunks(), returned, signal };
+    async locate(parts, returned) {
+      const use = { located: new LocatedChunks(), returned, signal };
       const { hosts = [], read = [], file = [] } = Object.groupBy(parts, wayOf);
-      // Hosts and the origin can take long. So the files come last: the cache cannot close while they are lent.
-      await lendFromHosts(deps, hosts, loan);
-      await lendByReading(deps, read, loan);
+      // Hosts and the origin can take long. So the files come last: the cache cannot close while they are in use.
+      await takeFromHosts(deps, hosts, use);
+      await readIntoMemory(deps, read, use);
       for (const [descriptor, ofPack] of Map.groupBy(file, (part) => part.descriptor))
-        if (!(await lendFile(deps, descriptor, ofPack, loan))) await lendByReading(deps, ofPack, loan);
-      return loan.lent;
+        if (!(await locateInFile(deps, descriptor, ofPack, use))) await readIntoMemory(deps, ofPack, use);
+      return use.located;
     },
   };
 }
@@ -78,7 +78,7 @@ export function chunksOfPart({ firstChunk, count }: StepPart): number[] {
   return Array.from({ length: count }, (_, i) => firstChunk + i);
 }
 
-async function lendFromHosts({ fetchAbsent }: LenderDeps, parts: readonly StepPart[], loan: Loan): Promise<void> {
+async function takeFromHosts({ fetchAbsent }: LocatorDeps, parts: readonly StepPart[], use: Use): Promise<void> {
   if (parts.length === 0) return;
   const wants = new Map<PackId, PackWant>();
   for (const { descriptor, firstChunk, count } of parts) {
@@ -88,13 +88,13 @@ async function lendFromHosts({ fetchAbsent }: LenderDeps, parts: readonly StepPa
     wants.set(pack, want);
   }
   const onChunk = (pack: PackId, chunk: number, source: Uint8Array): void =>
-    loan.lent.add(pack, chunk, { source, isVerified: true });
-  await fetchAbsent([...wants.values()], { onChunk, returned: loan.returned });
+    use.located.add(pack, chunk, { source, isVerified: true });
+  await fetchAbsent([...wants.values()], { onChunk, returned: use.returned });
 }
 
-async function lendByReading(deps: LenderDeps, parts: readonly StepPart[], loan: Loan): Promise<void> {
+async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use: Use): Promise<void> {
   const { store, pool, readForeign } = deps;
-  const { lent, returned, signal } = loan;
+  const { located, returned, signal } = use;
   let free: Uint8Array = new Uint8Array(0);
   const allocate = (length: number): Uint8Array => {
     if (free.length < length) {
@@ -114,7 +114,7 @@ async function lendByReading(deps: LenderDeps, parts: readonly StepPart[], loan:
     else await store.readChunks(pack, firstChunk, count, { into, signal });
     const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
     for (const chunk of chunksOfPart(part))
-      lent.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
+      located.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
   };
   // All reads end before an error is passed on, so that none writes into memory that is used again.
   for (const result of await Promise.allSettled(parts.map(readPart)))
@@ -122,11 +122,11 @@ async function lendByReading(deps: LenderDeps, parts: readonly StepPart[], loan:
 }
 
 /** Resolves to false if the cache has no file of its own with all these chunks. */
-function lendFile(
-  { chunkFiles }: LenderDeps,
+function locateInFile(
+  { chunkFiles }: LocatorDeps,
   descriptor: PackDescriptor,
   parts: readonly StepPart[],
-  { lent, returned }: Loan,
+  { located, returned }: Use,
 ): Promise<boolean> {
   const chunks = parts.flatMap(chunksOfPart);
   const run = piecesAround(descriptor, Math.min(...chunks), Math.max(...chunks));
@@ -137,7 +137,7 @@ function lendFile(
       const fd = fds[chunk - run.first] ?? -1;
       const position = positions[chunk - run.first] ?? 0;
       const source = { fd, position, length: chunkLength(descriptor, chunk) };
-      lent.add(descriptor.id, chunk, { source, isVerified: false });
+      located.add(descriptor.id, chunk, { source, isVerified: false });
     }
     resolve(true);
     await returned;
