@@ -72,6 +72,7 @@ const unshelves = tableOf(
   ...[128, 2048].flatMap((changedMiB) => [
     unshelveRow(`**${mebibytes(changedMiB)} changed:** Nova alone`, 'off', changedMiB),
     unshelveRow('Quarry', 'prepared', changedMiB),
+    ...(changedMiB === 128 ? [unshelveRow('… a later unshelve on that host', 'again', changedMiB)] : []),
     unshelveRow('… without FUSE', 'whole', changedMiB),
     unshelveRow('… on a host that lacks the original', 'lacking', changedMiB),
   ]),
