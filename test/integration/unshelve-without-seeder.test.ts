@@ -26,7 +26,8 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const ofPrivateBase = await site.shelve(shelving, privateBase, 'qcow2');
     for (const host of [shelving, keeping]) await until(async () => (await host.countWholeCopies()) === 4);
 
-    const other = await site.startHost('other', joining);
+    // This host has no room for copies. The second seeder could otherwise move some to it when it takes over.
+    const other = await site.startHost('other', [...joining, '--pin-size=1KiB']);
     await first.kill();
     await until(async () => (await second.member().client.call(showStatus)).members === 4);
     for (const snapshot of snapshots) await site.expectPrepared(other, snapshot);
@@ -36,8 +37,6 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     const { storedBytes } = (await client.call(showStatus)).store;
     await site.download(keeping, base);
     expect((await client.call(showStatus)).store.storedBytes).toBeGreaterThan(storedBytes);
-    // The download uses its chunks a moment longer than Nova reads. An eviction would take the copies instead.
-    await until(async () => (await client.call(evictPacks, { maxBytes: 2 * storedBytes })).protectedBytes === 0);
     await until(async () => (await client.call(evictPacks, { maxBytes: storedBytes })).keptBytes <= storedBytes);
 
     // After a power cut, each host comes back alone. No host has the private base image.
