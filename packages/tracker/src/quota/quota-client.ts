@@ -90,8 +90,10 @@ export function createQuotaClient(
     openOriginRead: createReadOpener(deps.clock, demand, {
       refresh: () => requests.refresh(),
       async take(read, bytes, abortOptions) {
-        countWaiting(1);
-        await take(read, bytes, abortOptions).finally(() => countWaiting(-1));
+        // Without a limit, the answer is late only because the thread has other work.
+        const reads = demand.isPaused || isLimit(limits.current()) ? 1 : 0;
+        countWaiting(reads);
+        await take(read, bytes, abortOptions).finally(() => countWaiting(-reads));
         originBytes += bytes;
       },
     }),

@@ -1,7 +1,7 @@
 import type { PeerId } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import fc from 'fast-check';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import type { Role } from '../../src/members/member.ts';
 import { createQuotaClient } from '../../src/quota/quota-client.ts';
@@ -62,6 +62,19 @@ test('a host counts the time in which its reads wait for the limit, once for all
     expect(node.quota.originWaitMs()).toBeGreaterThanOrEqual(least);
     expect(node.quota.originWaitMs()).toBeLessThanOrEqual(most);
   }
+});
+
+test('a busy host without a limit counts no wait, unless it is paused', async () => {
+  const { clock, node } = await startCluster(none, 1);
+  const now = clock.now.bind(clock);
+  let busyMs = 0;
+  vi.spyOn(clock, 'now').mockImplementation(() => now() + (busyMs += 0.001));
+  read(node, MB, () => clock.sleep(10));
+  await clock.advance(1000);
+  expect(node.quota.originWaitMs()).toBe(0);
+  node.quota.setPaused(true);
+  await clock.advance(1000);
+  expect(node.quota.originWaitMs()).toBeGreaterThan(900);
 });
 
 describe('the limit on bytes', () => {
