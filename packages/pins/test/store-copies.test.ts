@@ -191,6 +191,17 @@ test('more room is no remedy for a snapshot that was read before, and has left a
   expect(copies.explain(ref).reason).toBe('read-before');
 });
 
+test('more room is no remedy for a snapshot that the seeder may not read', async () => {
+  const { clock, glance, copies } = await start([0.5], [2]);
+  const { ref } = web.record;
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(ref).reason).toBe('no-room');
+  const reason = 'it is deactivated in Glance';
+  glance.set(ref, { ...(glance.get(ref) as GlanceSnapshot), isTaken: false, reason });
+  await clock.advance(MINUTE_MS);
+  expect(copies.explain(ref)).toEqual({ reason: 'seeder-refused', detail: reason });
+});
+
 test('a seeder adopts the signature of a snapshot that hosts have pinned while it was off', async () => {
   const { clock, seeder, nodes, settings, adoptions } = await start([9], [1]);
   settings.copies = 1;

@@ -28,7 +28,7 @@ export const REMEDIES = {
   'seeder-refused':
     'Run "quarry watch --stage skipped" on the seeder. Check its rules, its cache.maxBytes and its log.',
   'not-ready':
-    'Run "quarry status" on a seeder to see how many snapshots are ready. Start stopped hosts, or raise cache.maxBytes.',
+    'Run "quarry status" on a seeder. It shows which snapshots and base images the hosts lack, and what to do about it.',
   network: 'Run "quarry doctor" on this host, and check that the other hosts and Glance work.',
   'host-disk': 'Free some space on this host, or repair its disk. "quarry doctor" examines it.',
   snapshot: 'Nothing needs a repair. Only this snapshot is affected.',

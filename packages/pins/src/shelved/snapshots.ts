@@ -23,6 +23,10 @@ export interface GlanceSnapshot {
   readonly unaskedBytes?: number | undefined;
   /** `queued`: the seeder is about to sign it, or waits for its offer. */
   readonly stage: 'queued' | 'seeded' | 'skipped';
+  /** False if the seeder never reads it unasked: a rule forbids that, or Glance has deactivated it. */
+  readonly isTaken?: boolean | undefined;
+  /** Why it has this stage, as a clause for operators. */
+  readonly reason?: string | undefined;
   /** The Unix time at which this seeder has signed it. */
   readonly seeded: { readonly atMs: number } | undefined;
 }

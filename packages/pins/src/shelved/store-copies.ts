@@ -110,14 +110,18 @@ export class StoreCopies {
     const others = facts.known.filter((one) => !replaced.has(one));
     const settings = { wantedCopies: wantedCopies(), pinnedPart };
     const { placed, unplaced } = decideReads({ candidates, others }, facts.hosts, settings);
-    for (const [{ glance }, unready] of unplaced) {
-      // More room alone would not bring such a snapshot back.
-      const isSpent = (glance.unaskedBytes ?? 0) >= glance.imageBytes && !this.#table.isInCache(glance.ref);
-      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? (isSpent ? { reason: 'read-before' } : unready));
-    }
+    for (const [{ glance }, noRoom] of unplaced)
+      reasons.set(glance.ref, this.reads.findRefusal(glance.ref) ?? this.#foreseeRefusal(glance) ?? noRoom);
     this.#reasons = reasons;
     this.reads.retain(uncopied);
     this.reads.want(mayRead ? placed.flatMap(({ glance }) => imageKeyOf({ hash: undefined, ...glance }) ?? []) : []);
+  }
+
+  /** No seeder is asked for a snapshot without a place. But more room is no remedy if the seeder would refuse it. */
+  #foreseeRefusal({ ref, imageBytes, unaskedBytes = 0, isTaken, reason }: GlanceSnapshot): Unready | undefined {
+    if (this.#table.isInCache(ref)) return undefined;
+    if (unaskedBytes >= imageBytes) return { reason: 'read-before' };
+    return isTaken === false ? { reason: 'seeder-refused', detail: reason } : undefined;
   }
 
   /** The result says why no copy of a snapshot may begin at the store now. */
