@@ -52,19 +52,7 @@ function knownKey(key: string, path: string): ConfigKey {
   return known;
 }
 
-/** Settings of the previous build, and their successors. They are refused like any unknown setting. */
-const REPLACED: ReadonlyMap<string, ConfigKey> = new Map([
-  ['store.maxBytes', 'cache.maxBytes'],
-  ['store.minFree', 'cache.minFree'],
-  ['seeder.guestViews', 'seeder.rawImages'],
-]);
-
 function unknownKey(key: string, path: string): ConfigError {
-  const successor = REPLACED.get(key);
-  if (successor !== undefined) {
-    const message = `${path}: the setting "${key}" no longer exists. Use "${successor}"`;
-    return new ConfigError('CONFIG_UNKNOWN_KEY', message, { details: { path, key, near: successor } });
-  }
   const word = key.slice(key.lastIndexOf('.') + 1).toLowerCase();
   const similar = configKeys.find((candidate) => candidate.toLowerCase().endsWith(`.${word}`)) ?? findSimilar(key);
   const hint = similar === undefined ? '"quarry config docs" lists all settings' : `Did you mean "${similar}"?`;

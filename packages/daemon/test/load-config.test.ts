@@ -191,9 +191,3 @@ test.for([
 ] as const)('the listen address %s is parsed as %o', ([text, address]) => {
   expect(parseHostAndPort(text)).toEqual(address);
 });
-
-test('a replaced setting is refused with its successor, and its empty section does no harm', () => {
-  const error = errorOf(() => loadConfig({ file: fileWith('[store]\nmaxBytes = "2GiB"\n') }));
-  expect(error.message).toContain('no longer exists. Use "cache.maxBytes"');
-  expect(() => loadConfig({ file: fileWith('[store]\n') })).not.toThrow();
-});

@@ -169,8 +169,6 @@ function readinessLines({ readiness }: DaemonStatus): string[] {
   const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
   const lines = [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
   if (caveat) lines.push(caveat);
-  // A daemon of an earlier build sends only the counts, until it is restarted.
-  if (!readiness.reasons) return lines;
   if (recentSnapshots < snapshots) lines.push(`Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
   lines.push(...reasonLines(readiness.reasons));
   const { bytes, bytesPerSecond } = readiness.unaskedReads;
