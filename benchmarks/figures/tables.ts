@@ -30,7 +30,11 @@ const monthBytes = (days: 'first' | 'later') => (value: ValueOf) =>
 const gains = tableOf(
   ['', 'Nova and Glance alone', 'with Quarry'],
   ['**unshelve 300 instances** on 25 hosts (the picture)', 'mission', versus('direct', 'makespanSeconds', seconds)],
-  ['… bytes from the store meanwhile', 'mission', versus('direct', 'originBytes', formatBytes)],
+  [
+    '… bytes from the store, with the shelves of the evening',
+    'mission',
+    versus('direct', 'dayStoreBytes', formatBytes),
+  ],
   [
     '**a month** with full caches and failing hosts: bytes from the store on days 2 to 30',
     'month',
