@@ -29,7 +29,7 @@ beforeAll(async () => {
   await mkdir(at('store'));
   const random = createSeededRandom(23);
   for (const name of ['base', 'other']) await writeFile(at('store', name), random.bytes(IMAGE_BYTES));
-  seeder = await cluster.startSeeder([at('store')], ['--pin-top', '1']);
+  seeder = await cluster.startSeeder([at('store')]);
   const start = (name: string, zone: string): Promise<Member> =>
     cluster.startNode(name, ['--bootstrap', seeder.address, '--zone', zone]);
   nodes = await Promise.all([start('n1', 'a'), start('n2', 'a'), start('n3', 'b')]);
@@ -65,7 +65,7 @@ test('a node or zone that is not there is named, with those that are', async () 
   expect((await quarry(seeder, 'prefetch', 'base', '--percent', '101')).code).toBe(2);
 });
 
-test('a seeder counts what its nodes requested, but not what was prefetched, and a rule pins the most requested image', async () => {
+test('a seeder counts what its nodes requested, but not what was prefetched, and lists the pins of all hosts', async () => {
   const [, n2] = nodes as [Member, Member, Member];
   for (const member of [n2, seeder]) {
     const images = JSON.parse((await quarry(member, 'images', '--by-demand')).out);
@@ -74,10 +74,11 @@ test('a seeder counts what its nodes requested, but not what was prefetched, and
       ['other', false],
     ]);
   }
-  const { pins } = JSON.parse((await quarry(seeder, 'pin', '--apply')).out) as PinsReport;
+  expect((await quarry(seeder, 'pin', 'base')).code).toBe(0);
+  const { pins } = JSON.parse((await quarry(seeder, 'pin')).out) as PinsReport;
   const whole = { image: 'base', state: 'complete', presentBytes: IMAGE_BYTES, wantedBytes: IMAGE_BYTES };
   const prefetched = { ...whole, owner: 'prefetch', untilMs: expect.any(Number) };
-  expect(pins).toMatchObject([{ ...whole, owner: 'rule', host: seeder.id, untilMs: null }, prefetched, prefetched]);
+  expect(pins).toMatchObject([{ ...whole, owner: 'operator', host: seeder.id, untilMs: null }, prefetched, prefetched]);
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^base +prefetch +\S+, \S+ +100 % of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
   expect((await quarry(seeder, 'prefetch')).code).toBe(2);

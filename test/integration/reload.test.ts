@@ -3,7 +3,6 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { changeLimits, drain } from '../../packages/daemon/src/control/control-api.ts';
-import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
 import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
@@ -35,13 +34,13 @@ describe('a daemon with a configuration file', () => {
   });
 
   test('applies limits and pins on SIGHUP, and logs which settings need a restart', async () => {
-    await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nnames = ["debian-*"]\n');
+    await configure('b', '[limits]\nuploadBytesPerSecond = "80Mbit/s"\n[pins]\nmaxBytes = "1GiB"\n');
     process.kill(daemon.pid, 'SIGHUP');
     const log = (): Promise<string> => readFile(at('log'), 'utf8');
     await expect.poll(log, { timeout: 60_000 }).toContain('need a restart');
     expect(await log()).toMatch(/"settings":\["node.zone"\]/);
     expect(await daemon.client.call(changeLimits, {})).toMatchObject({ uploadBytesPerSecond: 10e6 });
-    expect((await daemon.client.call(showPins)).policy.names).toEqual(['debian-*']);
+    expect(await log()).toMatch(/"applied":\[[^\]]*"pins.maxBytes"/);
   });
 
   test('keeps its settings if the new ones are wrong', async () => {

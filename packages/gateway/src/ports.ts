@@ -26,7 +26,6 @@ export interface PendingImage {
 export interface GlanceImage extends PendingImage {
   /** The name in Glance, or the id if the image has no name. */
   readonly name: string;
-  readonly tags: readonly string[];
   /** As in OriginImage. */
   readonly isOfUser?: boolean | undefined;
   readonly imageBytes: number;

@@ -23,7 +23,6 @@ describe("Glance's record of an image", () => {
       instance: 'i-1',
       status: 'queued',
       name: ID,
-      tags: [],
       imageBytes: undefined,
       hash: undefined,
       isSigned: false,

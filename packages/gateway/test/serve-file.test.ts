@@ -61,7 +61,6 @@ describe('an image that Quarry knows', () => {
       baseImage: '99999999-8888-7777-6666-555555555555',
       instance: '11111111-2222-3333-4444-555555555555',
       name: 'vm-shelved',
-      tags: [],
       imageBytes: bytes.length,
       hash: { algorithm: 'sha512', value: image.record['os_hash_value'] },
       diskFormat: 'raw',

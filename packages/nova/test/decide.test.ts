@@ -16,7 +16,6 @@ const snapshot: GlanceImage = {
   baseImage: imageRef('99999999-8888-7777-6666-555555555555'),
   instance,
   name: 'web-1-shelved',
-  tags: [],
   imageBytes: 262_144,
   hash: { algorithm: 'sha512', value: 'ab'.repeat(64) },
   diskFormat: 'qcow2',

@@ -45,7 +45,7 @@ async function sign(isConverted: boolean) {
     ? (await ingestImage(converter, converted)).manifest
     : await publishView(converter, key, (await reorderChunks(new Uint8Array(32), file.manifest, read)).manifest, {});
   const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, view)];
-  const fields = { name: 'web', tags: [], baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
+  const fields = { name: 'web', baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
   const image: GlanceImage = { ...source, ...key, ...fields };
   return { seeder, peers, complete: [seeder, converter], image, file: file.manifest };
 }

@@ -123,7 +123,6 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       ref: imageRef(id),
       domain: project,
       name: id,
-      tags: [],
       baseImage: undefined,
       instance: undefined,
       imageBytes: 1,

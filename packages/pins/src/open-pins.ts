@@ -26,11 +26,9 @@ export async function openPins(
   deps: PinsDeps,
   lifecycle: Lifecycle,
 ): Promise<{ readonly pins: PinService; readonly requestPins: RequestPins }> {
-  const localWork = createLocalWork(deps);
   const sparing = { ...deps, swarm: sparingStore(deps.swarm) };
   const works: PinServiceDeps['works'] = {
-    operator: localWork,
-    rule: localWork,
+    operator: createLocalWork(deps),
     prefetch: createImageWork(deps),
     shelve: new SnapshotWork(sparing),
     drain: createImageWork(sparing),

@@ -2,7 +2,7 @@
 import type { ImageRecord, ImageRef, ManifestId } from '@quarry/content';
 
 /** The order is part of the protocol. */
-export const pinOwners = ['operator', 'rule', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const;
+export const pinOwners = ['operator', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const;
 export type PinOwner = (typeof pinOwners)[number];
 
 export interface OwnerRules {
@@ -18,14 +18,11 @@ export interface OwnerRules {
   readonly maxPins: number;
 }
 
-const LOCAL = { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity } as const;
-
 /** Maximum life of a pin that any member may request. So the pins of a lost host end by themselves. */
 export const MAX_MEMBER_LIFE_MS: number = 7 * 86_400_000;
 
 export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
-  operator: LOCAL,
-  rule: LOCAL,
+  operator: { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity },
   prefetch: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 4096 },
   shelve: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 8192 },
   drain: { requester: 'member', isShared: false, isWeak: true, outlivesImage: false, maxPins: 1024 },

@@ -54,7 +54,7 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
         ]);
       } else if (action === 'by hand') {
         await node.download(image);
-        await node.pins().pinLocal({ owner: 'operator', image: ref, manifest });
+        await node.pins().pinLocal({ image: ref, manifest });
         expected.set(`operator ${ref}`, { owner: 'operator', image, untilMs: Infinity });
       } else if (action === 'remove') {
         await seeder.request(node, { remove: [nameOfPin(wanted('prefetch', image))] });
@@ -151,7 +151,7 @@ describe('a host refuses', () => {
     const { seeder, node, other, run } = await start();
     await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web), wanted('rehearsal', web)] });
     await node.pins().pinLocal(nameOfPin(wanted('operator', web)));
-    const all = (['operator', 'rule', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const).map((owner) =>
+    const all = (['operator', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const).map((owner) =>
       wanted(owner, web, 1),
     );
     const answers = await other.request(node, { add: all, remove: all.map(nameOfPin), isListing: true });

@@ -16,7 +16,7 @@ import { createSaver } from '../common/state-file.ts';
 import { requestFromEach } from '../common/timeouts.ts';
 import type { Config } from '../config/config.ts';
 
-/** Names and tags of images. They come from lists of images and from answers of Glance, and survive a restart. */
+/** Names of images. They come from lists of images and from answers of Glance, and survive a restart. */
 export interface ImageLabels {
   note(ref: ImageRef, labels: Labels): void;
   /** Without a known name, the name is the reference. */
@@ -27,12 +27,11 @@ export interface ImageLabels {
 
 interface Labels {
   readonly name: string;
-  readonly tags: readonly string[];
-  /** As in OriginImage. The name of such an image is only shown and selects nothing. Its tags are not kept. */
+  /** As in OriginImage. The name of such an image is only shown and selects nothing. */
   readonly isOfUser?: boolean | undefined;
 }
 
-type ImageLabel = readonly [image: string, name: string, tags: readonly string[], isOfUser?: boolean];
+type ImageLabel = readonly [image: string, name: string, isOfUser?: boolean];
 
 /** For the images of operators, and again for those of users, so that users cannot displace the others. */
 const MAX_IMAGES = 65_536;
@@ -41,23 +40,22 @@ export function createImageLabels(earlier: readonly ImageLabel[] = [], onChange:
   const ofOperators = new Map<string, Labels>();
   const ofUsers = new Map<string, Labels>();
   const find = (ref: string): Labels | undefined => ofOperators.get(ref) ?? ofUsers.get(ref);
-  const put = (ref: string, { name, tags, isOfUser }: Labels): void => {
+  const put = (ref: string, { name, isOfUser }: Labels): void => {
     ofOperators.delete(ref);
     ofUsers.delete(ref);
     const known = isOfUser ? ofUsers : ofOperators;
-    known.set(ref, isOfUser ? { name, tags: [], isOfUser } : { name, tags });
+    known.set(ref, isOfUser ? { name, isOfUser } : { name });
     if (known.size > MAX_IMAGES) for (const oldest of known.keys().take(1)) known.delete(oldest);
   };
-  for (const [image, name, tags, isOfUser] of earlier) put(image, { name, tags, isOfUser });
+  for (const [image, name, isOfUser] of earlier) put(image, { name, isOfUser });
   return {
     note(ref, labels) {
       const before = JSON.stringify(find(ref));
       put(ref, labels);
       if (JSON.stringify(find(ref)) !== before) onChange();
     },
-    of: (ref) => find(ref) ?? { name: ref, tags: [] },
-    all: () =>
-      [...ofOperators, ...ofUsers].map(([image, { name, tags, isOfUser = false }]) => [image, name, tags, isOfUser]),
+    of: (ref) => find(ref) ?? { name: ref },
+    all: () => [...ofOperators, ...ofUsers].map(([image, { name, isOfUser = false }]) => [image, name, isOfUser]),
   };
 }
 
@@ -79,7 +77,7 @@ export async function openImageLabels(
   return labels;
 }
 
-const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.array(v.string()), v.boolean()]));
+const labelsSchema = v.array(v.tuple([v.string(), v.string(), v.boolean()]));
 
 interface NamedImage {
   readonly image: string;
@@ -137,7 +135,7 @@ export function createImageNames(deps: {
     const named = labels.all().filter(([ref, name]) => refs.has(ref) && name !== ref);
     // The names of operators come first, so that users cannot delay them.
     const entries = new Map(
-      named.map(([ref, name, , isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]),
+      named.map(([ref, name, isOfUser = false]) => [`${Number(isOfUser)}${ref}`, [ref, name, isOfUser]]),
     );
     return pageOf(entries, query);
   };
@@ -153,7 +151,7 @@ export function createImageNames(deps: {
       async ({ peer }, abortOptions) => {
         const pages = readPages(namesPage, (query) => swarm.requestReport(peer, 'names', query, abortOptions));
         for await (const { images } of pages)
-          for (const [ref, name, isOfUser] of namesIn(images)) labels.note(ref, { ...labels.of(ref), name, isOfUser });
+          for (const [ref, name, isOfUser] of namesIn(images)) labels.note(ref, { name, isOfUser });
       },
       ({ peer }, error) => logger.debug('a seeder did not send names of images', { peer, code: errorCode(error) }),
     );

@@ -1,5 +1,5 @@
 import { createVirtualClock } from '@quarry/runtime';
-import { globMatcher } from '@quarry/seeder';
+import { globMatcher } from '../../../seeder/src/watch-policy.ts';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { createTerminal, textTable } from '../../src/cli/terminal.ts';

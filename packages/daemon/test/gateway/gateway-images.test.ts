@@ -16,7 +16,6 @@ const image: GlanceImage = {
   baseImage: undefined,
   instance: undefined,
   name: 'private',
-  tags: [],
   imageBytes: bytes.length,
   hash: { algorithm: 'sha256', value: createHash('sha256').update(bytes).digest('hex') },
 };

@@ -21,13 +21,13 @@ async function during(use: (labels: ImageLabels) => void): Promise<void> {
   await lifecycle.close();
 }
 
-test('names and tags are known after a restart, so pin rules that use them release nothing', async () => {
-  await during((labels) => labels.note(imageRef('base'), { name: 'Base', tags: ['golden'] }));
-  await during((labels) => expect(labels.of(imageRef('base'))).toEqual({ name: 'Base', tags: ['golden'] }));
+test('names are known after a restart', async () => {
+  await during((labels) => labels.note(imageRef('base'), { name: 'Base' }));
+  await during((labels) => expect(labels.of(imageRef('base'))).toEqual({ name: 'Base' }));
 });
 
 test("a user's image is still a user's after a restart", async () => {
-  await during((labels) => labels.note(imageRef('base'), { name: 'Base', tags: [], isOfUser: true }));
+  await during((labels) => labels.note(imageRef('base'), { name: 'Base', isOfUser: true }));
   await during((labels) => expect(labels.of(imageRef('base')).isOfUser).toBe(true));
 });
 

@@ -42,7 +42,7 @@ async function host(images: Readonly<Record<string, string>>, seeder?: Host): Pr
   const records = Object.keys(images).map((ref) => sampleRecord({ ref }));
   for (const record of records) {
     await catalog.putRecord(record);
-    labels.note(record.ref, { name: images[record.ref] ?? '', tags: [] });
+    labels.note(record.ref, { name: images[record.ref] ?? '' });
   }
   const listRecords = async (): Promise<readonly ImageRecord[]> => seeder?.records ?? [];
   const names = createImageNames({
@@ -93,8 +93,8 @@ test('a node learns the names of public images from a seeder that it trusts', as
 
 test("the name of a user's image selects nothing, on a seeder and on a node", async () => {
   const seeder = await host({ [DEBIAN]: 'debian-12', [OTHER_DEBIAN]: '', [UBUNTU]: '' });
-  seeder.labels.note(imageRef(OTHER_DEBIAN), { name: 'debian-12', tags: [], isOfUser: true });
-  seeder.labels.note(imageRef(UBUNTU), { name: 'ubuntu', tags: [], isOfUser: true });
+  seeder.labels.note(imageRef(OTHER_DEBIAN), { name: 'debian-12', isOfUser: true });
+  seeder.labels.note(imageRef(UBUNTU), { name: 'ubuntu', isOfUser: true });
   for (const { names } of [seeder, await host({}, seeder)]) {
     expect(await names.find('debian-12', {})).toBe(DEBIAN);
     await expect(names.find('ubuntu', {})).rejects.toMatchObject({ details: { images: [{ image: UBUNTU }] } });
@@ -103,10 +103,10 @@ test("the name of a user's image selects nothing, on a seeder and on a node", as
 });
 
 test('images of users do not displace the labels of other images', () => {
-  const labels = createImageLabels([[DEBIAN, 'debian-12', ['golden']]]);
-  for (let i = 0; i < 66_000; i++) labels.note(imageRef(`${i}`), { name: 'x', tags: [], isOfUser: true });
+  const labels = createImageLabels([[DEBIAN, 'debian-12']]);
+  for (let i = 0; i < 66_000; i++) labels.note(imageRef(`${i}`), { name: 'x', isOfUser: true });
   expect(labels.all()).toHaveLength(65_537);
-  expect(labels.all()[0]).toEqual([DEBIAN, 'debian-12', ['golden'], false]);
+  expect(labels.all()[0]).toEqual([DEBIAN, 'debian-12', false]);
 });
 
 test('an unknown name is returned as it is, because Glance may know it', async () => {

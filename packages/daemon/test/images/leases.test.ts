@@ -82,7 +82,7 @@ test('a deleted image goes within ten minutes with its view and its pin, and a l
   const living = await add(['view']);
   const pinned = await add();
   const viewOnly = await add(['view']);
-  await pins.pinLocal({ owner: 'operator', image: pinned.ref, manifest: sampleManifest(1).id });
+  await pins.pinLocal({ image: pinned.ref, manifest: sampleManifest(1).id });
   await restart();
   for (const { ref } of [pinned, viewOnly]) glance.remove(ref);
   for (facts.day of [0, 100, 200]) {

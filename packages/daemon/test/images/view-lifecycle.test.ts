@@ -5,7 +5,6 @@ import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content
 import { ingestImage } from '@quarry/image';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { createPinRules } from '../../src/features/pins/pin-rules.ts';
 import { createImageLifecycle } from '../../src/images/image-lifecycle.ts';
 import { createImageLabels } from '../../src/images/image-names.ts';
 import { listImages } from '../../src/images/list-images.ts';
@@ -31,7 +30,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
     logger: silentLogger,
     metrics: createMetrics(),
     labels: createImageLabels(),
-    demand: { perDay: () => 0, refresh: async () => {} },
+    demand: { perDay: () => 0 },
   };
   const images = createImageLifecycle({
     ...host,
@@ -44,7 +43,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
   for (const part of parts) await publish(host, 1, part);
   const packs = () => Array.from(store.inventory(), ({ pack }) => pack).sort();
   const left = async () => [(await Array.fromAsync(catalog.listRecords())).length, packs().length];
-  const pinByHand = () => host.pins.pinLocal({ owner: 'operator', image: ref, manifest: 'any' as ManifestId });
+  const pinByHand = () => host.pins.pinLocal({ image: ref, manifest: 'any' as ManifestId });
   return { ...host, images, tombstoned, packs, left, pinByHand };
 }
 
@@ -66,10 +65,7 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
     expect(await listImages({ ...host, ...others }, {})).toMatchObject([
       { image: ref, imageBytes: 1000, guestViewBytes: VIEW_CHUNKS * 65_536 },
     ]);
-    await createPinRules(
-      { ...host, metrics: { set() {} } },
-      { names: ['*'], tags: [], top: 0, minPerDay: null, maxBytes: 2 ** 30 },
-    ).apply({});
+    await host.pinByHand();
     const pins = Array.from(await host.store.pins(), ([, packs]) => packs.toSorted());
     expect(pins).toEqual([host.packs()]);
     expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);

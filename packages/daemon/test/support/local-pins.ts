@@ -4,7 +4,7 @@ import type { PinService } from '@quarry/pins';
 import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { onTestFinished } from 'vitest';
 
-/** The pins of a host without a network, for an operator and for rules. */
+/** The pins of a host without a network, for an operator. */
 export async function openLocalPins(host: {
   readonly store: PackStore;
   readonly catalog: ImageCatalog;

@@ -64,12 +64,12 @@ export function parseMetadata(json: string, ref: ImageRef): GlanceMetadata {
   }
   const record = parseGlanceRecord(value);
   if (record?.ref !== ref) throw notARecord(ref, 'it has a different id');
-  const { domain, status, name, tags, isOfUser, imageBytes, hash, checksum } = record;
+  const { domain, status, name, isOfUser, imageBytes, hash, checksum } = record;
   if (status === 'unknown') throw notARecord(ref, 'it has no status');
   if (domain === undefined) throw notARecord(ref, 'its owner is not a project id');
   const { baseImage, instance, format: diskFormat, createdAtMs, isSigned } = record;
   const forNova = { baseImage, instance, diskFormat, createdAtMs, isSigned };
-  return { ref, domain, status, name, tags, isOfUser, imageBytes, hash, checksum, ...forNova };
+  return { ref, domain, status, name, isOfUser, imageBytes, hash, checksum, ...forNova };
 }
 
 /** Whether two images have the same bytes, whatever they are called. */

@@ -11,7 +11,6 @@ const record: GlanceMetadata = {
   instance: undefined,
   status: 'active',
   name: 'debian-12',
-  tags: ['golden'],
   imageBytes: 1000,
   hash: { algorithm: 'sha512', value: 'ab'.repeat(64) },
   checksum: '0123456789abcdef0123456789abcdef',

@@ -61,7 +61,7 @@ export interface CopyRoom {
   readonly roomWithBasesBytes: number;
 }
 
-/** `localBytes`: the size of the pins of the operator and of rules, which reserve nothing. */
+/** `localBytes`: the size of the operator's pins, which reserve nothing. */
 export function roomForCopies(all: readonly Reservation[], localBytes: number, space: Space): CopyRoom {
   const lasting = all.filter(({ isLasting }) => isLasting);
   const otherBytes = totalBytesOf(unionOf(lasting)) - totalBytesOf(unionOf(lasting.filter(({ isCopy }) => isCopy)));

@@ -1,4 +1,4 @@
-/** The work of the pins of an operator and of a rule. They keep what this host has of an image, and fetch nothing. */
+/** The work of the pins of an operator. They keep what this host has of an image, and fetch nothing. */
 import { possibleViewRef } from '@quarry/content';
 import type { ImageCatalog, ImageRef, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';

@@ -116,22 +116,22 @@ export class PinService {
     return { ...received, ...room, isEvacuated: this.#deps.isEvacuated(), pins: [...refused, ...statuses] };
   }
 
-  /** Pins what this host has of an image, for an operator or a rule. @throws PinError PIN_REFUSED */
-  async pinLocal(name: PinName): Promise<void> {
-    const pin = { ...name, requester: '', untilMs: Infinity };
+  /** Pins what this host has of an image, for an operator. @throws PinError PIN_REFUSED */
+  async pinLocal(name: Omit<PinName, 'owner'>): Promise<void> {
+    const pin: Pin = { ...name, owner: 'operator', requester: '', untilMs: Infinity };
     const known = this.#pins.get(keyOfPin(pin));
     const running = known && !known.hasEnded ? known : this.#create(pin, undefined);
     running.start(known?.settled);
     await running.settled;
     if (running.state === 'refused' || running.state === 'failed') throw refusal(running.status().reason);
     const isOlder = (other: RunningPin): boolean =>
-      other !== running && other.pin.owner === name.owner && other.pin.image === name.image;
+      other !== running && other.pin.owner === pin.owner && other.pin.image === pin.image;
     await this.#endAll(isOlder, 'the image has a new manifest');
   }
 
-  /** Ends the pins of one owner on this image. Resolves to whether there was one. */
-  async unpinLocal(owner: PinOwner, image: ImageRef): Promise<boolean> {
-    return (await this.#endAll(({ pin }) => pin.owner === owner && pin.image === image, 'it was removed')) > 0;
+  /** Ends the operator's pin of this image. Resolves to whether there was one. */
+  async unpinLocal(image: ImageRef): Promise<boolean> {
+    return (await this.#endAll(({ pin }) => pin.owner === 'operator' && pin.image === image, 'it was removed')) > 0;
   }
 
   /** Ends the pins that go with these records. Call it before the records are deleted. */
@@ -238,8 +238,7 @@ export class PinService {
     // A host whose cache disk fails has no room, and its status reports the fault.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
     const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
-    const byImage = new Map(local.map(({ image, presentBytes }) => [image, presentBytes]));
-    const localBytes = byImage.values().reduce((sum, bytes) => sum + bytes, 0);
+    const localBytes = local.reduce((sum, { presentBytes }) => sum + presentBytes, 0);
     return space ? roomForCopies(this.#reservations(), localBytes, space) : { roomBytes: 0, roomWithBasesBytes: 0 };
   }
 

@@ -38,7 +38,7 @@ interface SeedProgress {
 interface SeedDeps
   extends Pick<SigningDeps, 'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'isInPlace' | 'viewMaker'> {
   readonly signing: Signing;
-  readonly labels: { note(ref: ImageRef, image: OriginImage & { readonly tags: readonly string[] }): void };
+  readonly labels: { note(ref: ImageRef, image: OriginImage): void };
 }
 
 export interface Seeding {
@@ -84,7 +84,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
   ): Promise<SeededSource> => {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
-    deps.labels.note(image.ref, { ...image, tags: image.tags ?? [] });
+    deps.labels.note(image.ref, image);
     if (!deps.isInPlace && !(await catalog.findRecords(image.ref)).length)
       await deps.viewMaker?.giveWay(image.imageBytes, image);
     const begunMs = clock.now();

@@ -102,7 +102,7 @@ async function requestKeptBytes(
 function countKeptBytes(host: PeerId, pins: readonly PinStatus[]): number {
   const byImage = new Map<string, number>();
   for (const { owner, image, shelvedOn, presentBytes } of pins) {
-    const isOwn = owner === 'operator' || owner === 'rule' || shelvedOn?.host === host;
+    const isOwn = owner === 'operator' || shelvedOn?.host === host;
     if (!isOwn) byImage.set(image, Math.max(presentBytes, byImage.get(image) ?? 0));
   }
   return byImage.values().reduce((sum, bytes) => sum + bytes, 0);

@@ -94,7 +94,7 @@ async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifes
   const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
   const manifest = await findLocalManifest(catalog, ref);
   if (!manifest || !isHere(manifest) || isHere(view)) return false;
-  return pins.imagesOf('operator', 'rule', 'prefetch').has(ref);
+  return pins.imagesOf('operator', 'prefetch').has(ref);
 }
 
 function observerOf({ labels, noteRequested, metrics, logger }: NovaNode, use: NovaUse): PreparerObserver {

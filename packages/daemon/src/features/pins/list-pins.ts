@@ -19,7 +19,7 @@ interface ListDeps {
 export async function listPins(
   { self, swarm, requestPins, labels, clock }: ListDeps,
   { signal }: Abortable,
-): Promise<Pick<PinsReport, 'pins' | 'unreachable'>> {
+): Promise<PinsReport> {
   const others = swarm.members().filter(({ role }) => self.role === 'seeder' || role === 'seeder');
   const pins: ListedPin[] = [];
   const unreachable: string[] = [];

@@ -4,7 +4,7 @@ import { absentHostsText } from '../../cli/absent-hosts.ts';
 import type { AbsentHost } from '../../cli/absent-hosts.ts';
 import type { Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
-import type { ListedPin, PinPolicy, PinsReport } from './api.ts';
+import type { ListedPin, PinsReport } from './api.ts';
 
 const MAX_ROWS = 100;
 const MAX_NAMED_HOSTS = 3;
@@ -12,13 +12,11 @@ const SHORT_ID_LENGTH = 8;
 
 /** One row for each image and owner. Shelved snapshots come last, because a cloud can have thousands. */
 export function pinsText(report: PinsReport & { readonly absent: readonly AbsentHost[] }, names: Names): string {
-  const { pins, unreachable, absent, policy, pinned, tooLarge, usedBytes } = report;
+  const { pins, unreachable, absent } = report;
   const orderOf = ({ owner, name }: ListedPin): string => `${Number(owner === 'shelve')} ${owner} ${name}`;
   const sorted = pins.toSorted((a, b) => orderOf(a).localeCompare(orderOf(b), 'en'));
   const groups = [...Map.groupBy(sorted, ({ owner, image }) => `${owner} ${image}`).values()];
-  const ruleOf = new Map(pinned.map(({ image, reason }) => [image, reason]));
-  const rows = groups.slice(0, MAX_ROWS).map((group) => rowOf(group, ruleOf, names));
-  const rules = rulesOf(policy);
+  const rows = groups.slice(0, MAX_ROWS).map((group) => rowOf(group, names));
   const lines = [
     rows.length > 0 ? textTable(['image', 'owner', 'hosts', 'progress', 'ends', ''], rows) : 'No image is pinned.',
   ];
@@ -26,20 +24,16 @@ export function pinsText(report: PinsReport & { readonly absent: readonly Absent
   if (unreachable.length > 0)
     lines.push(`These hosts did not answer: ${unreachable.map((peer) => names.host(peer)).join(', ')}`);
   if (absent.length > 0) lines.push(`These hosts are not connected, and may have pins too: ${absentHostsText(absent)}`);
-  if (rules.length > 0)
-    lines.push(`Rules: ${rules.join(', or ')}. They use ${formatBytes(usedBytes)} of ${formatBytes(policy.maxBytes)}.`);
-  for (const image of tooLarge) lines.push(`Not pinned, because pins.maxBytes is too small: ${names.image(image)}`);
   return lines.join('\n');
 }
 
-function rowOf(group: readonly ListedPin[], ruleOf: ReadonlyMap<string, string>, names: Names): string[] {
+function rowOf(group: readonly ListedPin[], names: Names): string[] {
   const { name, image, owner } = group[0] as ListedPin;
   const hosts = [...new Set(group.map(({ host }) => names.host(host)))].sort();
   const requesters = new Set(group.flatMap(({ requester }) => (requester === '' ? [] : names.host(requester))));
   // The reason of a complete copy names the part that it lacks.
   const failure = group.find(({ state, reason }) => state === 'failed' || (owner === 'shelve' && reason !== ''));
   const remarks = [
-    owner === 'rule' ? ruleOf.get(image) : undefined,
     requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
     failure && `${names.host(failure.host)}: ${failure.reason}`,
   ];
@@ -70,13 +64,4 @@ function endText(group: readonly ListedPin[]): string {
 function timeText(untilMs: number): string {
   const end = new Date(untilMs);
   return Number.isNaN(end.getTime()) ? 'with the image' : `${end.toISOString().slice(0, 16)}Z`;
-}
-
-function rulesOf({ names, tags, top, minPerDay }: PinPolicy): readonly string[] {
-  const rules: string[] = [];
-  if (names.length > 0) rules.push(`named ${names.join(', ')}`);
-  if (tags.length > 0) rules.push(`tagged ${tags.join(', ')}`);
-  if (top > 0) rules.push(`the ${top} most requested`);
-  if (minPerDay !== null) rules.push(`at least ${minPerDay} requests per day`);
-  return rules;
 }
