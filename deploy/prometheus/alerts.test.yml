@@ -213,7 +213,7 @@ tests:
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="file",result="failed"}', values: "0+1x30" }
       - { series: 'quarry_fetches_total{job="quarry",instance="a",via="file",result="ok"}', values: "0+9x30" }
       # Quarry's own downloads must not hide the failures.
-      - { series: 'quarry_fetches_total{job="quarry",instance="a",via="rehearsal",result="ok"}', values: "0+90x30" }
+      - { series: 'quarry_fetches_total{job="quarry",instance="a",via="prefetch",result="ok"}', values: "0+90x30" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m

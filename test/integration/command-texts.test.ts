@@ -57,13 +57,6 @@ test('images and explain show a download, with its purpose', async () => {
   expect(await on(node, 'explain', 'one.raw')).toMatch(/1.00 MiB from seeders.*Purpose: quarry fetch.*█/s);
 });
 
-test('plan reads a batch from a file, and rehearse compares its result with the forecast', async () => {
-  await writeFile(at('batch'), `two.raw ${node.id}\n`);
-  expect(await on(seeder, 'plan', '--file', at('batch'))).toMatch(/^1 unshelve on 1 host.*1.00 MiB to download/s);
-  const text = await on(seeder, 'rehearse', '--file', at('batch'));
-  expect(text).toMatch(/Rehearsal of 1 unshelve on 1 host.*from the store +1.00 MiB +1.00 MiB/s);
-});
-
 test('scan estimates a storm', async () => {
   const text = await textOf('scan', at('images'), '--storm', '10', '--hosts', '5');
   expect(text).toMatch(/10 unshelves at once on 5 hosts.*today +10.0 MiB/s);
@@ -73,9 +66,8 @@ test('scan says that its figures are a range if it reads only a sample', async (
   expect(await textOf('scan', at('images'), '--sample', '50%')).toMatch(/read 1 of 2 images.*all 2 images: .* unique/s);
 });
 
-test('plan chooses a number of hosts, and names the best one for an image', async () => {
-  expect(await on(seeder, 'plan', 'one.raw', '--hosts', '1')).toMatch(/^1 unshelve on 1 host.*best on.*100.0 %/s);
-  const refused = await cluster.run('plan', 'one.raw', '--hosts', '2', '--data', seeder.directory);
+test('prefetch refuses a number of hosts that the cluster does not have', async () => {
+  const refused = await cluster.run('prefetch', 'one.raw', '--hosts', '2', '--data', seeder.directory);
   expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--hosts is 2') });
 });
 

@@ -83,14 +83,11 @@ test('a host keeps its own snapshot, and only an approved host of its group gets
   expect(await statusText()).toMatch(/1 host waits for approval[^:]*: stranger/);
 });
 
-test('a prefetch and a rehearsal leave the group only for an approved host that the operator names', async () => {
+test('a prefetch leaves the group only for an approved host that the operator names', async () => {
   await run('prefetch', disk, '--all-zones');
-  expect((await attempt('rehearse', disk, '--hosts', '4')).out).toContain('belongs to the group "bank"');
-  for (const command of ['prefetch', 'rehearse']) {
-    const { code, out } = await attempt(command, disk, '--hosts', 'stranger');
-    expect(code).not.toBe(0);
-    expect(out).toContain('waits for approval');
-  }
+  const { code, out } = await attempt('prefetch', disk, '--hosts', 'stranger');
+  expect(code).not.toBe(0);
+  expect(out).toContain('waits for approval');
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
   expect(await run('audit', '--image', disk)).not.toMatch(/shared|stranger/);
   await run('prefetch', disk, '--hosts', 'shared');

@@ -6,7 +6,6 @@ export { createControlClient } from './control/control-client.ts';
 export type { ControlClient } from './control/control-client.ts';
 export { explainFetch, listFetches } from './features/explain/index.ts';
 export { showPins } from './features/pins/api.ts';
-export type { RehearsalReport } from './features/plan/rehearsal-report.ts';
 export { startPrefetch } from './features/prefetch/api.ts';
 export { showShelved } from './features/shelved/api.ts';
 export type { DaemonStatus } from './common/call-types.ts';

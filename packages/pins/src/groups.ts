@@ -41,13 +41,13 @@ export function renewedHome(saved: ShelvedOn | undefined, wanted: ShelvedOn | un
   return !isFinal(saved) && isFinal(wanted) ? wanted : saved;
 }
 
-/** A host for a prefetch or a rehearsal. `isNamed`: the operator has named it, and not only its zone or a number. */
+/** A host for a prefetch. `isNamed`: the operator has named it, and not only its zone or a number. */
 export interface ChosenHost {
   readonly host: string;
   readonly isNamed: boolean;
 }
 
-/** Why a prefetch or a rehearsal must not bring a private image to the host. Undefined: it may. */
+/** Why a prefetch must not bring a private image to the host. Undefined: it may. */
 export function findGroupObstacle(
   { host, isNamed }: ChosenHost,
   holders: readonly Holder[],

@@ -1,7 +1,7 @@
 /**
  * pins: which host keeps which image, for which owner, and until when. Start at `pin.ts` and `open-pins.ts`.
  * - host/ has the pins of this host, and does the work of each owner.
- * - cluster/ requests pins on other hosts: for a prefetch, a rehearsal, a drain and a lazy file.
+ * - cluster/ requests pins on other hosts: for a prefetch, a drain and a lazy file.
  * - shelved/ keeps shelved snapshots on two hosts, and counts those that need no store.
  */
 export { chooseHosts, type PrefetchTargets } from './cluster/decide-hosts.ts';
@@ -9,7 +9,6 @@ export { createEvacuation, type Evacuation } from './cluster/evacuation.ts';
 export { countCopies } from './cluster/find-uncopied.ts';
 export { createTask, followPins, isOpenTask, removePins, type PinTask } from './cluster/follow-pins.ts';
 export { createLazyPins, type LazyPin } from './cluster/lazy-pins.ts';
-export { rehearsePins } from './cluster/rehearse-pins.ts';
 export { DEFAULT_GROUP, findGroupObstacle, type ChosenHost, type HostGroups } from './groups.ts';
 export { findLocalManifests } from './host/local-work.ts';
 export type { PinService } from './host/pin-service.ts';

@@ -7,19 +7,12 @@ import type { LazyDeps } from './host/lazy-work.ts';
 import { createLocalWork } from './host/local-work.ts';
 import { PinService } from './host/pin-service.ts';
 import type { PinServiceDeps } from './host/pin-service.ts';
-import { createRehearsalWork } from './host/rehearsal-work.ts';
-import type { RehearsalDeps } from './host/rehearsal-work.ts';
 import { SnapshotWork, type SnapshotDeps } from './host/snapshot-work.ts';
 import { sparingStore } from './host/sparing-store.ts';
 import { openPinCalls } from './pin-calls.ts';
 import type { PinCallsDeps, RequestPins } from './pin-calls.ts';
 
-export type PinsDeps = SnapshotDeps &
-  RehearsalDeps &
-  LazyDeps &
-  PinCallsDeps &
-  KeyGuardDeps &
-  Omit<PinServiceDeps, 'works'>;
+export type PinsDeps = SnapshotDeps & LazyDeps & PinCallsDeps & KeyGuardDeps & Omit<PinServiceDeps, 'works'>;
 
 /** Loads the pins of this host, continues their downloads, and answers other hosts until the lifecycle closes. */
 export async function openPins(
@@ -33,7 +26,6 @@ export async function openPins(
     shelve: new SnapshotWork(sparing),
     drain: createImageWork(sparing),
     lazy: createLazyWork(deps, lifecycle),
-    rehearsal: createRehearsalWork(sparing, lifecycle),
   };
   const pins = new PinService({ ...deps, works });
   lifecycle.onClose('pins', () => pins.close());

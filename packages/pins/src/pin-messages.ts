@@ -49,15 +49,12 @@ const pinStatus = pb.message<PinStatus>('PinStatus', {
   wantedBytes: [7, pb.uint()],
   presentBytes: [8, pb.uint()],
   lifeMs: [9, pb.limit],
-  stateAgeMs: [10, pb.uint()],
-  shelvedOn: [11, shelvedOn],
+  shelvedOn: [10, shelvedOn],
 });
 
 export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', {
   pins: [1, pb.repeated(pinStatus, MAX_LISTED_PINS)],
-  peerBytes: [2, pb.uint()],
-  seederBytes: [3, pb.uint()],
-  roomBytes: [4, pb.optional(pb.uint())],
-  roomWithBasesBytes: [5, pb.optional(pb.uint())],
-  isEvacuated: [6, pb.optional(pb.bool)],
+  roomBytes: [2, pb.optional(pb.uint())],
+  roomWithBasesBytes: [3, pb.optional(pb.uint())],
+  isEvacuated: [4, pb.optional(pb.bool)],
 });

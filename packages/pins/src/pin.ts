@@ -2,7 +2,7 @@
 import type { ImageRecord, ImageRef, ManifestId } from '@quarry/content';
 
 /** The order is part of the protocol. */
-export const pinOwners = ['operator', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const;
+export const pinOwners = ['operator', 'prefetch', 'shelve', 'drain', 'lazy'] as const;
 export type PinOwner = (typeof pinOwners)[number];
 
 export interface OwnerRules {
@@ -27,7 +27,6 @@ export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
   shelve: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 8192 },
   drain: { requester: 'member', isShared: false, isWeak: true, outlivesImage: false, maxPins: 1024 },
   lazy: { requester: 'member', isShared: false, isWeak: false, outlivesImage: true, maxPins: 1024 },
-  rehearsal: { requester: 'trusted', isShared: false, isWeak: true, outlivesImage: false, maxPins: 64 },
 };
 
 /** Identifies a pin among those of one requester. */
@@ -83,8 +82,6 @@ export interface PinStatus extends PinName, PinProgress, Pick<WantedPin, 'shelve
   readonly reason: string;
   /** Time until the end of the pin. Infinity: it has none. */
   readonly lifeMs: number;
-  /** Time since the pin got its state. */
-  readonly stateAgeMs: number;
 }
 
 /** The one call between hosts. It is idempotent. */
@@ -100,9 +97,6 @@ export interface PinRequest {
 export interface PinAnswer {
   /** The named pins that exist or were refused, in any order. */
   readonly pins: readonly PinStatus[];
-  /** Uncompressed bytes that the host had received before this request: from nodes, and from seeders. */
-  readonly peerBytes: number;
-  readonly seederBytes: number;
   /** In a listing for a seeder: the size that all copies of shelved snapshots may have. 0 while the host drains. */
   readonly roomBytes?: number | undefined;
   /** Like `roomBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
@@ -126,6 +120,6 @@ export function isSamePin(a: PinName, b: PinName): boolean {
 
 export function refusedStatus(pin: PinName & Pick<PinStatus, 'requester'>, reason: string): PinStatus {
   const { owner, image, manifest, requester } = pin;
-  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1, stateAgeMs: 0 };
+  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1 };
   return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
 }

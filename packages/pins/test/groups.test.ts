@@ -32,14 +32,9 @@ test('a node sends no key to another node, and a seeder sends none to a waiting 
   tap(world, target, (image) => received.push(image));
   expect(await node.request(target, { add: [wanted('prefetch', web)] })).toMatchObject([{ state: 'refused' }]);
   world.groups.set('target', undefined);
-  const add = [
-    wanted('prefetch', web),
-    wanted('rehearsal', web),
-    wanted('shelve', web),
-    wanted('prefetch', await imageOf('debian', [0])),
-  ];
+  const add = [wanted('prefetch', web), wanted('shelve', web), wanted('prefetch', await imageOf('debian', [0]))];
   const states = (await seeder.request(target, { add })).map(({ state }) => state);
-  expect({ states, received }).toEqual({ states: ['refused', 'refused', 'refused', 'complete'], received: ['debian'] });
+  expect({ states, received }).toEqual({ states: ['refused', 'refused', 'complete'], received: ['debian'] });
 });
 
 test('the pins that a host has on a seeder end with its ban or its removal', async () => {

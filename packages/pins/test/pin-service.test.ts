@@ -149,11 +149,9 @@ describe('a host refuses', () => {
 
   test('each pin of a node, which can neither see nor end the pins of others', async () => {
     const { seeder, node, other, run } = await start();
-    await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web), wanted('rehearsal', web)] });
+    await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web)] });
     await node.pins().pinLocal(nameOfPin(wanted('operator', web)));
-    const all = (['operator', 'prefetch', 'shelve', 'drain', 'lazy', 'rehearsal'] as const).map((owner) =>
-      wanted(owner, web, 1),
-    );
+    const all = (['operator', 'prefetch', 'shelve', 'drain', 'lazy'] as const).map((owner) => wanted(owner, web, 1));
     const answers = await other.request(node, { add: all, remove: all.map(nameOfPin), isListing: true });
     expect(answers.map(({ state, wantedBytes }) => [state, wantedBytes])).toEqual(answers.map(() => ['refused', 0]));
     expect(await run(removePins(other, node.peer, [nameOfPin(wanted('prefetch', web))]))).toBe(false);
@@ -163,7 +161,7 @@ describe('a host refuses', () => {
         .pins()
         .list()
         .map(({ lifeMs }) => lifeMs > 60_000),
-    ).toEqual([true, true, true, true]);
+    ).toEqual([true, true, true]);
   });
 
   test('the requests of a node that sends too many', async () => {
@@ -234,7 +232,7 @@ describe('space', () => {
   });
 });
 
-test.for(['prefetch', 'shelve', 'drain', 'rehearsal'] as const)(
+test.for(['prefetch', 'shelve', 'drain'] as const)(
   'a pin of a snapshot that only Glance has fails, and only a prefetch makes a seeder read it: %s',
   async (owner) => {
     const world = createWorld();

@@ -4,18 +4,8 @@
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, guestViewRef, imageRef } from '@quarry/content';
-import { pieceMask, publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
-import type {
-  ChunkSet,
-  ImageRecord,
-  ImageRef,
-  Manifest,
-  PackId,
-  PackStore,
-  PeerId,
-  Signer,
-  Swarm,
-} from '@quarry/content';
+import { publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
+import type { ChunkSet, ImageRecord, Manifest, PackId, PackStore, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
@@ -158,21 +148,16 @@ export function createWorld() {
       isEvacuated: false,
       /** What a download does before it stores chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
-      runningImages: [] as ImageRef[],
       /** Whether only Glance has the chunks. */
       isSourceLost: false,
       noSourceReports: 0,
       storedChunks: 0,
-      unstoredChunks: 0,
       outlived: [] as readonly string[],
     };
-    const fetchChunks = async (pack: PackId, chunks: ChunkSet, options: Parameters<Swarm['fetch']>[1]) => {
-      const { descriptor } = sampleOf(pack);
+    const fetchChunks = async (pack: PackId, chunks: ChunkSet) => {
       const count = [...chunksOf(chunks)].length;
-      if (options?.onUnstored)
-        void options.onUnstored(sampleOf(pack).piece(0, pieceMask(chunks, 0, descriptor.chunksPerPiece)));
-      else await writeChunks(store, pack, chunksOf(chunks));
-      state[options?.onUnstored ? 'unstoredChunks' : 'storedChunks'] += count;
+      await writeChunks(store, pack, chunksOf(chunks));
+      state.storedChunks += count;
     };
     const swarm: PinsDeps['swarm'] = {
       findRecords: async (ref) => signing.views.filter((view) => view.ref === ref),
@@ -187,7 +172,7 @@ export function createWorld() {
           options?.onNoSource?.();
           throw new SwarmError('SWARM_NO_SOURCE', 'no host has the chunks');
         }
-        for (const { pack, chunks } of wants) await fetchChunks(pack, chunks, options);
+        for (const { pack, chunks } of wants) await fetchChunks(pack, chunks);
         const sums = { wantedBytes: 0, fetchedBytes: 0, wireBytes: 0, badChunks: 0, durationMs: 0 };
         return { ...sums, bytesBySource: NO_BYTES, wireBytesBySource: NO_BYTES };
       },
@@ -228,9 +213,7 @@ export function createWorld() {
       isEvacuated: () => state.isEvacuated,
       readSpace: async () => state,
       freeBytes: async () => state.freeBytes,
-      received: () => ({ peerBytes: (state.storedChunks + state.unstoredChunks) * CHUNK, seederBytes: 0 }),
       downloads: createDownloadTable({ clock }),
-      runningImages: () => state.runningImages,
       restored: () => [],
       hasLostRecords: () => false,
       onOutlived: (pins) => void (state.outlived = pins.map(({ requester }) => requester)),

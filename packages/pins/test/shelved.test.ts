@@ -332,11 +332,10 @@ describe('the seeder', () => {
       wantedBytes: 1,
       presentBytes: 1,
       lifeMs: Infinity,
-      stateAgeMs: 0,
     };
     handlers.set('n3', async ({ bytes }) => {
       received.push(bytes);
-      return pinAnswer.encode({ pins: [status], peerBytes: 0, seederBytes: 0 });
+      return pinAnswer.encode({ pins: [status] });
     });
     await shelve(nodes[0], web);
     await clock.advance(5 * MINUTE_MS);

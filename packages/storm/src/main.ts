@@ -24,7 +24,6 @@ import { createQuarry } from './contestants/quarry.ts';
 import { untilDisk } from './contestants/until-disk.ts';
 import { monthCli } from './month/month-cli.ts';
 import { textReport } from './run/reports.ts';
-import { rehearseStorm } from './run/rehearse-storm.ts';
 import { runStorm } from './run/run-storm.ts';
 import { isGood } from './run/storm-result.ts';
 import { onSite } from './site.ts';
@@ -45,7 +44,6 @@ interface StormOptions {
   /** When an unshelve ends: with the gateway's last byte, with the end of `quarry fetch`, or when the disk is ready. */
   readonly until: 'image' | 'file' | 'disk';
   readonly compressed?: boolean;
-  readonly rehearse?: boolean;
   readonly json?: boolean | string;
   readonly report?: string;
   readonly logs?: string;
@@ -117,7 +115,6 @@ function stormCommand(): Command {
         .default('image'),
     )
     .option('--compressed', 'with --until disk: Glance has compressed qcow2 images, which Nova must convert')
-    .option('--rehearse', 'run "quarry rehearse" with the unshelves of the scenario, instead of the storm')
     .option('--json [file]', 'print the result as JSON, or write it to this file')
     .option('--report <file>', 'write the result with charts as one HTML file, to show it to others')
     .option('--logs <dir>', 'write the logs of all processes to this directory')
@@ -162,10 +159,6 @@ async function run(options: StormOptions, context: CommandContext): Promise<numb
     return (hasSucceeded ? exitCodes.ok : exitCodes.broken).code;
   };
   const storm = expandScenario(loadScenario(scenario ?? ''), { seed, nodes: hosts, link, scale });
-  if (options.rehearse) {
-    const { output, isComplete } = await onSite(storm, deps, (site) => rehearseStorm(site, json !== undefined));
-    return await print(json === undefined ? {} : JSON.parse(output), output, isComplete);
-  }
   const isCompressed = options.compressed === true;
   if (isCompressed && (options.until !== 'disk' || !isEachDownloadNew(storm))) {
     const message = '--compressed needs --until disk, and a scenario with only new images, such as same-image';

@@ -166,10 +166,9 @@ export type WithHost<T extends { readonly node: string }> = T & { readonly host:
  * - `gateway`: Nova has requested it. `file`: `quarry fetch` has.
  * - `base`: for a whole base file. `lazy`: for a lazy file. `unshelve`: for the disk of an instance.
  * - `prefetch`: a pin keeps it for later, such as the copy of a shelved snapshot.
- * - `rehearsal`: it only measures the time.
  * - `seed`: a seeder takes it from other hosts to sign it.
  */
-export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'rehearsal' | 'seed';
+export type DownloadVia = 'gateway' | 'file' | 'base' | 'lazy' | 'unshelve' | 'prefetch' | 'seed';
 
 const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   gateway: 'ordinary download',
@@ -178,7 +177,6 @@ const PURPOSES: Readonly<Record<DownloadVia, string>> = {
   lazy: 'lazy base file',
   unshelve: 'fast unshelve',
   prefetch: 'copy for later',
-  rehearsal: 'rehearsal',
   seed: 'signing',
 };
 
@@ -324,7 +322,7 @@ export interface OriginTraffic {
 
 /**
  * Hosts delivered the sum of `bytesBySource` and `runningBytes`. Sharing saved that sum minus `plainSentBytes`, and
- * compression saved `plainSentBytes` minus `sentBytes`. Prefetches and rehearsals deliver nothing, so a saving can be
+ * compression saved `plainSentBytes` minus `sentBytes`. Prefetches deliver nothing, so a saving can be
  * below zero.
  */
 export interface Savings {

@@ -1,6 +1,6 @@
 /**
- * The minimum time in which hosts can get their images over given links. `quarry plan` makes its forecast from it, and
- * storms are compared with it. Start at `bound-of.ts`.
+ * The minimum time in which hosts can get their images over given links. Storms and simulations are compared with it.
+ * Start at `bound-of.ts`.
  */
 export { awaitedUnshelves, bindingPart, boundOf } from './bound-of.ts';
 export type { Bound, BoundParts } from './bound-of.ts';

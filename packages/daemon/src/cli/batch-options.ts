@@ -1,4 +1,4 @@
-/** The options with which `plan`, `rehearse` and `prefetch` choose images and hosts. */
+/** The options with which `prefetch` chooses images and hosts. */
 import { InvalidArgumentError } from 'commander';
 import type { Command } from 'commander';
 import { listShelved } from '../control/control-api.ts';

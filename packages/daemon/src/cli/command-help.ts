@@ -4,7 +4,7 @@ import type { Command, HelpConfiguration } from 'commander';
 const groups: Readonly<Record<string, readonly string[]>> = {
   'Run:': ['seed', 'node', 'join', 'hosts', 'key'],
   'Images:': ['images', 'fetch', 'prefetch', 'pin', 'purge', 'gc', 'watch', 'compact'],
-  'Understand:': ['status', 'doctor', 'explain', 'shelved', 'plan', 'rehearse', 'scan', 'console'],
+  'Understand:': ['status', 'doctor', 'explain', 'shelved', 'scan', 'console'],
   'Operate:': [
     'config',
     'limits',
@@ -19,7 +19,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
   ],
   'Started by systemd:': ['standby', 'placer', 'files', 'base-directory'],
 };
-const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain', plan: 'rehearse' };
+const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 
 /** Lists commands by name only, so that each fits on a line. Descriptions begin with a capital letter. */
 export const helpFormat: HelpConfiguration = {

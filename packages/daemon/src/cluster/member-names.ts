@@ -60,12 +60,6 @@ export function rankOfHost({ isConnected, state }: Pick<ListedHost, 'isConnected
   return order.indexOf(state) + (isConnected ? 0 : order.length);
 }
 
-/** Like `matchMembers`, for a name from Nova. It can have a domain that the host's certificate lacks. */
-export function matchNovaHost<Member extends KnownMember>(name: string, members: readonly Member[]): readonly Member[] {
-  const found = matchMembers(name, members);
-  return found.length > 0 ? found : members.filter(({ host = '' }) => isSameName(host, withoutDomain(name)));
-}
-
 /**
  * Returns the peer id of the one host that fits.
  * @throws DaemonError DAEMON_BAD_REQUEST if no host fits, or several

@@ -15,7 +15,6 @@ type MemberReportName =
   | 'fetches'
   | 'fetch'
   | 'demand'
-  | 'link'
   | 'names'
   | 'offer'
   | 'refusal'

@@ -19,7 +19,6 @@ const KEY_REASONS: Readonly<Record<string, string>> = {
   upload: 'because it had all its data already',
   shelve: 'to keep the shelved snapshot',
   prefetch: 'for a prefetch',
-  rehearsal: 'for a rehearsal',
 };
 
 /** Adds `audit`, which lists changes by operators. */

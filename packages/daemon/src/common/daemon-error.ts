@@ -21,8 +21,6 @@ type DaemonErrorCode =
   | 'DAEMON_NO_PEERS'
   /** The cluster has no compute hosts now. */
   | 'DAEMON_NO_NODES'
-  /** This daemon runs a rehearsal already. */
-  | 'DAEMON_REHEARSAL_EXISTS'
   /** The data directory cannot be created or used. */
   | 'DAEMON_DIRECTORY_UNUSABLE'
   /** A file next to the cache, such as the state of a prefetch, cannot be opened or written. */

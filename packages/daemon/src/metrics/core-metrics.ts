@@ -73,7 +73,7 @@ export const coreMetrics = {
     'reader',
   ),
   quarry_lazy_read_wait_seconds_total: counter('Time for which reads of lazy files have waited for other hosts.'),
-  quarry_pins: gauge('Pins on this host, by owner: operator, prefetch, shelve, drain, lazy, rehearsal.', 'owner'),
+  quarry_pins: gauge('Pins on this host, by owner: operator, prefetch, shelve, drain, lazy.', 'owner'),
   quarry_incomplete_pins: gauge('Pins on this host whose download runs or has failed, by owner.', 'owner'),
   quarry_shelved_snapshots: gauge('Snapshots of shelved instances that this seeder knows.'),
   quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),
@@ -95,7 +95,7 @@ export const coreMetrics = {
     'Failed writes to the audit log. Changes are refused if they cannot be recorded.',
   ),
   quarry_fetches_total: counter(
-    'Ended downloads by purpose (gateway, file, base, lazy, unshelve, prefetch, rehearsal, seed) and result (ok, passed: directly from Glance, failed, failed-early: before the first byte, cancelled).',
+    'Ended downloads by purpose (gateway, file, base, lazy, unshelve, prefetch, seed) and result (ok, passed: directly from Glance, failed, failed-early: before the first byte, cancelled).',
     'via',
     'result',
   ),

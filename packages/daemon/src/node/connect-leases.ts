@@ -12,7 +12,7 @@ import type { Disk } from './open-disk.ts';
 type LeaseParts = Base & Disk & Cluster & Pick<LeasesDeps, 'images'>;
 
 /** Background downloads can wait for ever for a source, so they must not keep an image. */
-const BACKGROUND_VIAS: readonly string[] = ['prefetch', 'rehearsal', 'lazy', 'seed'];
+const BACKGROUND_VIAS: readonly string[] = ['prefetch', 'lazy', 'seed'];
 
 export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Promise<Leases> {
   const { config, self, swarm, downloads, logger } = parts;

@@ -57,12 +57,6 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
         return { freeBytes, maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
       openBaseFile: (image) => openBaseFile(novaSectionOf(parts.config).instancesPath, image),
-      received() {
-        const { peer, seeder } = swarm.figures().fetcher.receivedBySource;
-        return { peerBytes: peer, seederBytes: seeder };
-      },
-      runningImages: () =>
-        parts.downloads.running().flatMap(({ via, image }) => (via === 'rehearsal' ? [] : (image as ImageRef))),
       async deleteCopy(image) {
         if (!parts.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },

@@ -1,6 +1,6 @@
 /** Connects the table of downloads with its files, the metrics and the traces. */
 import { join } from 'node:path';
-import { createDailyTotals, createDownloadTable, createRecordWriter, isKept } from '@quarry/download/records';
+import { createDailyTotals, createDownloadTable, createRecordWriter } from '@quarry/download/records';
 import { parseSavedTotals, readRecords, type HostFacts } from '@quarry/download/records';
 import { readSaved, type Lifecycle } from '@quarry/runtime';
 import { createSaver } from '../common/state-file.ts';
@@ -35,7 +35,6 @@ export async function openDownloads(
 
   reportDownloads(downloads, metrics);
   downloads.onEnded((record, { traceparent }) => {
-    if (!isKept(record)) return;
     writer.add(record);
     dailyTotals.addDownload(record);
     traces?.add(record, traceparent);

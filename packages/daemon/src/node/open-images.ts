@@ -116,10 +116,7 @@ export async function openImages(
     demand,
     names: createImageNames({ ...deps, labels }),
     /** Called when an image is requested on this host. */
-    noteRequested: (ref: ImageRef): void => {
-      demand.note(ref);
-      pins.noteRequested(ref);
-    },
+    noteRequested: (ref: ImageRef): void => demand.note(ref),
     seedSources: (what: readonly string[], { signal }: AbortOptions) =>
       seedSources(what, origin, { lifecycle, signal, skipped, guard }),
     expectsPeers: config.network.bootstrap.length > 0,

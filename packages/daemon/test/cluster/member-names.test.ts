@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { findMember, hostNames, matchNovaHost, withoutIpAddresses } from '../../src/cluster/member-names.ts';
+import { findMember, hostNames, withoutIpAddresses } from '../../src/cluster/member-names.ts';
 
 const members = [
   { peer: '12D3KooWaaaaaa', zone: 'r1', host: 'compute-1.example', addresses: ['/ip4/10.0.0.1/tcp/1'] },
@@ -40,10 +40,9 @@ test.each([
   expect(findMember(text, hosts)).toBe(`id-${name}`);
 });
 
-test('only a name from Nova may have a domain that the certificate lacks', () => {
+test('a name with a domain that the certificate lacks finds no host', () => {
   const hosts = [{ peer: 'id', zone: '', host: 'c1', addresses: [] }];
   expect(() => findMember('c1.dc2.example', hosts)).toThrow('no host');
-  expect(matchNovaHost('c1.dc2.example', hosts)).toEqual(hosts);
 });
 
 test('two hosts that fit are listed, also if one took the name of another', () => {

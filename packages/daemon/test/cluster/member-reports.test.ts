@@ -17,8 +17,8 @@ test('an untrusted peer gets no answer, and the report is not computed', async (
 test('a trusted peer that asks without end is refused until time has passed', async () => {
   const clock = createVirtualClock();
   const reports = createMemberReports({ clock, trusts: () => true });
-  reports.provide('link', () => 'told');
-  const request = (): Promise<unknown> => reports.answer('link', {}, { peer: 'seeder', signal });
+  reports.provide('names', () => 'told');
+  const request = (): Promise<unknown> => reports.answer('names', {}, { peer: 'seeder', signal });
   for (let i = 0; i < 64; i += 1) expect(await request()).toBe('told');
   expect(await request()).toBeUndefined();
   await clock.advance(50);
@@ -27,6 +27,6 @@ test('a trusted peer that asks without end is refused until time has passed', as
 
 test('one name has one reader', () => {
   const reports = createMemberReports({ clock: createVirtualClock(), trusts: () => true });
-  reports.provide('link', () => 1);
-  expect(() => reports.provide('link', () => 2)).toThrow(TypeError);
+  reports.provide('names', () => 1);
+  expect(() => reports.provide('names', () => 2)).toThrow(TypeError);
 });

@@ -58,18 +58,13 @@ export const sourcesSchema: Schema<BytesBySource> = v.looseObject(
 
 /** Whether a caller needs the image now, so that it would have left the store without Quarry, too. */
 export function isDelivery({ via }: { readonly via: string }): boolean {
-  return via !== 'prefetch' && via !== 'rehearsal' && via !== 'seed';
+  return via !== 'prefetch' && via !== 'seed';
 }
 
 /** Whether an operator should learn of this end. Quarry cancels its own work routinely, but a client does not. */
 export function isFailure(record: Pick<DownloadRecord, 'via' | 'result'>): boolean {
   if (record.result === 'cancelled') return record.via === 'gateway' || record.via === 'file';
   return !isSuccess(record);
-}
-
-/** A rehearsal leaves no trace of its images on a host. */
-export function isKept({ via }: Pick<DownloadRecord, 'via'>): boolean {
-  return via !== 'rehearsal';
 }
 
 /** Unix milliseconds. */

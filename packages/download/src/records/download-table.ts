@@ -5,7 +5,7 @@ import { errorCode, messageOf, type Clock } from '@quarry/runtime';
 import type { DownloadExplanation, DownloadSummary, RunningSummary } from '@quarry/summaries';
 import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
-import { isKept, MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
+import { MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
 import { createSpeedometer, type Speedometer } from './speedometer.ts';
 import { explainDownload, runningCause, summarizeDownload, type DownloadPlace } from './explain-download.ts';
 import { createRecordMaker, type HostFacts } from './make-record.ts';
@@ -69,7 +69,7 @@ export function createDownloadTable(deps: DownloadTableDeps, saved: readonly Dow
     const made = slowUnshelve ? { ...measured, slowUnshelve } : measured;
     maker.noteEnd();
     addBytes(endedBytes, via, made.bytesBySource);
-    if (isKept(made)) records = [...records, made].slice(-MAX_RECORDS);
+    records = [...records, made].slice(-MAX_RECORDS);
     const summary = summarizeDownload(made, place);
     for (const listener of listeners) listener(made, { summary, traceparent: end.traceparent });
     return summary;

@@ -10,7 +10,7 @@
 export { createDailyTotals, dayOf, daySchema, parseSavedTotals, sumDays, WEEK_DAYS } from './daily-totals.ts';
 export type { DailyTotals, DayTotals, TotalsOfToday } from './daily-totals.ts';
 export type * from './download-port.ts';
-export { isDelivery, isFailure, isKept, notableDownloads, sourcesSchema } from './download-record.ts';
+export { isDelivery, isFailure, notableDownloads, sourcesSchema } from './download-record.ts';
 export type { DownloadRecord, SlowUnshelve } from './download-record.ts';
 export { createDownloadTable, type DownloadTable } from './download-table.ts';
 export { explanationWithHosts, summaryWithHosts, withHostNames } from './explain-download.ts';

@@ -17,24 +17,17 @@ export interface FollowDeps {
 export interface PinTask {
   readonly host: PeerId;
   readonly pin: WantedPin;
-  /** Time after the start at which the pin is requested. */
-  readonly afterMs: number;
   /** `waiting`: the host has not reported the pin yet. */
   state: 'waiting' | 'filling' | 'complete' | 'failed' | 'refused' | 'unreachable';
   reason: string;
   wantedBytes: number;
   presentBytes: number;
-  /** Time after the start at which the pin was complete. */
-  endMs: number | undefined;
 }
 
 export interface FollowOptions extends Abortable {
-  /**
-   * `requested`: resolves when each host has answered once. `ended`: resolves when no pin is filling. `renewed` is like
-   * `ended`, and also renews complete pins until then.
-   */
-  readonly until: 'requested' | 'ended' | 'renewed';
-  readonly onAnswer?: (host: PeerId, answer: PinAnswer) => void;
+  /** `requested`: resolves when each host has answered once. `ended`: resolves when no pin is filling. */
+  readonly until: 'requested' | 'ended';
+  readonly onAnswer?: () => void;
 }
 
 const POLL_MS = 1000;
@@ -43,9 +36,9 @@ const TIMEOUT_MS = 30_000;
 /** Maximum time for which a host is asked to confirm the removal of pins. */
 const REMOVAL_MS = 12_000;
 
-export function createTask(host: PeerId, pin: WantedPin, afterMs = 0): PinTask {
+export function createTask(host: PeerId, pin: WantedPin): PinTask {
   const wantedBytes = pin.record.imageBytes;
-  return { host, pin, afterMs, state: 'waiting', reason: '', wantedBytes, presentBytes: 0, endMs: undefined };
+  return { host, pin, state: 'waiting', reason: '', wantedBytes, presentBytes: 0 };
 }
 
 export function isOpenTask(task: PinTask): boolean {
@@ -55,50 +48,36 @@ export function isOpenTask(task: PinTask): boolean {
 /** Rejects only with the signal's reason. */
 export async function followPins(deps: FollowDeps, tasks: readonly PinTask[], options: FollowOptions): Promise<void> {
   const { requestPins, clock, logger } = deps;
-  const { until, onAnswer } = options;
-  const startMs = clock.now();
-  const allEnded = new AbortController();
-  const signal = AbortSignal.any([options.signal, allEnded.signal]);
+  const { until, onAnswer, signal } = options;
 
-  const request = async (host: PeerId, due: readonly PinTask[], waitMs: number): Promise<void> => {
-    const answer = await requestPins(host, { add: due.map(({ pin }) => pin), waitMs }, { signal });
+  const request = async (host: PeerId, due: readonly PinTask[]): Promise<void> => {
+    const answer = await requestPins(host, { add: due.map(({ pin }) => pin), waitMs: POLL_MS }, { signal });
     const statuses = new Map(answer.pins.map((status) => [`${status.manifest} ${status.image}`, status]));
     for (const task of due) {
       const status = statuses.get(`${task.pin.record.manifest} ${task.pin.record.ref}`);
-      if (status && task.state !== 'complete') update(task, status, clock.now() - startMs);
+      if (status) update(task, status);
     }
-    onAnswer?.(host, answer);
+    onAnswer?.();
   };
   const followHost = async (host: PeerId, own: readonly PinTask[]): Promise<void> => {
-    const isFollowed = (task: PinTask): boolean =>
-      isOpenTask(task) || (until === 'renewed' && task.state === 'complete');
-    for (let answeredMs = 0; own.some(isFollowed); ) {
-      const roundMs = clock.now() - startMs;
-      const due = own.filter((task) => isFollowed(task) && task.afterMs <= roundMs);
-      const later = own.flatMap(({ afterMs }) => (afterMs > roundMs ? afterMs : []));
-      const nextMs = Math.min(roundMs + POLL_MS, ...later);
+    let answeredMs = clock.now();
+    while (own.some(isOpenTask)) {
+      const nextMs = clock.now() + POLL_MS;
       try {
-        if (due.length > 0) await request(host, due, Math.floor(nextMs - roundMs));
-        answeredMs = clock.now() - startMs;
-        if (until === 'requested') return;
+        await request(host, own.filter(isOpenTask));
+        answeredMs = clock.now();
+        if (until === 'requested' || !own.some(isOpenTask)) return;
       } catch (error) {
         if (signal.aborted) return;
         logger.debug('a host did not answer a request for pins', { peer: host, code: errorCode(error) });
-        if (clock.now() - startMs - answeredMs >= TIMEOUT_MS) return giveUp(own);
+        if (clock.now() - answeredMs >= TIMEOUT_MS) return giveUp(own);
       }
-      if (!tasks.some(isOpenTask)) return;
-      if (!(await sleepUnlessAborted(clock, Math.max(0, startMs + nextMs - clock.now()), { signal }))) return;
+      if (!(await sleepUnlessAborted(clock, Math.max(0, nextMs - clock.now()), { signal }))) return;
     }
   };
-  const following = Array.from(
-    Map.groupBy(tasks, ({ host }) => host),
-    async ([host, own]) => {
-      await followHost(host, own);
-      if (!tasks.some(isOpenTask)) allEnded.abort(new Error('all pins have ended'));
-    },
-  );
-  await Promise.all(following);
-  options.signal.throwIfAborted();
+  const byHost = Map.groupBy(tasks, ({ host }) => host);
+  await Promise.all(Array.from(byHost, ([host, own]) => followHost(host, own)));
+  signal.throwIfAborted();
 }
 
 /** Ends pins on a host. Resolves to whether the host has confirmed that it has cleaned up. Never rejects. */
@@ -123,12 +102,11 @@ export function findStatus({ pins }: PinAnswer, wanted: WantedPin): PinStatus | 
   return pins.find((status) => isSamePin(status, nameOfPin(wanted)));
 }
 
-function update(task: PinTask, status: PinStatus, nowMs: number): void {
+function update(task: PinTask, status: PinStatus): void {
   task.state = status.state === 'ending' ? 'refused' : status.state;
   task.reason = status.reason;
   task.presentBytes = status.presentBytes;
   if (status.wantedBytes > 0 || status.state === 'complete') task.wantedBytes = status.wantedBytes;
-  if (status.state === 'complete') task.endMs = Math.max(task.afterMs, nowMs - status.stateAgeMs);
 }
 
 function giveUp(tasks: readonly PinTask[]): void {

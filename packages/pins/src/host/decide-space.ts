@@ -10,8 +10,6 @@ export type PinNeeds = UsedChunks;
 
 export interface Reservation {
   readonly needs: PinNeeds;
-  /** Whether the pin counts for `Space.maxPinnedBytes`. A rehearsal does not, because it takes only free space. */
-  readonly isLasting: boolean;
   /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
   readonly isCopy: boolean;
   /** The peer that has requested the pin, if this host does not trust it. */
@@ -19,7 +17,7 @@ export interface Reservation {
 }
 
 export interface Space {
-  /** Maximum size of all lasting pins. */
+  /** Maximum size of all pins. */
   readonly maxPinnedBytes: number;
   /** Maximum size of these pins together with the base images of shelved snapshots. */
   readonly maxWithBasesBytes: number;
@@ -43,14 +41,13 @@ export function findLackOfSpace(
     const bytes = bytesOf(unionOf([added, ...counted]));
     return bytes > limitBytes && bytes > bytesOf(unionOf(counted));
   };
-  const lasting = others.filter(({ isLasting, isCopy }) => isLasting && !isCopy);
-  if (added.isLasting && exceeds(maxPinnedBytes, lasting, totalBytesOf))
+  const withoutCopies = others.filter(({ isCopy }) => !isCopy);
+  if (exceeds(maxPinnedBytes, withoutCopies, totalBytesOf))
     return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
-  const own = lasting.filter(({ stranger }) => stranger === added.stranger);
+  const own = withoutCopies.filter(({ stranger }) => stranger === added.stranger);
   if (added.stranger !== undefined && exceeds(STRANGER_SHARE * maxPinnedBytes, own, totalBytesOf))
     return 'the pins of one node may take a quarter of pins.maxBytes on this seeder';
-  const mayEvict = added.isLasting && added.stranger === undefined;
-  if (!mayEvict && exceeds(freeBytes, others, (needs) => arrivingBytesOf(needs, present)))
+  if (added.stranger !== undefined && exceeds(freeBytes, others, (needs) => arrivingBytesOf(needs, present)))
     return `its cache has only ${formatBytes(Math.max(0, freeBytes))} of free space, and this pin evicts nothing. Run "quarry gc --max SIZE" there, or raise cache.maxBytes`;
   return undefined;
 }
@@ -63,8 +60,7 @@ export interface CopyRoom {
 
 /** `localBytes`: the size of the operator's pins, which reserve nothing. */
 export function roomForCopies(all: readonly Reservation[], localBytes: number, space: Space): CopyRoom {
-  const lasting = all.filter(({ isLasting }) => isLasting);
-  const otherBytes = totalBytesOf(unionOf(lasting)) - totalBytesOf(unionOf(lasting.filter(({ isCopy }) => isCopy)));
+  const otherBytes = totalBytesOf(unionOf(all)) - totalBytesOf(unionOf(all.filter(({ isCopy }) => isCopy)));
   const leftOf = (maxBytes: number): number =>
     Math.floor(Math.min(Number.MAX_SAFE_INTEGER, Math.max(0, maxBytes - otherBytes - localBytes)));
   return { roomBytes: leftOf(space.maxPinnedBytes), roomWithBasesBytes: leftOf(space.maxWithBasesBytes) };

@@ -1,4 +1,4 @@
-import type { ImageCatalog, PackDescriptor, PackId } from '@quarry/content';
+import type { ImageCatalog, PackId } from '@quarry/content';
 import { findImage, getDescriptors } from '@quarry/download';
 import type { FindImageDeps, FoundManifest, ImageFileDeps } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
@@ -15,26 +15,15 @@ export interface NeededImage {
   readonly needs: PinNeeds;
 }
 
-export interface DescribedPin extends NeededImage {
-  readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
-}
-
 /** Maximum time for which peers are asked for a manifest or a descriptor. */
 const SEARCH_MS = 5000;
 /** Maximum number of descriptors that `findNeeds` has in memory. Each takes up to 144 KiB. */
 const BATCH_PACKS = 64;
 
 /**
- * Finds the manifest of a pin and the descriptors of its packs, here or on other hosts. Stores nothing.
- * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the signal's reason
+ * Finds the chunks that an image has in the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB.
+ * @throws ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST; the signal's reason
  */
-export async function describePinned(deps: DescribeDeps, job: PinJob): Promise<DescribedPin> {
-  const found = await findPinned(deps, job);
-  const descriptors = await getDescriptors(deps, found.manifest, { searchMs: SEARCH_MS, signal: job.signal });
-  return { found, descriptors, needs: await needsOf(found.manifest, descriptors) };
-}
-
-/** Like `describePinned`, for the chosen packs. Keeps no descriptors, because those of 1 TiB take 576 MiB. */
 export async function findNeeds(
   deps: DescribeDeps,
   found: FoundManifest,
@@ -51,7 +40,10 @@ export async function findNeeds(
   return { found, needs: unionOf(parts) };
 }
 
-/** Finds the record and the manifest of a pin. @throws as `describePinned` */
+/**
+ * Finds the record and the manifest of a pin, here or on other hosts. Saves nothing.
+ * @throws PinError PIN_REFUSED; ImageError IMAGE_UNKNOWN_PARTS; the signal's reason
+ */
 export async function findPinned(deps: DescribeDeps, { pin, record, signal }: PinJob): Promise<FoundManifest> {
   if (!record) {
     const listed = await findListed(deps, pin);

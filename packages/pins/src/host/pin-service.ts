@@ -33,7 +33,6 @@ export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' 
   readonly deleteCopy: (image: ImageRef) => Promise<void>;
   /** Called every hour with the pins whose image is deleted. */
   readonly onOutlived: (pins: readonly Pin[]) => void;
-  readonly received: () => Omit<PinAnswer, 'pins'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -49,7 +48,7 @@ const GAVE_WAY = 'this host needed the disk space';
 
 /**
  * Laws:
- * - A saved pin survives a restart, and its download continues. Only a rehearsal ends at the start.
+ * - A saved pin survives a restart, and its download continues.
  * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the store
  *   evicts one of its packs. The pins of a requester end with its ban or its removal.
  * - A host that is not trusted learns nothing about the pins of other requesters.
@@ -81,7 +80,6 @@ export class PinService {
     this.#closing.abort(new Error('the daemon stops'));
     this.#stopListening();
     await this.#checking;
-    await this.#endAll(({ pin }) => pin.owner === 'rehearsal', 'the daemon of this host stops');
     await Promise.all([...Array.from(this.#pins.values(), (running) => running.stop()), ...this.#endings]);
   }
 
@@ -97,7 +95,6 @@ export class PinService {
 
   async answer(request: PinRequest, from: Requester, { signal }: Abortable): Promise<PinAnswer> {
     this.#closing.signal.throwIfAborted();
-    const received = this.#deps.received();
     const removed = request.remove.flatMap((name) => this.#remove(name, from) ?? []);
     const added: RunningPin[] = [];
     const forbidden = request.remove.filter((name) => !mayChange(name, from));
@@ -113,7 +110,7 @@ export class PinService {
     const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
     const statuses = Array.from(reported, (running) => running.status());
     for (const running of added) running.isReported = true;
-    return { ...received, ...room, isEvacuated: this.#deps.isEvacuated(), pins: [...refused, ...statuses] };
+    return { ...room, isEvacuated: this.#deps.isEvacuated(), pins: [...refused, ...statuses] };
   }
 
   /** Pins what this host has of an image, for an operator. @throws PinError PIN_REFUSED */
@@ -151,17 +148,11 @@ export class PinService {
 
   /**
    * Call it before the store evicts packs, so that it may take `allowedBytes`. The store cannot evict the packs of a
-   * running download. So rehearsals end, and other weak downloads end if the pins alone take too much.
+   * running download. So weak downloads end if the pins alone take too much.
    */
   async giveWay(allowedBytes: number): Promise<void> {
-    const isTooMuch = totalBytesOf(unionOf(this.#reservations())) > allowedBytes;
-    const mustEnd = ({ pin, state }: RunningPin): boolean =>
-      pin.owner === 'rehearsal' || (isTooMuch && ownerRules[pin.owner].isWeak && state === 'filling');
-    await this.#endAll(mustEnd, GAVE_WAY);
-  }
-
-  noteRequested(image: ImageRef): void {
-    for (const work of new Set(Object.values(this.#deps.works))) work.noteRequested?.(image);
+    if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;
+    await this.#endAll(({ pin, state }) => ownerRules[pin.owner].isWeak && state === 'filling', GAVE_WAY);
   }
 
   /** Resolves to a status only if the request is refused at once. */
@@ -227,7 +218,7 @@ export class PinService {
     const space = await readSpace();
     // No await from here on: concurrent pins must not count the same free space.
     const stranger = requester === '' || trustsPeer(requester) ? undefined : requester;
-    const added = { needs, isLasting: owner !== 'rehearsal', isCopy: owner === 'shelve', stranger };
+    const added = { needs, isCopy: owner === 'shelve', stranger };
     const reason = findLackOfSpace(added, this.#reservations(), space, (pack) => store.present(pack));
     if (reason !== undefined) throw refusal(reason);
     running.reservation = added;
@@ -259,7 +250,7 @@ export class PinService {
       // A seeder keeps the descriptor of an evicted pack.
       const isEvicted = !present || (this.#deps.isSeeder && isEmpty(present));
       if (isEvicted) void this.#end(running, GAVE_WAY);
-      else if (running.state === 'complete' && running.pin.owner !== 'rehearsal') running.start();
+      else if (running.state === 'complete') running.start();
     }
   }
 
@@ -287,7 +278,7 @@ export class PinService {
     const { clock, logger } = this.#deps;
     await this.#load().catch((error: unknown) => logger.warn('cannot read the pins of the cache', { error }));
     for (const running of this.#pins.values()) {
-      if (running.state === 'refused' && running.status().stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
+      if (running.state === 'refused' && running.stateAgeMs > KEEP_REFUSAL_MS) this.#forget(running);
       else if (running.pin.untilMs <= clock.wallMs()) void this.#end(running, 'its time has passed');
       else if (this.#deps.isExpelled(running.pin.requester)) void this.#end(running, 'its host has left the cluster');
       else if (this.#isDeleted(running)) void this.#end(running, DELETED);
@@ -297,7 +288,7 @@ export class PinService {
 
   /** A host without the record in its catalog learns of a deletion only from the tombstone. */
   #isDeleted({ pin, record, state }: RunningPin): boolean {
-    const isUnlisted = pin.owner === 'rehearsal' || state !== 'complete';
+    const isUnlisted = state !== 'complete';
     return (
       isUnlisted && !ownerRules[pin.owner].outlivesImage && record !== undefined && this.#deps.hasTombstone(record)
     );
@@ -314,9 +305,7 @@ export class PinService {
       const known = this.#pins.get(keyOfPin(pin));
       if (known && !known.hasEnded) continue;
       const untilMs = pin.owner === 'lazy' ? Math.max(pin.untilMs, graceUntilMs) : pin.untilMs;
-      const running = this.#create({ ...pin, untilMs }, undefined);
-      if (pin.owner === 'rehearsal') void this.#end(running, 'the daemon of this host has restarted');
-      else running.start(known?.settled);
+      this.#create({ ...pin, untilMs }, undefined).start(known?.settled);
     }
   }
 

@@ -1,6 +1,6 @@
 /** What a host does for one pin. Each owner has its `PinWork`, and `../open-pins.ts` lists them. */
 import { countChunks, plainBytesOf } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, Manifest, PackDescriptor, PackId } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId } from '@quarry/content';
 import { isTrusted, type FoundManifest, type Trust } from '@quarry/download';
 import { rangeNeeds } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
@@ -35,8 +35,6 @@ export interface PinWork {
   complete(job: PinJob): Promise<string | undefined>;
   /** Runs after the end of the pin, when its packs are no longer pinned. `others` are the pins that remain. */
   cleanUp?(ended: SavedPin, others: () => Iterable<SavedPin>): Promise<void>;
-  /** A guest or an operator wants this image on this host. */
-  noteRequested?(image: ImageRef): void;
 }
 
 /** The record and the manifest of a pin, if the catalog has them. An earlier cluster key does not count. */

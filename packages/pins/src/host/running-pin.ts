@@ -61,6 +61,11 @@ export class RunningPin {
     return this.#hasEnded;
   }
 
+  /** Time since the pin got its state. */
+  get stateAgeMs(): number {
+    return this.#deps.clock.now() - this.#stateAtMs;
+  }
+
   get packs(): readonly PackId[] {
     return this.#deps.table.find(this.key)?.packs ?? [];
   }
@@ -69,7 +74,6 @@ export class RunningPin {
     const { clock } = this.#deps;
     const { owner, image, manifest, requester, untilMs, shelvedOn } = this.pin;
     const { wantedBytes, presentBytes } = this.#readProgress();
-    const isRehearsed = owner === 'rehearsal' && this.state === 'complete'; // some chunks were only in memory
     return {
       owner,
       image,
@@ -79,9 +83,8 @@ export class RunningPin {
       state: this.state,
       reason: this.#reason,
       wantedBytes,
-      presentBytes: isRehearsed ? wantedBytes : presentBytes,
+      presentBytes,
       lifeMs: Math.max(1, Math.round(untilMs - clock.wallMs())),
-      stateAgeMs: Math.round(clock.now() - this.#stateAtMs),
     };
   }
 
@@ -110,8 +113,7 @@ export class RunningPin {
     const { table, clock } = this.#deps;
     this.pin = { ...this.pin, untilMs, shelvedOn: renewedHome(this.pin.shelvedOn, shelvedOn) };
     const saved = table.find(this.key);
-    // A rehearsal does not survive a restart of the daemon, so its new end is not saved.
-    if (!saved || this.#hasEnded || this.pin.owner === 'rehearsal') return;
+    if (!saved || this.#hasEnded) return;
     if (saved.pin.shelvedOn?.group !== this.pin.shelvedOn?.group) return await table.save(this.pin, saved.packs);
     if (saved.pin.untilMs === untilMs) return;
     const leftMs = Math.min(saved.pin.untilMs, untilMs) - clock.wallMs();
@@ -123,8 +125,8 @@ export class RunningPin {
     if (this.#hasEnded) return this.settled;
     this.#hasEnded = true;
     this.#stopping.abort(new Error(reason));
-    // No requester waits for a complete pin, except in a rehearsal. So the next request may begin anew.
-    const isAwaited = this.state !== 'complete' || this.pin.owner === 'rehearsal';
+    // No requester waits for a complete pin. So the next request may begin anew.
+    const isAwaited = this.state !== 'complete';
     this.#setState('ending', reason);
     this.isReported = !isAwaited;
     this.settled = this.settled.then(() => this.#remove(reason));

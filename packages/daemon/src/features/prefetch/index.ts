@@ -9,7 +9,7 @@ import { CliError, countOption, durationOption, percentOption } from '../../cli/
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Names } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
-import { showStatus } from '../../control/control-api.ts';
+import { listShelved, showStatus } from '../../control/control-api.ts';
 import { limitOf, percentOf, textOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
@@ -43,6 +43,8 @@ export const prefetch: Feature<{}, typeof metrics> = {
       if (args.watch !== false) node.metrics.count('quarry_prefetches_total', 1, { result: report.state });
       return report;
     });
+    const { findShelved } = await import('./find-shelved.ts');
+    node.serve(listShelved, ({ signal }) => findShelved(node, { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
     node.serve(showCopies, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
   },

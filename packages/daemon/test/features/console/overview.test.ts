@@ -108,12 +108,12 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(second.received).toHaveLength(length);
 });
 
-test('prefetches and rehearsals take bytes from the store and deliver none; a later storm replaces them', async () => {
+test('prefetches and signing take bytes from the store and deliver none; a later storm replaces them', async () => {
   const cluster = createLocalCluster();
   const seeder = addHost(cluster, 'A', { role: 'seeder' });
   const [early, late] = [addHost(cluster, 'c'), addHost(cluster, 'd')];
   await cluster.clock.advance(5000);
-  for (const via of ['prefetch', 'rehearsal'] as const) void early.download(3000, via);
+  for (const via of ['prefetch', 'seed'] as const) void early.download(3000, via);
   await cluster.clock.advance(70_000);
   const { store, saved, hosts } = seeder.overview();
   expect([sum(store.deliveredBytes), saved?.week.bytesBySource, saved?.week.sentBytes]).toEqual([0, NONE, 6e6]);

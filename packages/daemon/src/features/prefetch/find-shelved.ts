@@ -1,0 +1,29 @@
+import type { ImageCatalog } from '@quarry/content';
+import type { GlanceOrigin } from '@quarry/origin';
+import { isShelvedName } from '@quarry/pins';
+import type { Abortable } from '@quarry/runtime';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { ImageLabels } from '../../images/image-names.ts';
+import type { Shelved } from '../../node/connect-shelved.ts';
+
+interface FindShelvedDeps {
+  readonly glance: Pick<GlanceOrigin, 'list'> | undefined;
+  readonly catalog: Pick<ImageCatalog, 'listRecords'>;
+  readonly labels: Pick<ImageLabels, 'of'>;
+  readonly shelved: Pick<Shelved, 'readiness'>;
+}
+
+/** The ids of the snapshots for `--shelved`. Without Glance, the images of this host are listed. */
+export async function findShelved(
+  { glance, catalog, labels, shelved }: FindShelvedDeps,
+  { signal }: Abortable,
+): Promise<readonly string[]> {
+  const ids = new Set<string>();
+  for await (const image of glance?.list({ signal }) ?? catalog.listRecords({ signal }))
+    if (isShelvedName(('name' in image ? image : labels.of(image.ref)).name)) ids.add(image.ref);
+  // An old cloud has thousands of these, and a prefetch would read them all from the store.
+  for (const { image, unready } of (await shelved.readiness())?.forecasts ?? [])
+    if (unready?.reason === 'old') ids.delete(image);
+  if (ids.size > 0) return [...ids].sort();
+  throw new DaemonError('DAEMON_IMAGE_NOT_FOUND', 'no recent image is called "*-shelved". Run the command on a seeder');
+}
