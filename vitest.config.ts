@@ -48,9 +48,10 @@ const slow = [
   'packages/download/test/images/storms.test.ts',
   'packages/runtime/test/{read-over-http,thread-pool}.test.ts',
   'packages/pins/test/shelved.test.ts',
-  'packages/daemon/test/{cli/log,commands/read-only,damaged-state,newer-data,scan/scan-images}.test.ts',
-  'packages/daemon/test/{commands/process-exit,compact/compact-files,features/nova/whole-base-file}.test.ts',
   'test/{dedup/*,threaded-ingest,transfer-threads}.test.ts',
+  'packages/daemon/test/{cli/log,commands/read-only,damaged-state,newer-data}.test.ts',
+  'packages/daemon/test/{commands/process-exit,features/nova/whole-base-file}.test.ts',
+  'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 
 /** `npm test` runs the projects `unit` and `essentials`; `npm run test:all` runs all of them. */

@@ -2,11 +2,11 @@
 import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { formatBytes } from '@quarry/runtime';
-import { BLOCK_BYTES } from '../packages/daemon/src/compact/block-files.ts';
-import { compactFiles } from '../packages/daemon/src/compact/compact-files.ts';
-import { loadState, saveState } from '../packages/daemon/src/compact/compact-state.ts';
-import { keepHeapSmall } from '../packages/daemon/src/compact/keep-heap-small.ts';
-import { inventStore } from '../packages/daemon/test/compact/invented-store.ts';
+import { BLOCK_BYTES } from '../packages/dedup/src/compact/block-files.ts';
+import { compactFiles } from '../packages/dedup/src/compact/compact-files.ts';
+import { loadState, saveState } from '../packages/dedup/src/compact/compact-state.ts';
+import { keepHeapSmall } from '../packages/dedup/src/compact/keep-heap-small.ts';
+import { inventStore } from '../packages/dedup/test/compact/invented-store.ts';
 import { alignColumns, type Bench } from './bench.ts';
 
 const BASES = 20;

@@ -26,8 +26,8 @@ const ENTRIES: Readonly<Record<string, string>> = {
   'hash-worker': 'packages/image/src/threads/hash-worker.ts',
   // started by packages/transfer/src/transfer-thread.ts
   'transfer-worker': 'packages/transfer/src/transfer-worker.ts',
-  // started by packages/daemon/src/compact/sandboxed-files.ts
-  'compact-worker': 'packages/daemon/src/compact/compact-worker.ts',
+  // started by packages/dedup/src/compact/sandboxed-files.ts
+  'compact-worker': 'packages/dedup/src/compact/compact-worker.ts',
   // started by packages/runtime/src/linux/sandbox/sandbox-command.ts
   'sandbox-launcher': 'packages/runtime/src/linux/sandbox/sandbox-launcher.ts',
 };

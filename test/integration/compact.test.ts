@@ -3,7 +3,7 @@ import { hash, randomBytes } from 'node:crypto';
 import { chown, open, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import type { CompactReport } from '../../packages/daemon/src/compact/compact-directory.ts';
+import type { CompactReport } from '../../packages/dedup/src/compact/compact-directory.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import { describeIf, hasLandlock, isInstalled } from '../setup/describe-with.ts';

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { expect, onTestFinished } from 'vitest';
-import type { CompactReport } from '../../../packages/daemon/src/compact/compact-directory.ts';
+import type { CompactReport } from '../../../packages/dedup/src/compact/compact-directory.ts';
 import { nodeCommand } from '../../../packages/storm/src/toolkit/processes.ts';
 import { daemonScript } from './cluster.ts';
 import { mountPrivately, XFS } from './private-mount.ts';

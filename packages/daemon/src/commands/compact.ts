@@ -1,11 +1,11 @@
 import { stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
+import type { CompactReport } from '@quarry/dedup/compact';
 import { counted, errorCode, formatBytes } from '@quarry/runtime';
 import { CliError, rateOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
-import type { CompactReport } from '../compact/compact-directory.ts';
 
 /** After Ctrl-C, the command has this time to save its index. */
 const SAVE_MS = 60_000;
@@ -30,7 +30,7 @@ export function addCompact({ program }: Cli, context: CliContext): void {
       const bytesPerSecond = rateOption('--rate', flags.rate);
       await checkIsDirectory(given);
       const terminal = context.terminal();
-      const { compactDirectory } = await import('../compact/compact-directory.ts');
+      const { compactDirectory } = await import('@quarry/dedup/compact');
       context.stopLater(SAVE_MS);
       const report = await compactDirectory(context.clock, resolve(given), {
         bytesPerSecond,

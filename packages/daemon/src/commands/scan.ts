@@ -1,11 +1,11 @@
+import type { StormPlan } from '@quarry/dedup/scan';
 import { CliError, countOption, percentOption, rateOption } from '../cli/cli-error.ts';
 import { examples } from '../cli/command-help.ts';
 import { exitCodes } from '../cli/exit-codes.ts';
 import type { Cli, CliContext } from '../cli/feature-cli.ts';
 import type { ConfigKey } from '../config/config.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
-import { estimateStorm, scanText } from '../scan/scan-report.ts';
-import type { StormPlan } from '../scan/scan-report.ts';
+import { scanText } from '../features/scan/scan-text.ts';
 import { existingPaths } from './daemons.ts';
 import { addConfigFlags, configOf } from './flags.ts';
 
@@ -63,7 +63,7 @@ export function addScan({ program }: Cli, context: CliContext): void {
     const paths = isOrigin ? what : await existingPaths(what);
     const terminal = context.terminal();
     const { withImages } = await import('../node/image-sources.ts');
-    const { scanImages } = await import('../scan/scan-images.ts');
+    const { estimateStorm, scanImages } = await import('@quarry/dedup/scan');
     const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
     const report = await withImages(config, paths, context.signal, skipped, async (sources, deps) => {
       if (sources.length === 0)

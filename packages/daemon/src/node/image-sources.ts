@@ -6,6 +6,7 @@ import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
+import type { ScanDeps, ScanSource } from '@quarry/dedup/scan';
 import { createCompute } from '@quarry/image';
 import {
   authorityFileOf,
@@ -24,7 +25,6 @@ import { ConfigError } from '../config/config.ts';
 import type { Config } from '../config/config.ts';
 import { nameInOrigin } from '../images/image-names.ts';
 import type { SkippedItems } from '../images/skipped-items.ts';
-import type { ScanDeps, ScanSource } from '../scan/scan-images.ts';
 
 type TokenSource = (refused?: string) => Promise<string>;
 

@@ -4,10 +4,10 @@ import { digestImage, openSparse } from '@quarry/image';
 import type { Compute, DigestedBatch } from '@quarry/image';
 import { codesOf, createRateLimit, createSemaphore, errorCode, messageOf, shuffled } from '@quarry/runtime';
 import type { Clock, Random, RateLimit } from '@quarry/runtime';
-import type { Progressing } from '../common/call-types.ts';
+import type { Progressing } from '../progress.ts';
 import { createDigestTable, createScanTally } from './scan-tally.ts';
 import type { DigestTable, ScanFailure, ScanReport } from './scan-tally.ts';
-import { shortDigestAt, ZEROS } from './short-digest.ts';
+import { shortDigestAt, ZEROS } from '../short-digest.ts';
 
 /** An image that is to be scanned, and where it is read from. */
 export interface ScanSource {

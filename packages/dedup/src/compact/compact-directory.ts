@@ -4,7 +4,7 @@ import { constants, lstat, open, readdir, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createRateLimit, errorCode, type Abortable, type Clock } from '@quarry/runtime';
 import { hasReflinks } from '@quarry/runtime/linux';
-import type { Progressing } from '../common/call-types.ts';
+import type { Progressing } from '../progress.ts';
 import { BLOCK_BYTES, stampOf } from './block-files.ts';
 import { becomeOwner, findObstacle, lockForWriting, refusal } from './check-directory.ts';
 import { CompactError } from './compact-error.ts';

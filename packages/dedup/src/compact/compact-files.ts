@@ -1,7 +1,7 @@
 /** Goes through the files that are not done, window by window. It reads each block once, and at most two others for it. */
 import { errorCode, messageOf, type Abortable, type RateLimit } from '@quarry/runtime';
-import type { Progressing } from '../common/call-types.ts';
-import { ZEROS } from '../scan/short-digest.ts';
+import type { Progressing } from '../progress.ts';
+import { ZEROS } from '../short-digest.ts';
 import { BLOCK_BYTES, CALL_BLOCKS, type Block, type BlockFiles, type BlockPosition } from './block-files.ts';
 import { kinds, type Place } from './block-index.ts';
 import { CompactError } from './compact-error.ts';

@@ -6,7 +6,7 @@ import { closeSync, constants, fstatSync, openSync, readSync, writeFileSync } fr
 import { createCompute } from '@quarry/image';
 import { CodedError, errorCode, messageOf } from '@quarry/runtime';
 import { callLibc, isOpenForWriting, listExtents, shareBlocks, type DiskExtent } from '@quarry/runtime/linux';
-import { shortDigestAt, ZEROS } from '../scan/short-digest.ts';
+import { shortDigestAt, ZEROS } from '../short-digest.ts';
 import { BLOCK_BYTES, CALL_BLOCKS, stampOf, type Block, type BlockPosition } from './block-files.ts';
 
 export type WorkerRequest =

@@ -1,5 +1,5 @@
 /** Decides which blocks of a window, a part of one file, share which blocks of other files. Pure. */
-import { ZEROS } from '../scan/short-digest.ts';
+import { ZEROS } from '../short-digest.ts';
 import { BLOCK_BYTES, CALL_BLOCKS, type Block } from './block-files.ts';
 import type { Place } from './block-index.ts';
 

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { estimateStorm } from '../../src/scan/scan-report.ts';
+import { estimateStorm } from '../../src/scan/estimate-storm.ts';
 
 /** Images as sets of chunks. The number of a chunk is also its length. */
 const stores = fc.array(fc.uniqueArray(fc.integer({ min: 1, max: 12 }), { maxLength: 8 }), {

@@ -1,0 +1,11 @@
+/** How much of its input a scan or a compaction has read. */
+interface Progress {
+  readonly step: 'scanning' | 'compacting';
+  readonly image?: string;
+  readonly doneBytes: number;
+  readonly totalBytes: number;
+}
+
+export interface Progressing {
+  readonly onProgress?: ((progress: Progress) => void) | undefined;
+}
