@@ -49,8 +49,8 @@ const slow = [
   'packages/runtime/test/{read-over-http,thread-pool}.test.ts',
   'packages/pins/test/shelved.test.ts',
   'test/{dedup/*,threaded-ingest,transfer-threads}.test.ts',
-  'packages/daemon/test/{cli/log,commands/read-only,damaged-state,newer-data}.test.ts',
-  'packages/daemon/test/{commands/process-exit,features/nova/whole-base-file}.test.ts',
+  'packages/daemon/test/{cli/log,program/read-only,damaged-state,newer-data}.test.ts',
+  'packages/daemon/test/{program/process-exit,features/nova/whole-base-file}.test.ts',
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',
 ];
 

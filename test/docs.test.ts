@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { fullName, helpText } from '../packages/daemon/src/cli/command-help.ts';
-import { createProgram } from '../packages/daemon/src/commands/run-cli.ts';
+import { createProgram } from '../packages/daemon/src/program/run-cli.ts';
 import { configKeys } from '../packages/daemon/src/catalogue.ts';
 import { openRepository } from '../tools/site/links.ts';
 

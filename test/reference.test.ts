@@ -5,10 +5,11 @@ import { CodedError, createVirtualClock } from '@quarry/runtime';
 import { getDescription } from 'valibot';
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { configDocs, metricDocs } from '../packages/daemon/src/catalogue.ts';
+import { metricDocs, settingCatalogue } from '../packages/daemon/src/catalogue.ts';
 import { allCommands } from '../packages/daemon/src/cli/command-help.ts';
 import { exitCodeFor, exitCodes } from '../packages/daemon/src/cli/exit-codes.ts';
-import { createProgram } from '../packages/daemon/src/commands/run-cli.ts';
+import { configDocs } from '../packages/daemon/src/features/config/config-docs.ts';
+import { createProgram } from '../packages/daemon/src/program/run-cli.ts';
 import { exitCodes as labExitCodes } from '../packages/scenario/src/command-line.ts';
 import { faults, tables, topKeys } from '../packages/scenario/src/format/scenario-keys.ts';
 import type { Key } from '../packages/scenario/src/format/scenario-keys.ts';
@@ -20,7 +21,7 @@ const root = join(import.meta.dirname, '..');
 
 test.for([
   ['commands', commandsPage],
-  ['settings', configDocs],
+  ['settings', () => configDocs(settingCatalogue)],
   ['metrics', metricDocs],
   ['alerts', alertsPage],
   ['errors', errorsPage],
@@ -63,7 +64,7 @@ function block(text: string): string {
 /** Error codes are declared as `/** meaning *\/ | 'CODE'`. */
 function errorsPage(): string {
   const rows = globSync(
-    'packages/{content,daemon,download,files,gateway,image,network,nova,origin,seeder,store,tracker,transfer}/src/**/*.ts',
+    'packages/{content,daemon,dedup,download,files,gateway,image,network,nova,origin,seeder,store,tracker,transfer}/src/**/*.ts',
     {
       cwd: root,
     },

@@ -6,7 +6,7 @@ import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { listHosts } from '../../packages/daemon/src/features/hosts/api.ts';
-import { showJoinToken } from '../../packages/daemon/src/features/join/index.ts';
+import { showJoinToken } from '../../packages/daemon/src/control/control-api.ts';
 import { nodeCommand } from '../../packages/storm/src/toolkit/processes.ts';
 import { startDaemon } from '../../packages/storm/src/toolkit/start-daemon.ts';
 import { describeWith } from '../setup/describe-with.ts';

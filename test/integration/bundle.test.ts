@@ -8,7 +8,7 @@ import { version } from '../../packages/daemon/src/version.ts';
 import { createCluster, daemonScript as script, mainScript, runQuarry } from './support/cluster.ts';
 import type { Cluster } from './support/cluster.ts';
 import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const MIB = 2 ** 20;

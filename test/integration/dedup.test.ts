@@ -10,7 +10,7 @@ import { ingestImage } from '@quarry/image';
 import type { IngestReport } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { countWrongBytes } from '../../packages/storm/src/toolkit/images.ts';
 import { makeCorpus } from '../corpus/make-corpus.ts';
 import { uniqueBytes } from '../dedup/unique-chunks.ts';

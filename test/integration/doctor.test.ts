@@ -7,8 +7,8 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { describeIf } from '../setup/describe-with.ts';
 import { createCluster, daemonScript, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member, Outcome } from './support/cluster.ts';
-import { showHealth } from '../../packages/daemon/src/features/doctor/index.ts';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { showHealth } from '../../packages/daemon/src/control/control-api.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 
 const seen = ({ out }: Outcome): HealthSummary => JSON.parse(out) as HealthSummary;
 const of = (health: HealthSummary, check: string): HealthSummary['findings'] =>

@@ -4,7 +4,7 @@ import { summaryPaths, type Overview } from '@quarry/summaries';
 import { receivedOf, totalOf } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { DaemonStatus } from '../../packages/daemon/src/common/call-types.ts';
-import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage, type FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { countWrongBytes, makeImages } from '../../packages/storm/src/toolkit/images.ts';
 import { createCluster, runQuarry } from './support/cluster.ts';

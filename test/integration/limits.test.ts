@@ -4,7 +4,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { createCluster, runQuarry } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 
 const IMAGE_BYTES = 8e6;

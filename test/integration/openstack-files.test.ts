@@ -3,7 +3,7 @@ import { mkdir, readdir, symlink, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { listImages, seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { createCluster } from './support/cluster.ts';

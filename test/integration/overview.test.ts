@@ -5,7 +5,7 @@ import { summaryPaths } from '@quarry/summaries';
 import type { ClusterSummary, DownloadSummary, Overview } from '@quarry/summaries';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { pause, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { createCluster } from './support/cluster.ts';
 

@@ -5,7 +5,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
-import { fetchImage } from '../../packages/daemon/src/commands/fetch-image.ts';
+import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { changeLimits, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { describeIf, describeWith } from '../setup/describe-with.ts';

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { errorCode, messageOf } from '@quarry/runtime';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import type { FetchToFileReport } from '../../packages/daemon/src/commands/fetch-image.ts';
+import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';

@@ -1,6 +1,6 @@
 import { allCommands, fullName, helpText } from '../../packages/daemon/src/cli/command-help.ts';
 import { exitCodes } from '../../packages/daemon/src/cli/exit-codes.ts';
-import type { createProgram } from '../../packages/daemon/src/commands/run-cli.ts';
+import type { createProgram } from '../../packages/daemon/src/program/run-cli.ts';
 import { configKeys, settingOf } from '../../packages/daemon/src/catalogue.ts';
 
 type Command = ReturnType<typeof createProgram>;

@@ -1,5 +1,5 @@
 /** All settings and metrics: those of the core, and those that each feature declares. */
-import type { ConfigKey } from './config/config.ts';
+import type { ConfigKey, SettingCatalogue } from './config/config.ts';
 import { coreSettings } from './config/settings.ts';
 import type { Setting } from './config/value-kind.ts';
 import { features } from './features/index.ts';
@@ -7,42 +7,17 @@ import { coreMetrics } from './metrics/core-metrics.ts';
 import type { MetricTable } from './metrics/core-metrics.ts';
 
 /** Every setting by its key. Validation, `--help` and docs/reference/settings.md are generated from this table. */
-const settings: ReadonlyMap<string, Setting<unknown>> = new Map([
+export const settingCatalogue = new Map([
   ...Object.entries<Setting<unknown>>(coreSettings),
   ...features.flatMap(({ name, settings: own }) =>
     Object.entries(own ?? {}).map(([key, setting]) => [`${name}.${key}`, setting] as const),
   ),
-]);
+]) as SettingCatalogue;
 
-export const configKeys: readonly ConfigKey[] = [...settings.keys()] as ConfigKey[];
+export const configKeys: readonly ConfigKey[] = [...settingCatalogue.keys()];
 
 export function settingOf(key: ConfigKey): Setting<unknown> {
-  return settings.get(key) as Setting<unknown>;
-}
-
-/** The text of docs/reference/settings.md. `quarry config docs` prints it. */
-export function configDocs(): string {
-  const sections = new Map<string, string[]>();
-  for (const key of configKeys) {
-    const [section = '', name = ''] = key.split('.');
-    const setting = settingOf(key);
-    const displayed = setting.defaultText ?? setting.kind.show(setting.default);
-    const row = `| \`${name}\` | \`--${setting.flag}\` | ${setting.kind.description} | \`${displayed}\` | ${setting.doc} |`;
-    sections.set(section, [...(sections.get(section) ?? []), row]);
-  }
-  const tables = [...sections].map(
-    ([section, rows]) =>
-      `## [${section}]\n\n| setting | flag | value | default | meaning |\n|---|---|---|---|---|\n${rows.join('\n')}\n`,
-  );
-  return `# Settings
-
-A node reads \`/etc/quarry/quarry.toml\`, a seeder \`/etc/quarry/seeder.toml\`. Files in \`quarry.d/*.toml\` and
-\`seeder.d/*.toml\` beside them win, in the order of their names. Flags win over all files. An unknown setting is an error.
-
-\`systemctl reload quarry-node\` applies changes of \`log.level\`, \`[pins]\` and the rates and reads in \`[limits]\`. Other
-changes need a restart.
-
-${tables.join('\n')}`;
+  return settingCatalogue.get(key) as Setting<unknown>;
 }
 
 /** Every metric. The registry and docs/reference/metrics.md are generated from this table, so they cannot disagree. */

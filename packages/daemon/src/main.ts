@@ -3,7 +3,8 @@
 import { systemClock } from '@quarry/runtime';
 import { exitCodes } from './cli/exit-codes.ts';
 import { checkOutput, prepareStandardStreams, waitForWrites } from './cli/standard-streams.ts';
-import { createCleanStop, reportError, runCli } from './commands/run-cli.ts';
+import { createCleanStop } from './program/clean-stop.ts';
+import { reportError, runCli } from './program/run-cli.ts';
 
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 

@@ -21,6 +21,9 @@ const groups: Readonly<Record<string, readonly string[]>> = {
 };
 const pairs: Readonly<Record<string, string>> = { pause: 'resume', drain: 'undrain' };
 
+/** The node and the standby both have `--hide-disks`. */
+export const HIDE_DISKS_HELP = 'Give up the right to read the disks of instances, as the service does';
+
 /** Lists commands by name only, so that each fits on a line. Descriptions begin with a capital letter. */
 export const helpFormat: HelpConfiguration = {
   styleDescriptionText: (text) => text.charAt(0).toUpperCase() + text.slice(1),

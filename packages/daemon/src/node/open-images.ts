@@ -1,7 +1,6 @@
 /**
  * Opens the parts in `images/`.
  *   openstack-files   keeps the files of Glance and Nova out of the public domain
- *   fetch-routes      the daemon's side of `quarry fetch`
  *   image-lifecycle   finds and deletes images
  *   leases            deletes the private images that no seeder renews
  *   offers            offers the images that this node has cut to the seeders

@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process';
 import { createVirtualClock } from '@quarry/runtime';
 import { describe, expect, test } from 'vitest';
 import { allCommands, fullName, helpText } from '../../src/cli/command-help.ts';
-import { completionScripts } from '../../src/commands/completion.ts';
-import { createProgram } from '../../src/commands/run-cli.ts';
+import { completionScripts } from '../../src/program/completion.ts';
+import { createProgram } from '../../src/program/run-cli.ts';
 
 const program = createProgram({
   clock: createVirtualClock(),

@@ -2,7 +2,7 @@ import { imageRef } from '@quarry/content';
 import { createDownloadTable, type DownloadTable } from '@quarry/download/records';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
 import { createStoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
-import type { FetchRoutesDeps } from '../../src/images/fetch-routes.ts';
+import type { FetchRoutesDeps } from '../../src/features/fetch/fetch-routes.ts';
 
 /** A host in memory that trusts these seeders, and has them as its peers. */
 export function createFetchDeps(seeders: readonly TestNode[]): FetchRoutesDeps & { readonly downloads: DownloadTable } {

@@ -1,16 +1,15 @@
 /** `quarry doctor`: finds what is wrong with this host, and says what to do about it. `examine.ts` lists the checks. */
 import type { BaseFileVerdict } from '@quarry/nova/host';
-import { summaryPaths } from '@quarry/summaries';
 import type { Finding, HealthSummary } from '@quarry/summaries';
 import { codesOf, counted, formatBytes, systemRandom } from '@quarry/runtime';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassing } from '../../cli/find-passing.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
-import { verifyStore } from '../../control/control-api.ts';
+import { showHealth, verifyStore } from '../../control/control-api.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
 import { passingReasonOf } from '../../common/warnings.ts';
-import { query, work } from '../../control/control-call.ts';
+import { work } from '../../control/control-call.ts';
 import type { Core, Feature } from '../../node/node.ts';
 import { version } from '../../version.ts';
 import { healthOf } from './host.ts';
@@ -23,8 +22,6 @@ import type { DaemonFacts } from './host.ts';
 export const examineHost = work<HealthSummary, { isThorough: boolean }>('/v1/doctor', { isRecorded: false });
 /** Compares Nova's base files with their signed images. */
 export const verifyBases = work<readonly BaseFileVerdict[]>('/v1/verify-base-files', { isRecorded: false });
-/** The quick checks, for the console. */
-export const showHealth = query<HealthSummary>(summaryPaths.health);
 
 /** The console polls in every open browser. Glance is not asked each time. */
 const MAX_AGE_MS = 15_000;

@@ -3,7 +3,7 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import type { Feature } from '../../node/node.ts';
 
-export const files: Feature = { name: 'files', addCommands, async open() {} };
+export const files: Feature = { name: 'files', addCommands };
 
 function addCommands(cli: Cli): void {
   const command = cli.program

@@ -1,8 +1,7 @@
 /** What other programs see of this feature: control calls, and what they send and return. */
 import { summaryPaths } from '@quarry/summaries';
-import type { AuditEntry, ListedHost } from '@quarry/summaries';
+import type { ListedHost } from '@quarry/summaries';
 import type { KnownHost } from '../../cluster/host-list.ts';
-import type { AuditQuery } from '../../common/call-types.ts';
 import { query, work } from '../../control/control-call.ts';
 
 const onlyLooks = { isRecorded: false };
@@ -23,8 +22,6 @@ export const previewRemoval = work<readonly PlannedRemoval[], { readonly hosts: 
 export const removeHost = work<Removal, { readonly host: string }>('/v1/hosts/remove');
 /** A seeder repeats this call on the host that it removes, until the host has deleted its private images. */
 export const leaveCluster = work<LeaveProgress>('/v1/hosts/leave', { isForMembers: true });
-/** The audit log of this daemon. On a seeder also the keys that the other seeders have given out. */
-export const searchAudit = work<AuditReport, AuditQuery>('/v1/audit/search', onlyLooks);
 
 export interface ApprovalRequest {
   /** Names or peer ids. */
@@ -68,14 +65,4 @@ export interface Removal {
   readonly mayRemain: readonly { readonly image: string; readonly name: string }[];
   /** Whether that list may lack images: the host is a seeder, or a part of the audit log is missing. */
   readonly mayHaveMore: boolean;
-}
-
-export interface AuditReport {
-  /** The oldest first. */
-  readonly entries: readonly AuditEntry[];
-  /** The seeders whose keys are missing, because they did not answer, or were removed. Each has its name and peer id. */
-  readonly missingSeeders: readonly string[];
-  readonly removedSeeders: readonly string[];
-  /** Whether older entries may fit, too. */
-  readonly isTruncated: boolean;
 }

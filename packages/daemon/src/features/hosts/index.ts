@@ -7,11 +7,9 @@ import type { ConfirmFlags } from '../../cli/confirm.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import type { ControlCall } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
-import { parseAuditQuery } from '../../control/read-audit.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import * as api from './api.ts';
 import { approvalText, hostsText, plannedRemovalText, removalText } from './hosts-text.ts';
-import { searchSeeders } from './search-seeders.ts';
 
 export const hosts: Feature = { name: 'hosts', addCommands, open };
 
@@ -21,9 +19,7 @@ async function open(node: Node): Promise<void> {
   node.onClose(() => leaving.close());
   node.addCheck('removed', async () => leaving.findings());
   node.serve(api.leaveCluster, ({ signal }) => leaving.leave({ signal }));
-  node.serve(api.searchAudit, ({ args, signal }) => searchSeeders(node, parseAuditQuery(args), { signal }));
   if (node.self.role === 'seeder') {
-    node.memberReports.provide('audit', (query) => node.operator.audit.read(parseAuditQuery(query)));
     const { connectHosts } = await import('./connect-hosts.ts');
     return await connectHosts(node);
   }

@@ -13,7 +13,7 @@ import type { OperatorState } from '../../operator/operator-state.ts';
 import { leaveCluster } from './api.ts';
 import type { LeaveProgress, PlannedRemoval, Removal } from './api.ts';
 import { findHost } from './plan-approval.ts';
-import { searchSeeders, type SearchDeps } from './search-seeders.ts';
+import { searchSeeders, type SearchDeps } from '../../operator/search-seeders.ts';
 
 interface RemovalDeps extends SearchDeps {
   readonly swarm: Pick<QuarrySwarm, 'requestReport' | 'callMember' | 'publishSetting'>;

@@ -5,31 +5,13 @@ import type { Role } from '@quarry/tracker';
 import { Option } from 'commander';
 import { examples } from '../../cli/command-help.ts';
 import type { Cli } from '../../cli/feature-cli.ts';
+import { joinAdvice } from '../../cli/join-advice.ts';
 import { novaKeyOf } from '../../config/nova-section.ts';
-import { query, work } from '../../control/control-call.ts';
+import { showJoinToken } from '../../control/control-api.ts';
+import { work } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature, Node } from '../../node/node.ts';
 import type { JoinOptions } from './join-cluster.ts';
-
-interface JoinTokenSummary {
-  readonly token: string;
-  readonly command: string;
-  /** Unix milliseconds. */
-  readonly expiresMs: number;
-  readonly role: Role;
-}
-
-interface TokenRequest {
-  readonly expires?: string | undefined;
-  /** Default: node. */
-  readonly role?: string | undefined;
-}
-
-/** A token for new hosts. Only on the unix socket, because its holder can join. */
-export const showJoinToken = query<JoinTokenSummary, TokenRequest>('/v1/join', {
-  role: 'control',
-  isLocalOnly: true,
-});
 
 const revokeJoinTokens = work<{ readonly isRevoked: true }>('/v1/join/revoke');
 
@@ -68,14 +50,6 @@ async function open(node: Node): Promise<void> {
     await tickets.revoke();
     return { isRevoked: true } as const;
   });
-}
-
-/** Tells a person how to use the token without making it the argument of a command. */
-export function joinAdvice({ token, expiresMs, role }: JoinTokenSummary): string {
-  const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
-  const command =
-    role === 'seeder' ? 'On the new seeder, run "quarry join"' : 'On each compute host, run "quarry join --glance URL"';
-  return `${command} and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
 }
 
 interface SeederOptions {

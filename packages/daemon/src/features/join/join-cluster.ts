@@ -160,7 +160,7 @@ async function start(
     throw new CliError('CLI_INCOMPLETE', 'the configuration has changed: restart the daemon that runs on this host');
   } else if (!isRunning) {
     terminal.note('This host has joined. The daemon runs in this terminal until you press Ctrl-C.');
-    return await session.runNode(file);
+    return await session.runDaemon({ role: 'node', readConfig: () => session.configIn(file) });
   }
   const status = await waitForPeer(session);
   terminal.result(

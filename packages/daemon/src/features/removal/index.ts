@@ -6,7 +6,6 @@ const NO_DEPENDENTS = 'Neither Nova, nor an instance, nor another host needs Qua
 
 export const removal: Feature = {
   name: 'removal',
-  async open() {},
   addCommands(cli) {
     const dependents = cli.program
       .command('dependents')

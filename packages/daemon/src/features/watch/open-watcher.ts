@@ -11,15 +11,12 @@ import {
   defaultPolicy,
   emptyState,
   encodeWatchState,
-  parseHourSpan,
-  parsePolicy,
   selectAll,
 } from '@quarry/seeder';
-import type { HourSpan, WatchState } from '@quarry/seeder';
+import type { WatchState } from '@quarry/seeder';
 import { displaceImages, createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch';
-import { readToml } from '../../config/config-files.ts';
-import { ConfigError } from '../../config/config.ts';
+import { readWatchRules } from '../../config/watch-rules.ts';
 import type { Config } from '../../config/config.ts';
 import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
@@ -63,22 +60,6 @@ export async function openWatcher(
   );
   if (watcher.answerLease) serveLeases(deps, watcher.answerLease);
   return watcher;
-}
-
-/** `policy` is undefined if no file is set. @throws ConfigError, SeederError SEEDER_BAD_POLICY */
-export function readWatchRules({ policyFile, hours }: Config['watch']) {
-  const policy = policyFile === '' ? undefined : parsePolicy(readToml(policyFile, 'watch.policyFile'), policyFile);
-  return { policy, hours: hours.map(spanOf) };
-}
-
-function spanOf(text: string): HourSpan {
-  const span = parseHourSpan(text);
-  if (span) return span;
-  throw new ConfigError(
-    'CONFIG_BAD_VALUE',
-    `watch.hours has ${JSON.stringify(text)}, but must have times such as "22:00-06:00"`,
-    { details: { key: 'watch.hours', value: text } },
-  );
 }
 
 export function createWatchFile({ logger }: { readonly logger: Logger }, path: string) {

@@ -6,7 +6,7 @@ import { createJoinTickets, encodeJoinToken } from '@quarry/network';
 import { expect, onTestFinished, test } from 'vitest';
 import { newClusterKey, startNode } from '../../../../network/test/nodes.ts';
 import { createTerminal } from '../../../src/cli/terminal.ts';
-import { createProgram } from '../../../src/commands/run-cli.ts';
+import { createProgram } from '../../../src/program/run-cli.ts';
 import { readJoinedSettings } from '../../../src/features/join/join-cluster.ts';
 
 async function createHost() {

@@ -3,7 +3,7 @@ import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { configKeys } from '../../../src/catalogue.ts';
 import { allCommands, fullName } from '../../../src/cli/command-help.ts';
-import { createProgram } from '../../../src/commands/run-cli.ts';
+import { createProgram } from '../../../src/program/run-cli.ts';
 import { shelvedFindings, summarizeReadiness, summarizeReasons } from '../../../src/common/unready-reasons.ts';
 import { createMetrics } from '../../../src/metrics/metrics.ts';
 import { setReadiness } from '../../../src/metrics/readiness-metrics.ts';

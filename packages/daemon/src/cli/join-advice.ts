@@ -1,0 +1,9 @@
+import type { JoinTokenSummary } from '../control/control-api.ts';
+
+/** Tells a person how to use the token without making it the argument of a command. */
+export function joinAdvice({ token, expiresMs, role }: JoinTokenSummary): string {
+  const until = `${new Date(expiresMs).toISOString().slice(0, 16).replace('T', ' ')} UTC`;
+  const command =
+    role === 'seeder' ? 'On the new seeder, run "quarry join"' : 'On each compute host, run "quarry join --glance URL"';
+  return `${command} and paste this token:\n\n  ${token}\n\nKeep it secret: every host that has it can join until ${until}. "quarry join --revoke" ends it earlier.`;
+}

@@ -1,0 +1,24 @@
+import type { LazyFileSummary } from '@quarry/files';
+import type { LazyReaders } from '@quarry/files/protocol';
+import { counted } from '@quarry/runtime';
+import { progressBar } from './terminal.ts';
+
+/** Describes incomplete lazy files, for `status` and `drain`. */
+export function lazyFileLines(files: readonly LazyFileSummary[]): string[] {
+  return files.flatMap(({ name, doneBytes, totalBytes, instances, problem }) => [
+    `${name} ${progressBar(doneBytes, totalBytes, 20)}`,
+    ...(instances.length === 0
+      ? []
+      : [`the cluster is still needed by ${counted(instances.length, 'instance')}: ${instances.join(', ')}`]),
+    ...(problem === null ? [] : [`does not continue: ${problem}`]),
+  ]);
+}
+
+/** Names the guests and programs that read through `quarry files`. */
+export function lazyReaderLines({ open }: LazyReaders): string[] {
+  return open.map((reader) => `${reader} reads through Quarry until it is stopped or migrated`);
+}
+
+export function lazyHostLines(hosts: readonly string[]): string[] {
+  return hosts.length === 0 ? [] : [`lazy files on these hosts need this seeder: ${hosts.join(', ')}`];
+}

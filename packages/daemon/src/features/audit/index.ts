@@ -1,0 +1,108 @@
+/** `quarry audit`: who changed what on this daemon. On a seeder also which host got which private image. */
+import type { AuditEntry } from '@quarry/summaries';
+import { parseDuration, printable } from '@quarry/runtime';
+import { badOption, CliError, countOption } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import type { Cli, Names } from '../../cli/feature-cli.ts';
+import { searchAudit } from '../../control/control-api.ts';
+import { eventOf, MAX_AUDIT_ENTRIES, parseAuditQuery } from '../../control/read-audit.ts';
+import type { Feature, Node } from '../../node/node.ts';
+import { searchSeeders } from '../../operator/search-seeders.ts';
+
+interface AuditFlags {
+  readonly since?: string;
+  readonly limit: string;
+  readonly image?: string;
+  readonly host?: string;
+}
+
+const KEY_REASONS: Readonly<Record<string, string>> = {
+  token: 'for the token of a caller',
+  upload: 'because it had all its data already',
+  shelve: 'to keep the shelved snapshot',
+  prefetch: 'for a prefetch',
+};
+
+export const audit: Feature = { name: 'audit', addCommands, open };
+
+async function open(node: Node): Promise<void> {
+  node.serve(searchAudit, ({ args, signal }) => searchSeeders(node, parseAuditQuery(args), { signal }));
+  if (node.self.role === 'seeder')
+    node.memberReports.provide('audit', (query) => node.operator.audit.read(parseAuditQuery(query)));
+}
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('audit')
+    .description('List who changed what, and which hosts got a private image')
+    .option('--image <name|id>', 'On a seeder: only the hosts that got the key of this image')
+    .option('--host <name|id>', 'On a seeder: only the joins, approvals, removals and keys of this host')
+    .option(
+      '--since <time>',
+      'How far back ("2h", "7d"), or a date ("2026-11-23T06:00Z"). Default: 24h, or the whole log for an image or a host',
+    )
+    .option('--limit <number>', 'Maximum number of entries. The latest ones count', '1000')
+    .addHelpText('after', examples('quarry audit --since 7d', 'quarry audit --image web-1-shelved'));
+  cli.run(command, async ({ send, print, clock }, { since, image, host, ...flags }: AuditFlags) => {
+    const limit = countOption('--limit', flags.limit, MAX_AUDIT_ENTRIES);
+    const isHistory = image !== undefined || host !== undefined;
+    const sinceMs = isHistory && since === undefined ? 0 : timeOf(since ?? '24h', clock.wallMs());
+    const { entries, missingSeeders, removedSeeders, isTruncated } = await send(searchAudit, {
+      sinceMs,
+      limit,
+      image,
+      host,
+    });
+    const gap = `the keys that these seeders gave out are missing, because they did not answer: ${missingSeeders.join(', ')}`;
+    await print(entries, (shown, names) => {
+      const lines = shown.map((entry) => eventLine(entry) ?? line(entry, names));
+      if (lines.length === 0) lines.push(isHistory ? 'The log has no such entry.' : 'No changes.');
+      if (isTruncated) lines.unshift('Older entries may be left out. Use --limit, --image or --host to see them.');
+      if (missingSeeders.length > 0 && !isHistory) lines.push(`Note: ${printable(gap)}`);
+      if (removedSeeders.length > 0 && isHistory)
+        lines.push(`Note: earlier keys may be in the logs of removed seeders: ${printable(removedSeeders.join(', '))}`);
+      return lines.join('\n');
+    });
+    if (missingSeeders.length > 0 && isHistory) throw new CliError('CLI_INCOMPLETE', gap);
+  });
+}
+
+function timeOf(text: string, nowMs: number): number {
+  const back = parseDuration(text);
+  const time = back === undefined ? Date.parse(text) : nowMs - back;
+  if (!Number.isNaN(time)) return Math.floor(time);
+  throw badOption('--since', text, 'a duration or a date');
+}
+
+function eventLine(entry: AuditEntry): string | undefined {
+  const event = eventOf(entry);
+  if (!event) return undefined;
+  const { host, peer, image, imageName, reason, group, address, signedAt } = event;
+  const named = imageName === image ? image : `${JSON.stringify(imageName)} (${image})`;
+  const texts: Readonly<Record<string, string>> = {
+    join: `joined from ${address || 'an unknown address'}`,
+    approve: `was approved into the group "${group}"`,
+    remove: `was removed: ${reason}`,
+    key: `got the key of ${named}, ${KEY_REASONS[reason] ?? reason}`,
+  };
+  return `${signedAt || entry.at} ${entry.action.padEnd(7)} ${host} (${peer}) ${texts[entry.action]}`;
+}
+
+function line({ at, phase, action, who, what, before, after, error }: AuditEntry, names: Names): string {
+  const words = [at, phase.padEnd(6), action, whoText(who, names), JSON.stringify(what)];
+  if (before !== undefined) words.push(JSON.stringify(before));
+  if (after !== undefined) words.push('→', JSON.stringify(after));
+  if (error) words.push(`${error.code}: ${error.message}`);
+  return words.join(' ');
+}
+
+function whoText(who: AuditEntry['who'], names: Names): string {
+  switch (who.via) {
+    case 'socket':
+      return `by ${who.claimedUser || `user ${who.ownerUid}`} on this host`;
+    case 'console':
+      return `by ${who.name} in the console`;
+    case 'swarm':
+      return `by host ${names.host(who.peer)}`;
+  }
+}

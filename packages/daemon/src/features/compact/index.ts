@@ -1,0 +1,90 @@
+/** `quarry compact`: the command for `@quarry/dedup/compact`. It needs no daemon and no settings. */
+import { stat } from 'node:fs/promises';
+import { resolve } from 'node:path';
+import type { CompactReport } from '@quarry/dedup/compact';
+import { counted, errorCode, formatBytes } from '@quarry/runtime';
+import { CliError, rateOption } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { exitCodes } from '../../cli/exit-codes.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import type { Feature } from '../../node/node.ts';
+
+/** After Ctrl-C, the command has this time to save its index. */
+const SAVE_MS = 60_000;
+const MAX_LISTED_FAILURES = 10;
+
+export const compact: Feature = { name: 'compact', addCommands };
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('compact')
+    .argument('<directory>', 'The directory with Glance’s files, on XFS')
+    .description('Free space: let Glance’s files share equal blocks')
+    .option('--rate <rate>', 'Maximum read speed, such as 200MiB/s', 'unlimited')
+    .option('--dry-run', 'Only count the space that it would free')
+    .addHelpText(
+      'after',
+      examples(
+        'quarry compact /var/lib/glance/images --dry-run',
+        'quarry compact /var/lib/glance/images --rate 200MiB/s',
+      ),
+    );
+  cli.run(command, runCompact, { hasNoDaemon: true });
+}
+
+async function runCompact(
+  { terminal, clock, signal, stopLater }: Session,
+  flags: { readonly rate: string; readonly dryRun?: boolean },
+  [given = '']: readonly string[],
+): Promise<void> {
+  const bytesPerSecond = rateOption('--rate', flags.rate);
+  await checkIsDirectory(given);
+  const { compactDirectory } = await import('@quarry/dedup/compact');
+  stopLater(SAVE_MS);
+  const report = await compactDirectory(clock, resolve(given), {
+    bytesPerSecond,
+    isDryRun: flags.dryRun === true,
+    signal,
+    onProgress: (progress) => terminal.progress(progress),
+  });
+  terminal.result(report, reportText);
+  if (report.isStopped) process.exitCode = exitCodes.interrupted.code;
+  else if (report.failures.length > 0) process.exitCode = exitCodes.disk.code;
+}
+
+async function checkIsDirectory(path: string): Promise<void> {
+  const isWrong = await stat(path).then(
+    (stats) => !stats.isDirectory(),
+    (error: unknown) => errorCode(error) === 'ENOENT' || errorCode(error) === 'ENOTDIR',
+  );
+  if (isWrong)
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      `${path} is no directory. Name the one in Glance’s filesystem_store_datadir`,
+    );
+}
+
+function reportText(report: CompactReport): string {
+  const { isDryRun, duplicateBytes, freedBytes, busyFiles, failures } = report;
+  const lines: string[] = [];
+  const add = (label: string, text: string): void => void lines.push(`${label.padEnd(11)} ${text}`);
+  const verb = isDryRun ? 'examined' : 'compacted';
+  add('Files', `${report.files} in all: ${report.compactedFiles} ${verb} now, ${report.earlierFiles} already done`);
+  if (report.files === 0) add('', 'Is this Glance’s filesystem_store_datadir? Subdirectories are not searched');
+  if (busyFiles.length > 0) add('Skipped', `${counted(busyFiles.length, 'file')} that Glance still writes`);
+  for (const { name, message } of failures.slice(0, MAX_LISTED_FAILURES)) add('Failed', `${name}: ${message}`);
+  if (failures.length > MAX_LISTED_FAILURES)
+    add('Failed', `${failures.length - MAX_LISTED_FAILURES} more files. --json lists all`);
+  add('Read', formatBytes(report.readBytes));
+  if (isDryRun) add('Would free', `${formatBytes(duplicateBytes)}. Nothing was changed`);
+  else add('Freed', formatBytes(freedBytes));
+  if (!isDryRun && freedBytes < duplicateBytes / 2)
+    add(
+      '',
+      `${formatBytes(duplicateBytes)} were shared. A project quota or uploads at the same time can hide the gain`,
+    );
+  add('Disk', `${formatBytes(report.usedBytes)} of ${formatBytes(report.totalBytes)} used`);
+  add('Restore', `needs ${formatBytes(report.restoreBytes)}, because a backup of files does not keep shared blocks`);
+  if (report.isStopped) add('Stopped', isDryRun ? 'before the end' : 'before the end. Run the command again to go on');
+  return lines.join('\n');
+}

@@ -1,0 +1,143 @@
+/** The client of `startFetch`: reads an image from the daemon of this host, checks its hash, and writes it. */
+import { randomBytes } from 'node:crypto';
+import type { ImageHash } from '@quarry/content';
+import { createImageHasher, ImageError } from '@quarry/image';
+import { codesOf, messageOf, unlessAborted, type Abortable, type AbortOptions } from '@quarry/runtime';
+import type { Progressing, ReadyImage, ServedImage } from '../../common/call-types.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { endFetch, startFetch } from '../../control/control-api.ts';
+import type { ControlClient } from '../../control/control-client.ts';
+import { ControlError } from '../../control/control-error.ts';
+import { parseImageHash } from '../../images/image-names.ts';
+import { openImageTarget, type ImageTarget } from './image-target.ts';
+import { readData, type FetchAddress } from './read-data.ts';
+
+export interface FetchRequest {
+  /** Name, id or the first characters of the id. */
+  readonly image: string;
+  /** Path of a regular file, or `-` for standard output. */
+  readonly destination: string;
+  readonly overwrite?: boolean | undefined;
+  /** Also hash the complete image, even if a seeder has signed it. */
+  readonly checkHash?: boolean | undefined;
+  /** Expected hash of the image, as `sha512:<hex>`. */
+  readonly expectedHash?: string | undefined;
+}
+
+export interface FetchToFileReport extends ServedImage {
+  readonly destination: string;
+  /** Whether the complete image was hashed. Each chunk of a signed image always is. */
+  readonly isHashChecked: boolean;
+}
+
+const ID_BYTES = 16;
+
+/**
+ * A file gets its name only when it is complete and correct. `client` must use the unix socket of the daemon.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE, IMAGE_HASH_MISMATCH;
+ * DaemonError DAEMON_BAD_REQUEST; ControlError; the signal's reason
+ */
+export async function fetchImage(
+  client: ControlClient,
+  request: FetchRequest,
+  { signal, onProgress }: AbortOptions & Progressing = {},
+): Promise<FetchToFileReport> {
+  const { socketPath } = client;
+  if (socketPath === undefined) throw new TypeError('an image can only be fetched through the socket of a daemon');
+  const { image, destination } = request;
+  const expected = request.expectedHash === undefined ? undefined : parseImageHash(request.expectedHash);
+  const target = await openImageTarget(destination, { mayOverwrite: request.overwrite === true, writeOut });
+  const id = randomBytes(ID_BYTES).toString('hex');
+  const failed = new AbortController();
+  const working = { signal: signal ? AbortSignal.any([signal, failed.signal]) : failed.signal };
+  /** The daemon needs the reason before the connection closes. If the daemon has failed, it knows the better reason. */
+  const fail = async (error: unknown): Promise<void> => {
+    const failure = { id, code: codesOf(error)[0] ?? 'failed', message: messageOf(error) };
+    // If this call fails too, the caller still gets the first error.
+    const isSent = await client.call(endFetch, failure, working).then(
+      () => true,
+      () => false,
+    );
+    if (!isSent || !(error instanceof ControlError)) failed.abort(error);
+  };
+  let isHashChecked = false;
+  const copy = async (ready: ReadyImage): Promise<void> => {
+    working.signal.throwIfAborted();
+    const wanted = expected ?? (request.checkHash === true ? knownHash(ready) : undefined);
+    isHashChecked = await copyImage({ socketPath, id }, ready, target, { ...working, wanted });
+    await client.call(endFetch, { id }, working);
+  };
+  try {
+    const served = await client.call(
+      startFetch,
+      { id, image },
+      {
+        ...working,
+        onProgress,
+        onFound: (size) => target.onFound(size).catch(fail),
+        onReady: (ready) => void copy(ready).catch(fail),
+      },
+    );
+    await target.finish({ signal });
+    return { ...served, destination, isHashChecked };
+  } catch (error) {
+    working.signal.throwIfAborted();
+    throw error;
+  } finally {
+    failed.abort(new Error('the download has ended'));
+    await target.discard();
+  }
+}
+
+function knownHash({ image, hash }: ReadyImage): ImageHash {
+  if (hash) return hash;
+  const message = `the hash of image ${image} is unknown. Give it with --expect-hash, or omit --check-hash. Quarry checks every chunk in any case`;
+  throw new DaemonError('DAEMON_BAD_REQUEST', message);
+}
+
+/** `wanted` is the hash that the user wants checked. Resolves to whether a hash was checked. */
+async function copyImage(
+  address: FetchAddress,
+  ready: ReadyImage,
+  target: ImageTarget,
+  { wanted, signal }: Abortable & { readonly wanted: ImageHash | undefined },
+): Promise<boolean> {
+  const hash = wanted ?? (ready.isSigned ? undefined : ready.hash);
+  // Standard output cannot take back what it has received, so the image is read twice for it.
+  const isCheckedFirst = wanted !== undefined && !target.isTemporary;
+  if (isCheckedFirst) await readChecked(address, ready, { hash, signal, onData: async () => {} });
+  const isVerified = isCheckedFirst && ready.isSigned;
+  await readChecked(address, ready, { hash: isVerified ? undefined : hash, signal, onData: target.onData });
+  return hash !== undefined;
+}
+
+async function readChecked(
+  address: FetchAddress,
+  ready: ReadyImage,
+  { hash, signal, onData }: Abortable & Pick<ImageTarget, 'onData'> & { readonly hash: ImageHash | undefined },
+): Promise<void> {
+  const hasher = hash && createImageHasher(hash.algorithm, ready.imageBytes);
+  let hashedBytes = 0;
+  try {
+    for await (const { bytes, offset } of readData(address, ready.dataRanges, { signal })) {
+      if (offset > hashedBytes) await hasher?.updateZeros(offset - hashedBytes);
+      await hasher?.update(bytes);
+      hashedBytes = offset + bytes.length;
+      signal.throwIfAborted();
+      await onData(bytes, offset);
+    }
+    if (!hasher) return;
+    await hasher.updateZeros(ready.imageBytes - hashedBytes);
+    const { value: actual } = await unlessAborted(hasher.finish(), { signal });
+    if (actual === hash.value) return;
+    const message = `image ${ready.image} has the ${hash.algorithm} hash ${actual} instead of ${hash.value}`;
+    const details = { image: ready.image, algorithm: hash.algorithm, expected: hash.value, actual };
+    throw new ImageError('IMAGE_HASH_MISMATCH', message, { details });
+  } finally {
+    await hasher?.discard();
+  }
+}
+
+function writeOut(bytes: Uint8Array): Promise<void> {
+  return new Promise((resolve, reject) => process.stdout.write(bytes, (error) => (error ? reject(error) : resolve())));
+}

@@ -1,0 +1,100 @@
+/** Where `quarry fetch` writes an image: a regular file, or standard output. */
+import { fdatasync, fstatSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { checkDestination, createPartFile, ImageError } from '@quarry/image';
+import type { PartFile } from '@quarry/image';
+import { messageOf, systemRandom, type AbortOptions } from '@quarry/runtime';
+import type { ImageSize } from '../../common/call-types.ts';
+
+export interface ImageTarget {
+  /** Whether `discard` undoes all writes. */
+  readonly isTemporary: boolean;
+  /**
+   * Called before the first byte, and again if another version of the image is sent instead. Rejects if there is no
+   * room.
+   */
+  readonly onFound: (size: ImageSize) => Promise<void>;
+  /** Called in order. Bytes that are left out are zeros. */
+  readonly onData: (bytes: Uint8Array, offset: number) => Promise<void>;
+  /** The image is whole: fills up its end, waits for the disk, and gives a file its name. */
+  finish(options?: AbortOptions): Promise<void>;
+  /** After a failure: removes an unfinished file. Does nothing after `finish`. */
+  discard(): Promise<void>;
+}
+
+/** Writes to standard output. Resolves when it takes more. */
+type WriteOut = (bytes: Uint8Array) => Promise<void>;
+
+const STDOUT = 1;
+const zeros = new Uint8Array(2 ** 20);
+
+/**
+ * The command writes the image itself, because the daemon may have its own /tmp and other permissions than the user.
+ * @throws ImageError IMAGE_DESTINATION_EXISTS, IMAGE_DESTINATION_UNUSABLE, IMAGE_NO_SPACE
+ */
+export async function openImageTarget(
+  destination: string,
+  options: { readonly mayOverwrite: boolean; readonly writeOut: WriteOut },
+): Promise<ImageTarget> {
+  if (destination === '-') return outputTarget(options.writeOut);
+  return await fileTarget(destination, options.mayOverwrite);
+}
+
+async function fileTarget(destination: string, mayOverwrite: boolean): Promise<ImageTarget> {
+  await checkDestination(destination, mayOverwrite);
+  let file: PartFile | undefined;
+  const created = (): PartFile => {
+    if (!file) throw new Error('the daemon did not send the size of the image');
+    return file;
+  };
+  return {
+    isTemporary: true,
+    async onFound({ imageBytes: fileBytes, dataBytes }) {
+      const size = { fileBytes, dataBytes };
+      await file?.discard();
+      file = await createPartFile({ random: systemRandom }, destination, { ...size, mayOverwrite });
+    },
+    onData: async (bytes, offset) => await created().write(bytes, offset),
+    finish: async (options) => await created().publish(options),
+    discard: async () => await file?.discard(),
+  };
+}
+
+/** Also writes the zeros between and after the parts that arrive. */
+function outputTarget(writeOut: WriteOut): ImageTarget {
+  let at = 0;
+  let endBytes = 0;
+  const write = async (bytes: Uint8Array): Promise<void> => {
+    await writeOut(bytes).catch(failOutput);
+    at += bytes.length;
+  };
+  const fillTo = async (offset: number): Promise<void> => {
+    while (at < offset) await write(zeros.subarray(0, offset - at));
+  };
+  return {
+    isTemporary: false,
+    async onFound({ imageBytes }) {
+      endBytes = imageBytes;
+    },
+    async onData(bytes, offset) {
+      await fillTo(offset);
+      await write(bytes);
+    },
+    async finish() {
+      await fillTo(endBytes);
+      await syncStandardOutput().catch(failOutput);
+    },
+    async discard() {},
+  };
+}
+
+function failOutput(cause: unknown): never {
+  const message = `standard output cannot be written: ${messageOf(cause)}`;
+  throw new ImageError('IMAGE_DESTINATION_UNUSABLE', message, { cause });
+}
+
+/** A disk reports some errors only now, for example a thin volume that is full. */
+async function syncStandardOutput(): Promise<void> {
+  const found = fstatSync(STDOUT);
+  if (found.isFile() || found.isBlockDevice()) await promisify(fdatasync)(STDOUT);
+}

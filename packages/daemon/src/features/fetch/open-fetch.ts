@@ -1,0 +1,134 @@
+/** Finds the image that `quarry fetch` asks for, and opens its download. */
+import { imageKeyOf, isGuestView } from '@quarry/content';
+import type { ImageRef, Manifest, OpenedImage, Origin, OriginImage, Swarm } from '@quarry/content';
+import { createDownload, findImage, findManifest } from '@quarry/download';
+import type { DownloadDeps, FoundManifest, OpenOptions } from '@quarry/download';
+import { dataBytesOf } from '@quarry/image';
+import { CodedError, errorCode, type Abortable } from '@quarry/runtime';
+import type { ImageSize } from '../../common/call-types.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+
+export interface OpenFetchDeps extends DownloadDeps {
+  readonly origin?: Origin | undefined;
+  readonly storeLoss?: OpenOptions['storeLoss'];
+  /** Connected members now. */
+  readonly peers: () => number;
+  /** Whether a bootstrap address is configured. */
+  readonly expectsPeers: boolean;
+  /** Why this host cannot connect to others, and what to do. Undefined if no connection has failed. */
+  readonly whyAlone: () => string | undefined;
+  /** Whether a seeder closes all connections of this host, for example because the host is banned. */
+  readonly isRefused: () => boolean;
+}
+
+interface OpenFetchOptions extends Abortable, Pick<OpenOptions, 'follow' | 'onCounts'> {
+  /** Called before chunks are fetched, and again if a newer version replaces the image. */
+  readonly onFound: (size: ImageSize) => void;
+}
+
+/** The download of a whole image. It ends when the signal of `openFetch` aborts. */
+export interface OpenedFetch {
+  readonly image: OriginImage;
+  /** Undefined if the bytes come from the origin, and are not verified. */
+  readonly manifest: Manifest | undefined;
+  /** How many other images the seeders have under this name. The latest was chosen. */
+  readonly rivals: number;
+  readonly download: OpenedImage;
+  /** Opens the same version from its first byte again. */
+  readonly reopen: () => Promise<OpenedImage>;
+}
+
+/** How long a fetch waits for a first peer. Without one it uses what this host and the origin have. */
+const MEET_WITHIN_MS = 8_000;
+const MEET_EVERY_MS = 50;
+/** How long peers are asked for the record and the parts of an image. */
+const SEARCH_MS = 5_000;
+/** Without an origin there is nothing else to try. The swarm ends such a download, after `limits.giveUpMs`. */
+const NO_STALL_MS = 24 * 3_600_000;
+/** Errors of a download for which other hosts are missing. */
+const NEEDS_PEERS = new Set<string | undefined>(['IMAGE_NOT_FOUND', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHUNKS_ABSENT']);
+
+/**
+ * Resolves when the first bytes are ready. If no seeder has signed the image, it asks one to, and else reads the origin.
+ * @throws ImageError IMAGE_NOT_FOUND, IMAGE_UNTRUSTED, IMAGE_UNKNOWN_PARTS; those of `Download.open`
+ */
+export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: OpenFetchOptions): Promise<OpenedFetch> {
+  const isAlone = deps.peers() === 0;
+  const isCutOff = isAlone && deps.origin === undefined && deps.isRefused();
+  const swarm = isCutOff ? withoutPeers(deps.swarm) : deps.swarm;
+  const usable = { ...deps, swarm, origin: isGuestView(ref) ? undefined : deps.origin };
+  const search = { signal: options.signal, searchMs: isAlone ? 0 : SEARCH_MS };
+  const { found, described, reason, rivals } = await findImage(usable, ref, search);
+  const open = async (version: FoundManifest | undefined): Promise<OpenedFetch> => {
+    const image = described ?? (version && imageOf(version));
+    if (!image) throw reason;
+    const parts = { ...usable, origin: described && usable.origin };
+    return { ...(await openVersion(parts, image, version, { ...options, ...search })), image, rivals };
+  };
+  try {
+    return await open(found);
+  } catch (error) {
+    if (!found || errorCode(error) !== 'IMAGE_CHUNKS_ABSENT') throw error;
+    // No host has all chunks of this version. Its seeder may have read the image again, and published a new version.
+    const { found: newer } = await findImage(usable, ref, { ...search, publishedAfterMs: found.record.publishedAtMs });
+    if (!newer) throw error;
+    return await open(newer);
+  }
+}
+
+async function openVersion(
+  deps: OpenFetchDeps,
+  image: OriginImage,
+  known: FoundManifest | undefined,
+  { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
+): Promise<Omit<OpenedFetch, 'image' | 'rivals'>> {
+  const { origin, storeLoss } = deps;
+  const { imageBytes, domain } = image;
+  const key = imageKeyOf(image);
+  let found = known;
+  const find: OpenOptions['find'] = async (abortOptions) => {
+    found ??= key && (await findManifest(deps, { ...key, domain }, { ...abortOptions, searchMs: 0 }));
+    return found;
+  };
+  const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
+  // An operator may pause the reads from the origin for any time.
+  const downloads = createDownload(deps, { ...patience, searchMs, queueMs: Infinity });
+  const options = { signal, origin, storeLoss, find, follow };
+
+  if (known) onFound({ imageBytes, dataBytes: dataBytesOf(known.manifest) });
+  const download = await downloads.open(image, {}, { ...options, onCounts, awaitsSeeder: !known });
+  const manifest = download.isSigned ? found?.manifest : undefined;
+  if (!known) onFound({ imageBytes, dataBytes: manifest ? dataBytesOf(manifest) : imageBytes });
+  return { manifest, download, reopen: () => downloads.open(image, {}, options) };
+}
+
+/** Describes an image that the origin does not have. */
+function imageOf({ record: { ref }, manifest }: FoundManifest): OriginImage {
+  return { ref, name: ref, imageBytes: manifest.imageBytes, hash: undefined, format: undefined, version: manifest.id };
+}
+
+/** Missing chunks are an error at once. The swarm itself waits a minute for a peer that has them. */
+function withoutPeers(swarm: Swarm): Swarm {
+  const fetch = async (): Promise<never> => {
+    throw new CodedError('SWARM_NO_SOURCE', 'no other host is connected');
+  };
+  return { ...swarm, fetch };
+}
+
+/**
+ * Waits some seconds for a first peer: a node that has just started has none yet. If a seeder refuses this host, it
+ * waits only if there is an origin: the seeder may have too many connections at the moment.
+ */
+export async function meetPeer(deps: OpenFetchDeps, { signal }: Abortable): Promise<void> {
+  const untilMs = deps.clock.now() + (deps.expectsPeers ? MEET_WITHIN_MS : 0);
+  const mayMeet = (): boolean => deps.clock.now() < untilMs && (deps.origin !== undefined || !deps.isRefused());
+  while (deps.peers() === 0 && mayMeet()) await deps.clock.sleep(MEET_EVERY_MS, { signal });
+}
+
+/** Returns DAEMON_NO_PEERS if a download has failed because this host is alone, and else the same error. */
+export function withMissingPeers(deps: OpenFetchDeps, image: string, cause: unknown): unknown {
+  if (deps.peers() > 0 || !deps.expectsPeers || deps.origin || !NEEDS_PEERS.has(errorCode(cause))) return cause;
+  const why = deps.whyAlone() ?? '"quarry doctor" finds the reason';
+  const message = `this host does not have the whole image ${image}, and no other host is connected: ${why}`;
+  return new DaemonError('DAEMON_NO_PEERS', message, { cause, details: { image }, canRetry: true });
+}

@@ -1,0 +1,74 @@
+/** Reads the ranges of a running download from the daemon (`readFetch`), and leaves out the zeros in them. */
+import { isZero, type ByteRange } from '@quarry/content';
+import { messageOf, readOverHttp, type Abortable, type DataAnswer } from '@quarry/runtime';
+import { controlSockets } from '../../common/spare-path.ts';
+import { readFetch } from '../../control/control-api.ts';
+import { ControlError } from '../../control/control-error.ts';
+
+export interface FetchAddress {
+  readonly socketPath: string;
+  /** The id of `startFetch`. */
+  readonly id: string;
+}
+
+export interface DataPart {
+  readonly bytes: Uint8Array;
+  /** Position in the image. */
+  readonly offset: number;
+}
+
+/** Zeros are looked for in blocks of this size. It is the cluster size of qcow2. */
+const BLOCK_BYTES = 64 * 1024;
+
+/**
+ * Yields the parts in order. A buffer is valid until the next part is requested.
+ * @throws ControlError CONTROL_LOST
+ */
+export async function* readData(
+  address: FetchAddress,
+  ranges: readonly ByteRange[],
+  options: Abortable,
+): AsyncGenerator<DataPart, void, undefined> {
+  try {
+    for (const range of ranges) {
+      const { body, recycle } = await requestRange(address, range, options);
+      let { offset } = range;
+      for await (const bytes of body as AsyncIterable<Uint8Array>) {
+        yield* withoutZeros({ bytes, offset });
+        offset += bytes.length;
+        recycle(bytes);
+      }
+      if (offset !== range.offset + range.length) throw new Error('the answer has another length than the range');
+    }
+  } catch (cause) {
+    const message = `the daemon at ${address.socketPath} stopped sending the image: ${messageOf(cause)}`;
+    throw new ControlError('CONTROL_LOST', message, { cause, canRetry: true });
+  }
+}
+
+async function requestRange(address: FetchAddress, range: ByteRange, { signal }: Abortable): Promise<DataAnswer> {
+  const path = readFetch.path.replace('*', address.id);
+  const wanted = `bytes=${range.offset}-${range.offset + range.length - 1}`;
+  const headers = ['Host', 'quarry', 'Range', wanted];
+  const requestAt = (socketPath: string) => readOverHttp({ socketPath, path, headers, signal });
+  const [usual, spare] = controlSockets(address.socketPath);
+  // A daemon whose disk has failed listens at the spare path.
+  const answer = await requestAt(usual).catch(() => requestAt(spare));
+  if (answer?.status === 206) return answer;
+  answer?.body.destroy();
+  throw new Error(`it answered with status ${answer?.status}`);
+}
+
+/** Returns the longest runs without a block of zeros. Blocks are aligned in the image, so that they become holes. */
+function withoutZeros({ bytes, offset }: DataPart): DataPart[] {
+  const runs: { from: number; to: number }[] = [];
+  for (let from = 0; from < bytes.length; ) {
+    const to = Math.min(bytes.length, from + BLOCK_BYTES - ((offset + from) % BLOCK_BYTES));
+    const last = runs.at(-1);
+    const isData = !isZero(bytes.subarray(from, to));
+    if (isData && last?.to === from) last.to = to;
+    else if (isData) runs.push({ from, to });
+    from = to;
+  }
+  return runs.map(({ from, to }) => ({ bytes: bytes.subarray(from, to), offset: offset + from }));
+}

@@ -1,0 +1,132 @@
+/** One `quarry fetch` in the daemon: a download, and the file with ranges from which the command reads it. */
+import { NO_BYTES, type BytesBySource, type ImageRef, type OpenedImage } from '@quarry/content';
+import type { ChunkCounts } from '@quarry/download';
+import type { RunningDownload } from '@quarry/download/records';
+import { serveRanges, type RangeExchange, type RangeFile } from '@quarry/gateway/ranges';
+import { createSemaphore, unlessAborted, type Abortable } from '@quarry/runtime';
+import type { ImageReceiver, ImageSize, Progressing } from '../../common/call-types.ts';
+import { ControlError } from '../../control/control-error.ts';
+import { createFetchProgress } from './fetch-progress.ts';
+import { dataRangesOf, ForwardReader } from './forward-reader.ts';
+import { openFetch, type OpenFetchDeps } from './open-fetch.ts';
+
+export interface FetchResult {
+  /** Of the chunks from other hosts, after compression. */
+  readonly wireBytesBySource: BytesBySource;
+  readonly imageBytes: number;
+  readonly isSigned: boolean;
+  readonly rivals: number;
+  /** Time in which the command did not wait for the download. */
+  readonly readerMs: number;
+}
+
+export class RunningFetch {
+  readonly #deps: OpenFetchDeps;
+  readonly #finished = Promise.withResolvers<void>();
+  readonly #stop = new AbortController();
+  readonly #requests = createSemaphore(1);
+  #file: RangeFile | undefined;
+  #waitedMs = 0;
+
+  constructor(deps: OpenFetchDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Downloads the image until the command calls `finish`.
+   * @throws as `openFetch`; the errors of the download; the reason of `stop` or of the signal
+   */
+  async run(
+    ref: ImageRef,
+    { follow, setSize, bytes: counted }: RunningDownload,
+    options: Abortable & Progressing & ImageReceiver,
+  ): Promise<FetchResult> {
+    const { clock } = this.#deps;
+    const signal = AbortSignal.any([options.signal, this.#stop.signal]);
+    const progress = createFetchProgress(clock, { image: ref, bytes: counted }, options);
+    let wireBytesBySource = NO_BYTES;
+    const onCounts = (counts: ChunkCounts): void => {
+      wireBytesBySource = counts.wireBytesBySource;
+      progress.onArrived();
+    };
+    const onFound = (size: ImageSize): void => {
+      setSize(size.dataBytes);
+      void options.onFound?.(size);
+    };
+    const opening = { signal, follow, onCounts, onFound };
+    const { image, manifest, rivals, download, reopen } = await openFetch(this.#deps, ref, opening);
+    const { imageBytes } = image;
+    const isSigned = manifest !== undefined;
+    const ranges = manifest ? dataRangesOf(manifest) : [{ offset: 0, length: imageBytes }];
+    const totalBytes = ranges.reduce((sum, { length }) => sum + length, 0);
+    let sentBytes = 0;
+    const reader = new ForwardReader(download, async (): Promise<OpenedImage> => {
+      const again = await reopen();
+      sentBytes = 0;
+      return again;
+    });
+    const onSent = (bytes: number): void => {
+      sentBytes += bytes;
+      progress.onSent(sentBytes, totalBytes);
+    };
+    const open: RangeFile['open'] = async (range) => {
+      const { bytes, recycle } = await this.#waitFor(reader.open(range));
+      return { bytes: this.#watch(bytes, onSent), recycle };
+    };
+    try {
+      this.#file = { sizeBytes: imageBytes, open };
+      const readyMs = clock.now();
+      const hash = manifest?.hash ?? image.hash;
+      const dataRanges = ranges.filter(({ length }) => length > 0);
+      options.onReady?.({ image: ref, imageBytes, dataRanges, hash, isSigned });
+      await unlessAborted(this.#finished.promise, { signal });
+      const readerMs = Math.max(0, clock.now() - readyMs - this.#waitedMs);
+      return { wireBytesBySource, imageBytes, isSigned, rivals, readerMs };
+    } finally {
+      this.stop(new ControlError('CONTROL_LOST', 'the download has ended'));
+      await reader.close();
+    }
+  }
+
+  /** Answers a request for a range. @throws ControlError CONTROL_BAD_REQUEST; as `serveRanges` */
+  async serve(exchange: RangeExchange): Promise<void> {
+    const file = this.#file;
+    if (!file) throw new ControlError('CONTROL_BAD_REQUEST', 'the download is not ready yet');
+    const signal = AbortSignal.any([exchange.signal, this.#stop.signal]);
+    await this.#requests.run(() => serveRanges({ ...exchange, signal }, file), { signal });
+  }
+
+  /** The command has all that it needs. */
+  finish(): void {
+    this.#finished.resolve();
+  }
+
+  /** Makes `run` fail. Only the first reason counts. */
+  stop(reason: unknown): void {
+    this.#stop.abort(reason);
+  }
+
+  async *#watch(bytes: AsyncIterable<Uint8Array>, onSent: (bytes: number) => void): AsyncGenerator<Uint8Array> {
+    const blocks = bytes[Symbol.asyncIterator]();
+    for (;;) {
+      const next = await this.#waitFor(blocks.next());
+      if (next.done === true) return;
+      onSent(next.value.length);
+      yield next.value;
+    }
+  }
+
+  /** A body that breaks off cannot carry an error, so `run` reports the errors of the download. */
+  async #waitFor<T>(reading: Promise<T>): Promise<T> {
+    const { clock } = this.#deps;
+    const beganMs = clock.now();
+    try {
+      return await reading;
+    } catch (error) {
+      this.stop(error);
+      throw error;
+    } finally {
+      this.#waitedMs += clock.now() - beganMs;
+    }
+  }
+}

@@ -1,0 +1,106 @@
+/** `quarry images`, `gc` and `purge`: list the images in the cache, evict them, and delete them. */
+import type { ImageListing } from '@quarry/summaries';
+import { counted, formatBytes } from '@quarry/runtime';
+import { InvalidArgumentError, Option } from 'commander';
+import { examples } from '../../cli/command-help.ts';
+import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
+import type { ConfirmFlags } from '../../cli/confirm.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
+import { shortId, textTable } from '../../cli/terminal.ts';
+import { size } from '../../config/value-kind.ts';
+import * as api from '../../control/control-api.ts';
+import type { Feature } from '../../node/node.ts';
+
+export const images: Feature = {
+  name: 'images',
+  addCommands(cli) {
+    addImages(cli);
+    addGc(cli);
+    addPurge(cli);
+  },
+  async open(node) {
+    const { connectImages } = await import('./connect-images.ts');
+    connectImages(node);
+  },
+};
+
+function addImages(cli: Cli): void {
+  const command = cli.program
+    .command('images')
+    .description('List the images that this host has or can download')
+    .option('--by-demand', 'Sort by requests per day. A seeder counts all hosts, a node only itself')
+    .addHelpText('after', examples('quarry images', 'quarry images --by-demand'));
+  cli.run(command, async ({ send, terminal }, { byDemand }: { byDemand?: boolean }) =>
+    terminal.result(await send(api.listImages, { byDemand }), (images) =>
+      imagesText(byDemand ? images : images.toSorted((a, b) => a.name.localeCompare(b.name))),
+    ),
+  );
+}
+
+function imagesText(images: readonly ImageListing[]): string {
+  if (images.length === 0) return 'This host has no images, and knows none that it could download.';
+  return textTable(
+    ['name', 'id', 'size', 'here', 'per day', 'domain', ''],
+    images.map(({ image, name, imageBytes, localBytes, guestViewBytes, perDay, domain, isPinned, isTrusted }) => [
+      name,
+      shortId({ image, name }),
+      formatBytes(imageBytes),
+      localBytes === undefined ? '-' : formatBytes(localBytes),
+      perDay.toFixed(1),
+      domain,
+      [
+        ...(guestViewBytes ? [`raw image ${formatBytes(guestViewBytes)}`] : []),
+        ...(isPinned ? ['pinned'] : []),
+        ...(isTrusted ? [] : ['not trusted']),
+      ].join(', '),
+    ]),
+  );
+}
+
+function addPurge(cli: Cli): void {
+  const command = addConfirmFlags(
+    cli.program
+      .command('purge')
+      .argument('<image>', 'Name, id or first characters of the id; "project:<id>" or "all" for more than one')
+      .description('Delete images from this host, but not from Glance')
+      .option('--cluster', 'Delete them from all hosts'),
+  ).addHelpText('after', examples('quarry purge debian-12 --dry-run', 'quarry purge project:8f1c --cluster'));
+  cli.run(command, async (session, flags: ConfirmFlags & { cluster?: boolean }, [what = '']) => {
+    const { send, terminal } = session;
+    const isClusterWide = flags.cluster === true;
+    const where = isClusterWide ? 'from all hosts. On this host:' : 'from this host:';
+    const preview = () => send(api.previewPurge, { what });
+    if (!(await confirm(session, flags, preview, (list) => `Deletes ${where} ${list}`))) return;
+    terminal.result(await send(api.purgeImages, { what, isClusterWide }), ({ images, bytes, told: notified }) =>
+      [
+        `Deleted ${counted(images.length, 'image')} from this host and freed ${formatBytes(bytes)}.`,
+        ...(isClusterWide ? [`The other hosts delete ${counted(notified, 'image')}.`] : []),
+      ].join('\n'),
+    );
+  });
+}
+
+function addGc(cli: Cli): void {
+  const command = addConfirmFlags(
+    cli.program
+      .command('gc')
+      .description('Shrink the cache by evicting the least recently used images')
+      .addOption(new Option('--max <size>', 'Shrink the cache to this size instead').argParser(parseSize)),
+  ).addHelpText('after', examples('quarry gc --dry-run', 'quarry gc --max 20GiB'));
+  cli.run(command, async (session, { max: maxBytes, ...flags }: ConfirmFlags & { max?: number }) => {
+    const { send, terminal } = session;
+    const preview = () => send(api.previewEviction, { maxBytes });
+    if (!(await confirm(session, flags, preview, (list) => `Deletes all or parts of ${list}`))) return;
+    terminal.result(
+      await send(api.evictPacks, { maxBytes }),
+      ({ evictedBytes, keptBytes, protectedBytes }) =>
+        `Freed ${formatBytes(evictedBytes)}. The cache has ${formatBytes(keptBytes)}, of which ${formatBytes(protectedBytes)} cannot be evicted.`,
+    );
+  });
+}
+
+function parseSize(text: string): number {
+  const bytes = size.parse(text);
+  if (bytes === undefined) throw new InvalidArgumentError(`It must be ${size.description}.`);
+  return bytes;
+}

@@ -1,0 +1,33 @@
+/** `quarry node`: runs the daemon of a compute host. */
+import { examples, HIDE_DISKS_HELP } from '../../cli/command-help.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { novaSectionOf } from '../../config/nova-section.ts';
+import type { Feature } from '../../node/node.ts';
+
+export const node: Feature = { name: 'node', addCommands };
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('node')
+    .description('Run the daemon of a compute host')
+    .option('--standby', 'Share the gateway with "quarry standby", as the service does')
+    .option('--hide-disks', HIDE_DISKS_HELP)
+    .addHelpText('after', examples('quarry node -c /etc/quarry/quarry.toml', 'quarry node --data /srv/quarry'));
+  cli.run(command, runNode, {
+    hasAllSettings: true,
+    settings: ['network.bootstrap', 'gateway.listen', 'gateway.glance', 'cache.maxBytes'],
+  });
+}
+
+async function runNode(session: Session, flags: { readonly standby?: true; readonly hideDisks?: true }): Promise<void> {
+  if (flags.hideDisks) await hideDisksOfNova(session);
+  await session.runDaemon({ role: 'node', readConfig: session.config, hasStandby: flags.standby });
+}
+
+async function hideDisksOfNova(session: Session): Promise<void> {
+  const { createLog } = await import('../../cli/log.ts');
+  const { hideDisks } = await import('../../common/hide-disks.ts');
+  const config = session.config();
+  const paths = { instancesPath: novaSectionOf(config).instancesPath, dataDirectory: config.node.dataDirectory };
+  await hideDisks(paths, createLog(config.log), session);
+}

@@ -1,0 +1,212 @@
+/** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
+import type { Limits } from '@quarry/summaries';
+import { formatRate, printableData } from '@quarry/runtime';
+import { badOption, CliError } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
+import type { ConfirmFlags } from '../../cli/confirm.ts';
+import type { Cli, GivenSettings, Names } from '../../cli/feature-cli.ts';
+import { SettingOption } from '../../cli/setting-option.ts';
+import { textTable } from '../../cli/terminal.ts';
+import { finiteOrNull } from '../../common/call-types.ts';
+import type { BannedPeer, ClusterReport, DrainSummary } from '../../common/call-types.ts';
+import { coreSettings } from '../../config/settings.ts';
+import * as api from '../../control/control-api.ts';
+import { lazyFileLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
+import type { Feature } from '../../node/node.ts';
+
+export const operator: Feature = {
+  name: 'operator',
+  addCommands(cli) {
+    addLimits(cli);
+    addPause(cli);
+    addDrain(cli);
+    addBan(cli);
+  },
+};
+
+/** The text of `--help` for each limit. */
+const limitHelp: readonly (readonly [keyof Limits, string])[] = [
+  ['uploadBytesPerSecond', 'What this host sends to others, such as 100MiB/s or unlimited'],
+  ['downloadBytesPerSecond', 'What this host receives from others'],
+  ['originBytesPerSecond', 'What all hosts together read from Glance'],
+  ['originReads', 'Number of reads from Glance at the same time, of all hosts together'],
+];
+
+/** Adds `limits`, which changes the given limits and prints all. */
+function addLimits(cli: Cli): void {
+  const command = cli.program.command('limits').description('Show or change the limits of the running daemon');
+  for (const [name, about] of limitHelp)
+    command.addOption(new SettingOption(`limits.${name}`, coreSettings[`limits.${name}`], about));
+  command
+    .option('--cluster', 'On a seeder: set the limits on Glance for all hosts, also after restarts')
+    .option('--reset', 'With --cluster: each host uses its configured limits again')
+    .option('--node <host>', 'On a seeder: another host')
+    .addHelpText('after', examples('quarry limits', 'quarry limits --origin-rate 300MB/s --cluster'));
+  cli.run(command, async ({ send, print, flags }, options: { cluster?: boolean; reset?: boolean; node?: string }) => {
+    const change = Object.fromEntries(limitHelp.map(([name]) => [name, parseLimit(`limits.${name}`, flags())]));
+    const { cluster: isClusterWide, reset: isReset, node } = options;
+    if (isReset && !isClusterWide) throw new CliError('CLI_BAD_ARGUMENT', '--reset needs --cluster');
+    const request = { ...change, isClusterWide, isReset, node };
+    const isChange = Object.values(request).some((value) => value !== undefined);
+    const now: Limits & { readonly cluster?: ClusterReport } = isChange
+      ? await send(api.changeLimits, request)
+      : (await send(api.showStatus)).limits;
+    await print(now, (summary, names) =>
+      [
+        `sending    ${rateText(summary.uploadBytesPerSecond)}`,
+        `receiving  ${rateText(summary.downloadBytesPerSecond)}`,
+        `Glance     ${rateText(summary.originBytesPerSecond)}, ${summary.originReads ?? 'any number of'} reads`,
+        'These are the settings of one host. "quarry status" shows the limit on Glance for all hosts together.',
+        ...(summary.cluster ? [clusterLine(summary.cluster, names)] : []),
+      ].join('\n'),
+    );
+  });
+}
+
+/** Null: no limit. Undefined: the option was not given. */
+function parseLimit(key: `limits.${keyof Limits}`, given: GivenSettings): number | null | undefined {
+  if (given[key] === undefined) return undefined;
+  const { kind, flag } = coreSettings[key];
+  const value = kind.parse(given[key]);
+  if (typeof value !== 'number') throw badOption(`--${flag}`, given[key], kind.description);
+  return finiteOrNull(value);
+}
+
+function rateText(bytesPerSecond: number | null): string {
+  return formatRate(bytesPerSecond ?? Infinity);
+}
+
+const ROUND_MS = 2000;
+
+/** Adds `drain` and `undrain`, for hosts that leave service. */
+function addDrain(cli: Cli): void {
+  const drain = addConfirmFlags(
+    cli.program
+      .command('drain')
+      .description('Prepare a host for removal: seeders copy what only it has, and lazy files are completed')
+      .option('--node <host>', 'On a seeder: another host')
+      .option('--no-wait', 'Do not wait until the seeders have copied everything'),
+  ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
+  cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
+    const { send, terminal, clock, signal } = session;
+    const { node, wait } = flags;
+    const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
+    if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
+    let summary = await send(api.drain, { node });
+    while (wait && !summary.isSafe && (summary.underWay > 0 || summary.lazyFiles.length > 0)) {
+      terminal.note(...drainText(summary).split('\n'));
+      await clock.sleep(ROUND_MS, { signal });
+      summary = await send(api.continueDrain, { node });
+    }
+    terminal.result(summary, (shown) => [drainText(shown), ...lazyReaderLines(shown.lazyReaders)].join('\n'));
+    if (wait && !summary.isSafe)
+      throw new CliError(
+        'CLI_INCOMPLETE',
+        'Some images are only on the drained host, and no seeder copies them. If Glance has them, other hosts can read them there. The log shows which seeder refused, and why',
+      );
+  });
+  const undrain = cli.program
+    .command('undrain')
+    .description('Let a drained host take images again')
+    .option('--node <host>', 'On a seeder: another host')
+    .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
+  cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
+    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
+  );
+}
+
+function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles }: DrainSummary): string {
+  if (isSafe) return 'Drained: seeders have everything that this host has.';
+  if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(printableData(lazyFiles)).join('; ')}`;
+  return [
+    `Only this host has parts of ${underWay + untaken} images. Seeders are copying ${underWay} of them.`,
+    ...(orphanPacks === 0 ? [] : [`${orphanPacks} packs belong to no known image and are not copied.`]),
+  ].join(' ');
+}
+
+const pauseCommands = [
+  {
+    name: 'pause',
+    call: api.pause,
+    done: 'Paused: this host does not read from Glance.',
+    about: 'Stop reading from Glance until "quarry resume"',
+  },
+  {
+    name: 'resume',
+    call: api.resume,
+    done: 'Resumed: this host reads from Glance again.',
+    about: 'Read from Glance again after "quarry pause"',
+  },
+];
+
+function addPause(cli: Cli): void {
+  for (const { name, call, about, done } of pauseCommands) {
+    const command = cli.program
+      .command(name)
+      .description(about)
+      .option('--node <host>', 'On a seeder: another host')
+      .addHelpText('after', examples(`quarry ${name}`, `quarry ${name} --node compute-7`));
+    cli.run(command, async ({ send, terminal }, { node }: { node?: string }) =>
+      terminal.result(await send(call, { node }), () => done),
+    );
+  }
+}
+
+interface BanFlags {
+  readonly reason?: string;
+  readonly remove?: boolean;
+  readonly cluster?: boolean;
+  readonly node?: string;
+}
+
+/** Adds `ban`, which also ends bans. Without a host, it lists the banned ones. */
+function addBan(cli: Cli): void {
+  const command = cli.program
+    .command('ban')
+    .alias('bans')
+    .argument('[host]', 'Host name, address, peer id or a part of it')
+    .description('Disconnect a host from the cluster, or list banned hosts')
+    .option('--reason <text>', 'Why, for other operators')
+    .option('--remove', 'End the ban')
+    .option('--cluster', 'On a seeder: expel the host from the whole cluster, and end all join tokens')
+    .option('--node <host>', 'On a seeder: make the change on another host')
+    .addHelpText(
+      'after',
+      examples('quarry ban compute-7 --reason "broken disk" --cluster', 'quarry ban compute-7 --remove --cluster'),
+    );
+  cli.run(command, async ({ send, print }, flags: BanFlags, [peer]) => {
+    const { reason = '', remove, cluster: isClusterWide, node } = flags;
+    if (peer === undefined) return await print(await send(api.listBans), bansText);
+    if (remove !== true && reason === '')
+      throw new CliError('CLI_BAD_ARGUMENT', '--reason is missing: say why the host is banned');
+    const request = { peer, isClusterWide, node };
+    const done = await (remove ? send(api.unban, request) : send(api.ban, { ...request, reason }));
+    const removed = done.wasBanned === false ? 'was not banned' : 'is no longer banned';
+    const state = remove ? removed : 'is banned';
+    await print(done, (displayed, known) =>
+      [
+        `${known.host(displayed.peer)} ${state}.`,
+        ...(displayed.cluster ? [clusterLine(displayed.cluster, known)] : []),
+      ].join(' '),
+    );
+  });
+}
+
+function bansText(bans: readonly BannedPeer[], names: Names): string {
+  if (bans.length === 0) return 'No host is banned.';
+  const rows = bans.map(({ peer, host, sinceMs, reason }) => [
+    names.host(peer) === peer ? (host ?? '') : names.host(peer),
+    peer,
+    new Date(sinceMs).toISOString().slice(0, 16),
+    reason,
+  ]);
+  return textTable(['host', 'peer id', 'since', 'reason'], rows);
+}
+
+function clusterLine({ taken, notTaken }: ClusterReport, names: Names): string {
+  const all = taken.length + notTaken.length;
+  const refused = notTaken.map((peer) => names.host(peer)).join(', ');
+  const hint = notTaken.length === 0 ? '' : ` Not confirmed by ${refused}: look at their logs.`;
+  return `Applied by ${taken.length} of ${all} other hosts. Others follow when they connect.${hint}`;
+}

@@ -1,0 +1,100 @@
+/** `quarry scan`: reads images, and estimates what Quarry would save. It starts and writes nothing. */
+import type { StormPlan } from '@quarry/dedup/scan';
+import { CliError, countOption, percentOption, rateOption } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { exitCodes } from '../../cli/exit-codes.ts';
+import { existingPaths } from '../../cli/existing-paths.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import type { ConfigKey } from '../../config/config.ts';
+import { createSkippedItems } from '../../images/skipped-items.ts';
+import type { Feature } from '../../node/node.ts';
+import { scanText } from './scan-text.ts';
+
+const originKeys: readonly ConfigKey[] = [
+  'origin.kind',
+  'origin.path',
+  'origin.url',
+  'origin.tokenFile',
+  'origin.credentialsFile',
+  'origin.idleTimeoutMs',
+];
+
+/** After Ctrl-C, the scan has this time to print its report. */
+const REPORT_MS = 10_000;
+
+interface ScanFlags {
+  readonly sample: string;
+  readonly rate: string;
+  readonly storm?: string;
+  readonly hosts?: string;
+  readonly link: string;
+  readonly originLink: string;
+}
+
+export const scan: Feature = { name: 'scan', addCommands };
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('scan')
+    .argument('[what...]', 'Image files or directories; with --origin, ids of images')
+    .description('Estimate what Quarry would save, without a daemon')
+    .option('--sample <percent>', 'Read only this part of the images, chosen at random', '100%')
+    .option('--rate <rate>', 'Maximum read speed, such as 200MiB/s', 'unlimited')
+    .option('--storm <unshelves>', 'Also estimate the time for this number of unshelves at once')
+    .option('--hosts <number>', 'Number of hosts for --storm (default: one for each unshelve)')
+    .option('--link <rate>', 'Speed of each host’s link for --storm', '10Gbit/s')
+    .option('--origin-link <rate>', 'Speed of the link of the store for --storm', '10Gbit/s')
+    .addHelpText(
+      'after',
+      examples(
+        'quarry scan /var/lib/glance/images --storm 300 --hosts 40',
+        'quarry scan --origin glance --origin-url http://controller:9292 --origin-token-file token',
+      ),
+    );
+  cli.run(command, runScan, { hasNoDaemon: true, settings: originKeys });
+}
+
+async function runScan(session: Session, flags: ScanFlags, what: readonly string[]): Promise<void> {
+  const { terminal, signal } = session;
+  const plan = stormPlanOf(flags);
+  const options = {
+    sample: percentOption('--sample', flags.sample) / 100,
+    bytesPerSecond: rateOption('--rate', flags.rate),
+  };
+  const config = session.config();
+  const isOrigin = config.origin.kind !== 'none';
+  if (!isOrigin && what.length === 0)
+    throw new CliError('CLI_BAD_ARGUMENT', 'name files or directories of images, or an origin with --origin');
+  const paths = isOrigin ? what : await existingPaths(what);
+  const { withImages } = await import('../../node/image-sources.ts');
+  const { estimateStorm, scanImages } = await import('@quarry/dedup/scan');
+  const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
+  const report = await withImages(config, paths, signal, skipped, async (sources, deps) => {
+    if (sources.length === 0)
+      throw new CliError('CLI_BAD_ARGUMENT', 'found no image to scan. Check the names, or the settings of the origin');
+    session.stopLater(REPORT_MS);
+    return scanImages(deps, sources, {
+      ...options,
+      signal,
+      onProgress: (progress) => terminal.progress(progress),
+    });
+  });
+  const isStopped = signal.aborted;
+  const storm = plan && estimateStorm(report, plan);
+  terminal.result({ ...report, isStopped, storm: storm ?? null }, (displayed) => scanText(displayed, storm, isStopped));
+  if (isStopped) process.exitCode = exitCodes.interrupted.code;
+}
+
+function stormPlanOf({ storm, hosts, link, originLink }: ScanFlags): StormPlan | undefined {
+  if (storm === undefined) {
+    if (hosts === undefined) return undefined;
+    throw new CliError('CLI_BAD_ARGUMENT', '--hosts needs --storm');
+  }
+  const unshelves = countOption('--storm', storm);
+  return {
+    unshelves,
+    hosts: Math.min(unshelves, hosts === undefined ? unshelves : countOption('--hosts', hosts)),
+    linkBytesPerSecond: rateOption('--link', link),
+    originBytesPerSecond: rateOption('--origin-link', originLink),
+  };
+}

@@ -1,0 +1,120 @@
+/** `quarry seed`: runs a seeder, which first reads the files or images that the command names. */
+import { readdir, stat } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { formatBytes, formatDuration } from '@quarry/runtime';
+import { CliError } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { existingPaths } from '../../cli/existing-paths.ts';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { joinAdvice } from '../../cli/join-advice.ts';
+import { shortId, type Terminal } from '../../cli/terminal.ts';
+import type { SeedReport } from '../../common/call-types.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import { refuseOpenStackFile } from '../../common/openstack-file.ts';
+import type { Config } from '../../config/config.ts';
+import { seedImages, showJoinToken } from '../../control/control-api.ts';
+import { textsOf } from '../../control/control-call.ts';
+import type { ControlClient } from '../../control/control-client.ts';
+import type { Feature, Node } from '../../node/node.ts';
+
+export const seed: Feature = { name: 'seed', addCommands, open };
+
+async function open(node: Node): Promise<void> {
+  const { seeding } = node;
+  node.serve(seedImages, async ({ args, ...options }) => {
+    if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
+    const report = await seeding.seed(await node.seedSources(textsOf(args, 'what'), options), options);
+    await node.storeBudget.keep();
+    node.storeBudget.start();
+    return report;
+  });
+}
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('seed')
+    .argument('[what...]', 'Image files or directories; with --origin, ids of images')
+    .description('Run the daemon next to the store, and share its images')
+    .addHelpText('after', examples('quarry seed -c /etc/quarry/seeder.toml', 'quarry seed /srv/public-images'))
+    .addHelpText(
+      'after',
+      `
+Every host of the cluster can read the files that you name, without a token. So Quarry refuses the
+files of Glance and Nova. For the images of Glance, set [origin] in seeder.toml (docs/install.md).`,
+    );
+  cli.run(command, (session, _flags, what) => runSeeder(session, what), {
+    hasAllSettings: true,
+    settings: ['network.clusterKeyFile', 'origin.kind', 'origin.path', 'origin.url', 'cache.maxBytes'],
+  });
+}
+
+async function runSeeder(session: Session, what: readonly string[]): Promise<void> {
+  const config = session.config();
+  const paths = config.origin.kind === 'none' ? await existingPaths(what) : what;
+  if (config.origin.kind === 'none') await refuseOpenStackPaths(paths);
+  await session.runDaemon({
+    role: 'seeder',
+    readConfig: session.config,
+    async onReady(daemon) {
+      await announceJoin(daemon, session.terminal);
+      await seedAtStart(session, daemon, config, paths);
+    },
+  });
+}
+
+/** @throws CliError CLI_INCOMPLETE if each image has failed */
+async function seedAtStart(
+  { terminal, signal }: Session,
+  daemon: ControlClient,
+  config: Config,
+  paths: readonly string[],
+): Promise<void> {
+  // A watched store is read by its policy, and not as a whole.
+  const isWatchOnly = config.watch.everyMs > 0 && paths.length === 0;
+  const report = isWatchOnly
+    ? { images: [], failures: [] }
+    : await daemon.call(
+        seedImages,
+        { what: paths },
+        // A log file has one JSON object per line, and names each image that was read.
+        { signal, onProgress: (progress) => process.stderr.isTTY && terminal.progress(progress) },
+      );
+  const hint =
+    paths.length === 0 && config.origin.kind === 'none'
+      ? 'nothing seeded: name image files or directories, or set [origin] and [watch] in the configuration'
+      : 'nothing seeded: no image was found. The log names what was skipped';
+  terminal.result({ event: 'seeded', ...report }, (displayed) => seededText(displayed) || (isWatchOnly ? '' : hint));
+  if (report.images.length === 0 && report.failures.length > 0) {
+    throw new CliError(
+      'CLI_INCOMPLETE',
+      `no image was seeded (${report.failures.length} failed). The first error: ${report.failures[0]?.message}`,
+    );
+  }
+}
+
+/** The daemon would skip these files, too. This check ends the command before it creates a cluster without images. */
+async function refuseOpenStackPaths(paths: readonly string[]): Promise<void> {
+  for (const path of paths) {
+    const entries = (await stat(path)).isDirectory() ? await readdir(path, { withFileTypes: true }) : undefined;
+    const files = entries?.filter((entry) => entry.isFile()).map(({ name }) => join(path, name)) ?? [path];
+    for (const file of files) await refuseOpenStackFile(basename(file), file);
+  }
+}
+
+function seededText({ images, failures }: SeedReport): string {
+  const seeded = images.map(
+    (image) =>
+      `seeded ${[image.name, shortId(image)].join(' ').trim()}: ${formatBytes(image.imageBytes)}, ${formatBytes(image.newBytes)} new, ${formatDuration(image.durationMs)}`,
+  );
+  return [...seeded, ...failures.map(({ image, message }) => `not seeded ${image}: ${message}`)].join('\n');
+}
+
+/** The token is a secret, so it is printed to a terminal only, never to the journal or a pipe. */
+async function announceJoin(daemon: ControlClient, terminal: Terminal): Promise<void> {
+  // A seeder on a full disk cannot make a token, but must start.
+  const displayed = process.stderr.isTTY ? await daemon.call(showJoinToken, {}).catch(() => undefined) : undefined;
+  const text = displayed
+    ? `${joinAdvice(displayed)}\n`
+    : 'To add compute hosts, run "quarry join --show" on this host.';
+  terminal.note(...text.split('\n'));
+}

@@ -1,0 +1,144 @@
+/** The daemon's side of `quarry status`: its state, its metrics, and the names of its images and hosts. */
+import { digestBackend, imageRef } from '@quarry/content';
+import type { Abortable } from '@quarry/runtime';
+import { dataProblems } from '@quarry/tracker';
+import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
+import type { ActivitySummary, DaemonStatus, HostOutage } from '../../common/call-types.ts';
+import { groupByVersion } from '../../common/host-versions.ts';
+import { summarizeReadiness } from '../../common/unready-reasons.ts';
+import * as api from '../../control/control-api.ts';
+import { setFigures, setOutages } from '../../metrics/open-metrics.ts';
+import type { Node } from '../../node/node.ts';
+import { version } from '../../version.ts';
+
+export function connectStatus(node: Node): void {
+  const { clock, metrics } = node;
+  const startedMs = clock.now();
+  metrics.onScrape(() => setMetrics(node));
+  node.serve(api.showStatus, ({ signal }) => readStatus(node, clock.now() - startedMs, { signal }));
+  node.addRoutes([
+    {
+      ...api.showMetrics,
+      handle: async () => ({
+        kind: 'bytes',
+        headers: { 'content-type': 'text/plain; version=0.0.4' },
+        body: await metrics.text(),
+      }),
+    },
+  ]);
+  node.serve(api.showNames, () => ({
+    images: Object.fromEntries(node.labels.all().filter(([image, name]) => image !== name)),
+    hosts: Object.fromEntries(node.hostNames()),
+  }));
+}
+
+function outagesOf(node: Node): readonly HostOutage[] {
+  return node.self.role === 'seeder' ? node.outages() : [];
+}
+
+function setMetrics(node: Node): void {
+  const { self, store, swarm, operator, metrics } = node;
+  const { isPaused, isDraining } = operator.summary();
+  metrics.set('quarry_paused', Number(isPaused));
+  metrics.set('quarry_draining', Number(isDraining));
+  metrics.set('quarry_audit_failures_total', operator.audit.failures);
+  for (const problem of dataProblems)
+    metrics.set('quarry_data_problem', Number(problem === swarm.dataFinding()?.problem), { problem });
+  setOutages(metrics, outagesOf(node));
+  setFigures(metrics, {
+    ...self,
+    members: [self, ...swarm.members()],
+    bannedPeers: operator.banned.all.length,
+    usage: store.usage(),
+    storeMaxBytes: node.config.cache.maxBytes,
+    swarm: swarm.figures(),
+    rates: swarm.rates(),
+  });
+}
+
+async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): Promise<DaemonStatus> {
+  const { self, store, swarm, network, operator } = node;
+  const lazyFiles = await node.lazyFiles.list({ signal });
+  const lazyReaders = await node.lazyFiles.findReaders();
+  const lazyPins = node.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
+  const readiness = await node.shelved.readiness();
+  const figures = swarm.figures();
+  const { transfer } = figures;
+  const hosts = swarm.members();
+  const peers = figures.tracker ? hosts : [];
+  const names = node.hostNames();
+  const offender = (peer: string, isBanned: boolean, problem: string): DaemonStatus['offenders'][number] => ({
+    peer,
+    host: names.get(peer) || null,
+    isBanned,
+    problem,
+  });
+  const host = names.get(self.peer) ?? self.host;
+  const members = hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host }));
+  const incompatible = network.incompatible().map(({ peer, protocol }) => {
+    const name = names.get(peer) || network.hostOf(peer) || peer;
+    return `${name} runs an incompatible version of Quarry: it does not speak ${protocol}. Upgrade the older host`;
+  });
+  return {
+    version,
+    versions: groupByVersion([{ host, version }, ...members]),
+    host,
+    nodeId: self.peer,
+    role: self.role,
+    zone: self.zone,
+    uptimeMs,
+    activity: activitySummary(node),
+    lazyFiles,
+    lazyReaders,
+    lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
+    readiness: readiness && summarizeReadiness(readiness),
+    today: node.dailyTotals.today(),
+    warnings: [node.warnings.all, incompatible, (hosts.length === 0 && node.whyAlone()) || []].flat(),
+    outages: outagesOf(node),
+    addresses: network.addresses(),
+    digest: `${digestBackend.kind}, ${digestBackend.name}`,
+    origin: node.origin?.kind ?? 'none',
+    skipped: node.skipped.all(),
+    store: { directory: node.storeDirectory, maxBytes: node.config.cache.maxBytes, ...store.usage() },
+    memory: { rssBytes: process.memoryUsage.rss() },
+    members: hosts.length + 1,
+    peers: peers.length,
+    swarm: {
+      members,
+      peers: peers.map(({ peer }) => ({ peer, sentBytes: 0, receivedBytes: 0, ...transfer.peers.get(peer) })),
+      banned: operator.banned.all.map(({ peer, reason }) => ({ peer, reason })),
+    },
+    tracker: node.trackerSummary(),
+    originBudget: originBudgetOf(figures.quota),
+    offenders: [
+      ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
+      ...figures.scheduler.setAside.map(({ peer, reason }) => offender(peer, false, reason)),
+    ],
+    crossZone: { receivedBytes: transfer.crossZoneReceivedBytes, sentBytes: transfer.crossZoneSentBytes },
+    network: {
+      bulkAddresses: swarm.dataAddresses(),
+      bulkConnections: transfer.connections,
+      bulkFallbacks: transfer.fallbacks,
+      bulkRefused: transfer.refusedConnections,
+      bulk: transfer.bulk,
+      libp2p: transfer.libp2p,
+    },
+    limits: limitsOf(swarm.rates()),
+    control: operator.summary(),
+    leaving: figures.leaving,
+  };
+}
+
+function activitySummary({ rates, downloads, originReads, labels }: Node): ActivitySummary {
+  const named = <T extends { readonly image: string }>(item: T): T & { readonly name: string } => ({
+    ...item,
+    name: labels.of(imageRef(item.image)).name,
+  });
+  return {
+    downloads: downloads.running().map(named),
+    reads: [...originReads].map(named),
+    sentBytesPerSecond: rates.rate('sentBytes'),
+    receivedBytesPerSecond: rates.rate('receivedBytes'),
+    originBytesPerSecond: rates.rate('originEgressBytes'),
+  };
+}

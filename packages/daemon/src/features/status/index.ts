@@ -1,0 +1,88 @@
+/** `quarry status`: health, current work, savings of today and problems of a daemon. */
+import { errorCode, isTimeout, printableData, within } from '@quarry/runtime';
+import type { Cli, Session } from '../../cli/feature-cli.ts';
+import { findPassing } from '../../cli/find-passing.ts';
+import { outputFailed } from '../../cli/standard-streams.ts';
+import type { DaemonStatus } from '../../common/call-types.ts';
+import * as api from '../../control/control-api.ts';
+import { ControlError } from '../../control/control-error.ts';
+import type { Feature } from '../../node/node.ts';
+import { statusLine, statusText, type StatusReport } from './status-text.ts';
+
+/** Glance may be slow to answer a health check. */
+const HEALTH_MS = 3000;
+const REDRAW_MS = 1000;
+/** Interval of `--watch` if the output is a file or a pipe. */
+const LINE_MS = 10_000;
+
+export const hostStatus: Feature = {
+  name: 'status',
+  addCommands,
+  async open(node) {
+    const { connectStatus } = await import('./connect-status.ts');
+    connectStatus(node);
+  },
+};
+
+function addCommands(cli: Cli): void {
+  const command = cli.program
+    .command('status')
+    .description('show the health of this host, what it does now, and what it saved today')
+    .option('--watch', 'update it every second, until Ctrl-C')
+    .option('--verbose', 'also show addresses, limits and the other hosts')
+    .option('--metrics', 'show Prometheus metrics instead')
+    .addHelpText('after', '\nExamples:\n  quarry status\n  quarry status --watch');
+  cli.run(command, async (session, options: { watch?: boolean; verbose?: boolean; metrics?: boolean }) => {
+    const { send, terminal, clock } = session;
+    if (options.metrics) {
+      const text = await send(api.showMetrics);
+      return terminal.result(text, () => text.trimEnd());
+    }
+    const toText = (report: StatusReport): string =>
+      statusText(printableData(report), { isVerbose: options.verbose === true });
+    if (!options.watch) {
+      const report = await readStatus(session);
+      return terminal.result(report.status, () => toText(report));
+    }
+    const signal = AbortSignal.any([session.signal, outputFailed]);
+    try {
+      for (;;) {
+        const report = await readStatus(session);
+        const time = new Date(clock.wallMs()).toISOString().slice(0, 19);
+        if (terminal.canRedraw) terminal.redraw(toText(report));
+        else terminal.result(report.status, () => `${time}Z ${statusLine(printableData(report))}`);
+        await clock.sleep(terminal.canRedraw ? REDRAW_MS : LINE_MS, { signal });
+      }
+    } catch (error) {
+      if (!signal.aborted) throw error; // Ctrl-C is the usual end
+    }
+  });
+}
+
+/** If the node cannot answer, the error also says what becomes of Nova's requests. */
+async function askDaemon(session: Session): Promise<DaemonStatus> {
+  const passing = await findPassing(session);
+  if (!passing) return await session.send(api.showStatus);
+  const { message, advice } = passing.finding;
+  const explained = new ControlError('CONTROL_NO_DAEMON', message, { details: { lines: [advice] } });
+  if (!passing.mayAskNode) throw explained;
+  return await session.send(api.showStatus).catch((error: unknown) => {
+    throw errorCode(error) === 'CONTROL_NO_DAEMON' ? explained : error;
+  });
+}
+
+/** Reads the status, and for people also the result of the health checks. */
+async function readStatus(session: Session): Promise<StatusReport> {
+  const { send, terminal, clock, signal } = session;
+  const status = await askDaemon(session);
+  if (terminal.isJson) return { status, health: undefined };
+  try {
+    return {
+      status,
+      health: await within(clock, HEALTH_MS, signal, (abortOptions) => send(api.showHealth, {}, abortOptions)),
+    };
+  } catch (error) {
+    if (isTimeout(error)) return { status, health: undefined };
+    throw error;
+  }
+}

@@ -1,0 +1,279 @@
+import type { HealthSummary } from '@quarry/summaries';
+import { counted, formatBytes, formatDuration, formatRate, moveToFront } from '@quarry/runtime';
+import { leavingLine } from '../../cli/leaving-line.ts';
+import { progressBar, shortened, textTable, wrap } from '../../cli/terminal.ts';
+import { brokenHostLines } from '../../cluster/data-problems.ts';
+import { outageChecks, outageFindings } from '../../cluster/host-outages.ts';
+import type { DaemonStatus } from '../../common/call-types.ts';
+import { groupByVersion, versionLines } from '../../common/host-versions.ts';
+import { reasonLines, SHELVED_CHECK, shelvedFindings } from '../../common/unready-reasons.ts';
+import { lazyFindings } from '../../common/lazy-findings.ts';
+import { lazyFileLines, lazyHostLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
+
+/** `health` is undefined if the checks took too long. */
+export interface StatusReport {
+  readonly status: DaemonStatus;
+  readonly health: HealthSummary | undefined;
+}
+
+interface Problem {
+  readonly isError: boolean;
+  readonly text: string;
+  /** What to do. */
+  readonly advice: string;
+}
+
+const WIDTH = 100;
+const LABEL_WIDTH = 11;
+const MAX_BARS = 6;
+const MAX_PROBLEMS = 5;
+const MAX_NAME = 32;
+
+export function statusText(report: StatusReport, { isVerbose }: { readonly isVerbose: boolean }): string {
+  const { status } = report;
+  const problems = problemsOf(report, { isVerbose });
+  return [
+    ...wrap(`${headline(report, problems)} ${placeOf(status)}`, WIDTH),
+    '',
+    ...section('Now', activityLines(status)),
+    ...section('Lazy', [
+      ...lazyFileLines(status.lazyFiles),
+      ...lazyReaderLines(status.lazyReaders),
+      ...lazyHostLines(status.lazyHosts),
+    ]),
+    ...(status.role === 'seeder' ? section('Sent', [sentText(status)]) : section('Today', savedLines(status))),
+    ...section('Shelved', readinessLines(status)),
+    ...section('Tracker', [trackerText(status)]),
+    ...section('Versions', versionLines(groupByVersion([status, ...status.swarm.members]))),
+    ...section('Problems', problemLines(problems, isVerbose)),
+    ...section('Cluster', brokenHostLines(status.swarm.members)),
+    ...section('Console', ['run "quarry console" to open it in a browser']),
+    ...(isVerbose
+      ? ['', ...detailLines(status)]
+      : ['', 'quarry status --verbose shows addresses, limits and the other hosts.']),
+  ].join('\n');
+}
+
+/** One line for a log: `quarry status --watch` writes it when its output is not a terminal. */
+export function statusLine(report: StatusReport): string {
+  const { status } = report;
+  const [first] = activityLines(status);
+  return `${headline(report, problemsOf(report))} Now: ${first ?? ''}`;
+}
+
+function headline({ status, health }: StatusReport, problems: readonly Problem[]): string {
+  const { host } = status;
+  const errors = problems.filter(({ isError }) => isError).length;
+  const counts = [
+    ...(errors > 0 ? [counted(errors, 'error')] : []),
+    ...(problems.length > errors ? [counted(problems.length - errors, 'warning')] : []),
+  ].join(' and ');
+  if (errors > 0) return `${host} has ${counts}.`;
+  if (problems.length > 0) return `${host} works, with ${counts}.`;
+  return health ? `${host} is healthy.` : `${host} works. Its health check has not finished yet.`;
+}
+
+function placeOf({ role, zone, uptimeMs, members }: DaemonStatus): string {
+  const cluster = members === 1 ? 'no other host is in the cluster yet' : `with ${counted(members - 1, 'other host')}`;
+  return `${role === 'seeder' ? 'Seeder' : 'Node'} in zone ${zone}, running for ${formatDuration(uptimeMs)}, ${cluster}.`;
+}
+
+function readinessLines({ readiness }: DaemonStatus): string[] {
+  if (!readiness || readiness.snapshots === 0) return [];
+  const { snapshots, readySnapshots, recentSnapshots, readyRecentSnapshots, storeBytes, caveat } = readiness;
+  const ready = `${readySnapshots} of ${counted(snapshots, 'snapshot')} can be unshelved without the store`;
+  const lines = [readySnapshots === snapshots ? ready : `${ready}. The others need ${formatBytes(storeBytes)} from it`];
+  if (caveat) lines.push(caveat);
+  if (recentSnapshots < snapshots) lines.push(`Recent and ready: ${readyRecentSnapshots} of ${recentSnapshots}`);
+  lines.push(...reasonLines(readiness.reasons));
+  const { bytes, bytesPerSecond } = readiness.unaskedReads;
+  if (bytes > 0 || bytesPerSecond > 0)
+    lines.push(`Read unasked from the store: ${formatBytes(bytes)} since the start, now ${formatRate(bytesPerSecond)}`);
+  return lines;
+}
+
+function trackerText({ tracker, nodeId }: DaemonStatus): string {
+  if (!tracker) return 'none yet: this host is looking for one';
+  const name = tracker.peer === nodeId ? 'this host' : tracker.host || tracker.peer;
+  return tracker.isFallback ? `${name}, until a seeder can be reached` : name;
+}
+
+function activityLines({ role, activity, origin }: DaemonStatus): string[] {
+  const { downloads, reads, sentBytesPerSecond } = activity;
+  const rate = downloads.reduce((sum, { bytesPerSecond }) => sum + bytesPerSecond, 0);
+  const work = [
+    ...(downloads.length > 0 ? [`downloads ${counted(downloads.length, 'image')} at ${formatRate(rate)}`] : []),
+    ...(reads.length > 0 ? [`reads ${counted(reads.length, 'image')} from ${originName(origin)}`] : []),
+    ...(sentBytesPerSecond > 0 ? [`sends ${formatRate(sentBytesPerSecond)} to other hosts`] : []),
+  ];
+  const idle = role === 'seeder' ? 'waits for requests' : 'no downloads';
+  const summary = work.length > 0 ? work.join(', ') : idle;
+  const bars = [...downloads, ...reads];
+  const nameWidth = Math.min(MAX_NAME, Math.max(0, ...bars.map(({ name }) => name.length)));
+  const more = bars.length - MAX_BARS;
+  return [
+    summary,
+    ...bars.slice(0, MAX_BARS).map((item) => {
+      const left = 'etaMs' in item && item.etaMs !== null ? `, ${formatDuration(item.etaMs)} left` : '';
+      return `${shortened(item.name, MAX_NAME).padEnd(nameWidth)} ${progressBar(item.doneBytes, item.totalBytes, 20)}${left}`;
+    }),
+    ...(more > 0 ? [`and ${more} more`] : []),
+  ];
+}
+
+function sentText({ network, uptimeMs }: DaemonStatus): string {
+  const bytes = network.bulk.sentBytes + network.libp2p.sentBytes;
+  return `${formatBytes(bytes)} to other hosts since the start ${formatDuration(uptimeMs)} ago`;
+}
+
+function savedLines({ today, ...status }: DaemonStatus): string[] {
+  const { local, peer, seeder, origin } = today.bytesBySource;
+  const total = local + peer + seeder + origin;
+  const failed = today.failed === 0 ? [] : [`${counted(today.failed, 'download')} failed: "quarry explain" lists them`];
+  if (total === 0) return ['no images downloaded yet', ...failed];
+  const sources = [
+    [local, 'this disk'],
+    [peer, 'other hosts'],
+    [seeder, 'the seeder'],
+    [origin, originName(status.origin)],
+  ] as const;
+  const since = new Date(today.sinceMs);
+  const isWholeDay = since.getHours() + since.getMinutes() === 0;
+  const images = `${counted(today.images, 'image')} downloaded${isWholeDay ? '' : ` since ${timeOf(since)}`}`;
+  const saved = local + peer;
+  const because = today.whyNotShared ? `, because ${today.whyNotShared}` : '';
+  return [
+    `${images}, ${formatBytes(total)}: ${sources
+      .filter(([bytes]) => bytes > 0)
+      .map(([bytes, from]) => `${formatBytes(bytes)} from ${from}`)
+      .join(', ')}`,
+    saved > 0
+      ? `saved ${formatBytes(saved)} (${Math.floor((100 * saved) / total)} %) of reads from the store`
+      : `nothing saved yet${because}`,
+    ...failed,
+  ];
+}
+
+/** `kind` is the setting `origin.kind`. A node without an origin reads from Glance through its gateway. */
+function originName(kind: string): string {
+  return kind === 'directory' ? 'the image directory' : 'Glance';
+}
+
+function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}): Problem[] {
+  const { warnings, offenders, skipped, control, leaving } = status;
+  // Each offender is listed below, with its name.
+  const listed = offenders.map(({ isBanned }): string => (isBanned ? 'banned' : 'set-aside'));
+  // The result of the health check may be older than an I/O error.
+  listed.push('lazy files');
+  // Outages and unready snapshots come from the status, so they also show if the health check is late.
+  if (status.outages) listed.push(...outageChecks);
+  if (status.readiness) listed.push(SHELVED_CHECK);
+  const findings = [
+    ...lazyFindings(status.lazyFiles, status.lazyReaders),
+    ...outageFindings(status.outages ?? [], { isVerbose }),
+    ...shelvedFindings(status.readiness?.reasons ?? []),
+    ...(health?.findings ?? []).filter(({ level, check }) => level !== 'ok' && !listed.includes(check)),
+  ];
+  const found: Problem[] = [
+    ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
+    // without a connection, the daemon and the health check both report the reason
+    ...warnings
+      .filter((text) => !findings.some(({ message }) => text.startsWith(message)))
+      .map((text) => ({ isError: false, text, advice: '' })),
+  ];
+  const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });
+  for (const { peer, host, isBanned, problem } of offenders) {
+    const name = host ?? peer;
+    if (isBanned) add(`${name} is banned: ${problem}`, `When it is repaired, run "quarry ban --remove ${name}".`);
+    else add(`${name} is not used for now: ${problem}`, `Look at the log of ${name}.`);
+  }
+  if (control.isPaused) add('an operator paused reads from Glance', 'To continue, run "quarry resume".');
+  if (control.isDraining) add('this host takes no new images', 'To change that, run "quarry undrain".');
+  if (leaving)
+    add(
+      `this seeder stops as soon as other hosts have its chunks: ${leavingLine(leaving.unsafeSegments, leaving.needers.length)}`,
+      'It stops by itself.',
+    );
+  const [first] = skipped;
+  if (first)
+    add(
+      skipped.length === 1
+        ? `1 file or image cannot be used: ${first.name}: ${first.reason}`
+        : `${skipped.length} files or images cannot be used, such as ${first.name}: ${first.reason}`,
+      '',
+    );
+  return moveToFront(found, ({ isError }) => isError);
+}
+
+function problemLines(problems: readonly Problem[], isVerbose: boolean): string[] {
+  if (problems.length === 0) return ['none'];
+  const displayed = isVerbose ? problems : problems.slice(0, MAX_PROBLEMS);
+  const more = problems.length - displayed.length;
+  return [
+    ...displayed.flatMap(({ isError, text, advice }) => [
+      `${isError ? 'ERROR' : 'warning'}: ${text}`,
+      ...(advice === '' ? [] : [`  ${advice}`]),
+    ]),
+    ...(more > 0 ? [`and ${more} more: quarry status --verbose`] : []),
+  ];
+}
+
+function detailLines(status: DaemonStatus): string[] {
+  const { store, network, limits, crossZone, skipped } = status;
+  const hosts = status.swarm.members;
+  const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
+  const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
+  return [
+    ...section('Version', [`${status.version}, hashes with ${status.digest}`]),
+    ...section('Peer id', [status.nodeId]),
+    ...section('Addresses', status.addresses),
+    ...section('Cache', [
+      `${store.directory}: ${formatBytes(store.storedBytes)} of at most ${formatBytes(store.maxBytes)}`,
+    ]),
+    ...section('Memory', [formatBytes(status.memory.rssBytes)]),
+    ...section('Data', [
+      `received ${formatBytes(network.bulk.receivedBytes)}, sent ${formatBytes(network.bulk.sentBytes)}`,
+      ...(slow > 0 ? [`${formatBytes(slow)} more over the slower control port`] : []),
+      ...(crossZone.receivedBytes + crossZone.sentBytes > 0
+        ? [`other zones: received ${formatBytes(crossZone.receivedBytes)}, sent ${formatBytes(crossZone.sentBytes)}`]
+        : []),
+    ]),
+    ...section('Limits', [
+      `this host: sends ${limit(limits.uploadBytesPerSecond)}, receives ${limit(limits.downloadBytesPerSecond)}`,
+      ...originLimitLines(status.originBudget),
+    ]),
+    ...section(
+      'Skipped',
+      skipped.map(({ name, reason }) => `${name}: ${reason}`),
+    ),
+    ...(hosts.length === 0 ? [] : ['', hostTable(hosts)]),
+  ];
+}
+
+function originLimitLines(summary: DaemonStatus['originBudget'] | null): string[] {
+  if (!summary) return ['Glance: no limit'];
+  const { budget, current } = summary;
+  const reads = budget.reads === null ? '' : `, ${counted(budget.reads, 'read')} at once`;
+  const own = current.bytesPerSecond;
+  const now = own === 0 ? 'This host reads nothing from it now' : `This host reads ${formatRate(own)} now`;
+  return [`Glance: all hosts together at most ${formatRate(budget.bytesPerSecond ?? Infinity)}${reads}. ${now}`];
+}
+
+function hostTable(hosts: DaemonStatus['swarm']['members']): string {
+  return textTable(
+    ['host', 'role', 'zone', 'version', 'peer id'],
+    hosts
+      .map(({ peer, host, role, zone, version }) => [host || '?', role, zone, version, peer])
+      .toSorted((a, b) => `${a[0]}`.localeCompare(`${b[0]}`)),
+  );
+}
+
+/** The label stands before the first line. Long lines are wrapped. */
+function section(label: string, lines: readonly string[]): string[] {
+  const wrapped = lines.flatMap((line) => wrap(line, WIDTH - LABEL_WIDTH));
+  return wrapped.map((line, index) => `${(index === 0 ? label : '').padEnd(LABEL_WIDTH)}${line}`);
+}
+
+function timeOf(time: Date): string {
+  return `${String(time.getHours()).padStart(2, '0')}:${String(time.getMinutes()).padStart(2, '0')}`;
+}

@@ -1,0 +1,25 @@
+import { passingReasonOf } from '../common/warnings.ts';
+import type { HealthCheck } from '../control/control-server.ts';
+import type { Core } from './node.ts';
+
+/**
+ * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
+ */
+export function createHealthCheck({ operator, expectsPeers, swarm, warnings }: Core): HealthCheck {
+  const findProblem = (): string | undefined => {
+    if (operator.summary().isDraining) return 'this host is being drained';
+    if (passingReasonOf(warnings)) return "this host only passes Nova's requests on to Glance";
+    if (expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
+    if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
+    return undefined;
+  };
+  return () => {
+    const problem = findProblem();
+    return {
+      kind: 'bytes',
+      status: problem === undefined ? 200 : 503,
+      headers: { 'content-type': 'text/plain' },
+      body: `${problem ?? 'ready'}\n`,
+    };
+  };
+}

@@ -1,0 +1,128 @@
+import { codesOf, isCodedError, messageOf, printableData, systemClock } from '@quarry/runtime';
+import { Command, CommanderError } from 'commander';
+import { configKeys, settingCatalogue } from '../catalogue.ts';
+import { allCommands, groupCommands, helpFormat } from '../cli/command-help.ts';
+import { exitCodeFor, exitCodes, Interrupted } from '../cli/exit-codes.ts';
+import type { Cli, CliContext, Names, Session } from '../cli/feature-cli.ts';
+import { createTerminal, printableLines } from '../cli/terminal.ts';
+import type { Progress } from '../common/call-types.ts';
+import { isLoggingToJournal, withPriority } from '../common/systemd.ts';
+import { showNames } from '../control/control-api.ts';
+import type { ControlCall } from '../control/control-call.ts';
+import type { ControlClient, SendCall } from '../control/control-client.ts';
+import { features } from '../features/index.ts';
+import { findConfig } from '../config/config-files.ts';
+import { loadConfig } from '../load-config.ts';
+import { version } from '../version.ts';
+import { addConfigFlags, clientKeys, clientOf, configOf, flagsOf } from './flags.ts';
+import { runDaemon } from './run-daemon.ts';
+
+/**
+ * Runs a command, prints errors in one line, and returns the exit code. `stopLater` allows a clean stop to take longer.
+ */
+export async function runCli(
+  words: readonly string[],
+  signal: AbortSignal,
+  stopLater: (ms: number) => void,
+): Promise<number> {
+  const terminal = (isJson = program.opts<{ json?: boolean }>().json === true) =>
+    createTerminal({ out: process.stdout, err: process.stderr }, systemClock, { isJson });
+  const program: Command = createProgram({ clock: systemClock, signal, stopLater, terminal: () => terminal() });
+  try {
+    await program.parseAsync(words, { from: 'user' });
+    return typeof process.exitCode === 'number' ? process.exitCode : exitCodes.ok.code;
+  } catch (thrown) {
+    if (thrown instanceof CommanderError) return thrown.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
+    // a connection that ended because of Ctrl-C says "reset": the user must see the reason instead
+    const error: unknown = signal.aborted && !isCodedError(thrown) ? signal.reason : thrown;
+    return reportError(error, terminal());
+  }
+}
+
+/** Creates all commands with their help. The manual page is made from them, too. */
+export function createProgram(context: CliContext): Command {
+  const program = new Command('quarry');
+  program
+    .description(
+      'Moves disk images into compute hosts: each chunk from this host’s disk, else from a peer, and from Glance last.',
+    )
+    .version(version, '-V, --version', 'Print the version')
+    .helpOption('-h, --help', 'Show this help')
+    .option('--json', 'Print results and errors as JSON')
+    .enablePositionalOptions()
+    .showHelpAfterError('Run "quarry --help" for a list of commands, and "quarry COMMAND --help" for its options.')
+    .addHelpText('after', '\nRun "quarry COMMAND --help" for options and examples.')
+    .configureHelp(helpFormat)
+    .configureOutput({
+      outputError: (text, write) => write(printableLines(text.trimEnd().split(/\n(?=\(Did you mean)/))),
+    })
+    .helpCommand(false)
+    .exitOverride();
+  const cli = createCli(program, context);
+  for (const feature of features) feature.addCommands?.(cli);
+  groupCommands(program);
+  for (const command of allCommands(program)) {
+    if (command !== program && !command.options.some((option) => option.long === '--json')) {
+      command.option('--json', 'Print the result as JSON').hook('preAction', () => {
+        if (command.opts<{ json?: boolean }>().json) program.setOptionValue('json', true);
+      });
+    }
+    command.exitOverride();
+  }
+  return program;
+}
+
+/** Prints an error to standard error, and returns its exit code. */
+export function reportError(error: unknown, { isJson }: { readonly isJson: boolean }): number {
+  const code = codesOf(error)[0] ?? (error instanceof Interrupted ? 'INTERRUPTED' : 'INTERNAL');
+  const message = messageOf(error);
+  const details = isCodedError(error) ? error.details : {};
+  const isInternal = exitCodeFor(error) === exitCodes.internal.code && error instanceof Error;
+  const stack = isInternal ? (error.stack?.replace(message, '').split('\n') ?? []) : [];
+  // A message is one line, because it may quote foreign text. An error lists what follows it in `details.lines`.
+  const more = Array.isArray(details.lines) ? details.lines.map((line) => `  ${String(line)}`) : [];
+  const text = printableLines(
+    isJson
+      ? [JSON.stringify({ error: { code, message, details } })]
+      : [`quarry: ${message} [${code}]`, ...more, ...stack],
+  );
+  process.stderr.write(isLoggingToJournal() ? withPriority('error', text) : text);
+  return exitCodeFor(error);
+}
+
+export function createCli(program: Command, context: CliContext): Cli {
+  return {
+    program,
+    catalogue: settingCatalogue,
+    run(command, action, { hasNoDaemon, hasAllSettings, settings = [] } = {}) {
+      const keys = hasAllSettings ? configKeys : [...clientKeys, ...settings];
+      if (!hasNoDaemon) addConfigFlags(command, keys, ['node.dataDirectory', ...settings]);
+      else if (settings.length > 0) addConfigFlags(command, settings, settings);
+      command.action(() => action(createSession(command, context), command.opts(), command.args));
+    },
+  };
+}
+
+function createSession(command: Command, context: CliContext): Session {
+  const terminal = context.terminal();
+  const usual = { signal: context.signal, onProgress: (progress: Progress) => terminal.progress(progress) };
+  let client: ControlClient | undefined;
+  const send: SendCall = async <Result>(call: ControlCall<Result>, args = {}, options = {}) => {
+    client ??= clientOf(command);
+    return await client.call(call, args, { ...usual, ...options });
+  };
+  return {
+    ...context,
+    terminal,
+    send,
+    async print(result, toText) {
+      const known = terminal.isJson ? undefined : printableData(await send(showNames));
+      const names: Names = { image: (id) => known?.images[id] ?? id, host: (peer) => known?.hosts[peer] || peer };
+      terminal.result(result, (displayed) => toText(displayed, names));
+    },
+    config: () => configOf(command),
+    configIn: (file) => loadConfig({ file: findConfig(file), flags: flagsOf(command) }),
+    flags: () => flagsOf(command),
+    runDaemon: (run) => runDaemon(run, context),
+  };
+}

@@ -1,0 +1,144 @@
+/** The life of a daemon as a process: its start, reloads, and a clean stop. `compose.ts` opens its parts. */
+import { existsSync } from 'node:fs';
+import { isDiskFault, untilAborted } from '@quarry/runtime';
+import type { Logger } from '@quarry/runtime';
+import type { CliContext, DaemonRun } from '../cli/feature-cli.ts';
+import { leavingLine } from '../cli/leaving-line.ts';
+import { createLog } from '../cli/log.ts';
+import type { DaemonLog } from '../cli/log.ts';
+import { skipOutputCheck } from '../cli/standard-streams.ts';
+import type { Terminal } from '../cli/terminal.ts';
+import { createServiceManager } from '../common/systemd.ts';
+import { createWarnings } from '../common/warnings.ts';
+import type { RunningDaemon } from '../compose.ts';
+import type { Config } from '../config/config.ts';
+import * as api from '../control/control-api.ts';
+import { startWithGateway, type GatewayStartOptions } from './start-with-gateway.ts';
+
+/** Interval at which the log reports why a seeder has not stopped yet. */
+const LOG_LEAVING_MS = 5000;
+
+/** See `Session.runDaemon`. */
+export async function runDaemon(
+  { role, readConfig, hasStandby, onReady }: DaemonRun,
+  context: CliContext,
+): Promise<void> {
+  const config = readConfig();
+  const logger = createLog(config.log);
+  const isSeeder = role === 'seeder';
+  if (isSeeder) await createMissingKey(config, logger);
+  const { daemon, service } = await startService(context, config, { role, logger, hasStandby });
+  try {
+    reloadOnHangup(daemon, readConfig, logger);
+    announceReady(daemon, config, context.terminal());
+    void service.ready('ready');
+    await onReady?.(daemon);
+    await untilAborted(context.signal);
+  } finally {
+    // Downloads and uploads in progress at the gateway may end first.
+    const drainMs = !isSeeder && config.gateway.glance !== '' ? config.gateway.drainMs : 0;
+    void service.stopping(drainMs);
+    if (drainMs > 0) context.stopLater(drainMs);
+    if (isSeeder && context.signal.aborted && config.seeder.drainMs > 0)
+      await drain(daemon, config.seeder.drainMs, logger, context);
+    await daemon.close();
+  }
+}
+
+/** The first seeder of a cluster creates its key. A host with other members in its configuration must get theirs. */
+async function createMissingKey({ network }: Config, logger: Logger): Promise<void> {
+  if (network.bootstrap.length > 0 || existsSync(network.clusterKeyFile)) return;
+  const { writeClusterKey } = await import('../cluster/open-network.ts');
+  await writeClusterKey(network.clusterKeyFile);
+  logger.info('created the key of a new cluster. Keep a backup of it', { path: network.clusterKeyFile });
+}
+
+/**
+ * Starts a daemon that outlives errors which no caller handles, because its end would break the downloads of Nova. For
+ * systemd it counts as alive if it answers, whatever its disk does.
+ */
+async function startService(
+  context: CliContext,
+  config: Config,
+  options: Pick<GatewayStartOptions, 'role' | 'logger' | 'hasStandby'>,
+) {
+  const { logger } = options;
+  const { clock, signal } = context;
+  let daemon: RunningDaemon | undefined;
+  const isAlive = async (): Promise<unknown> => await daemon?.call(api.showStatus);
+  const service = createServiceManager({ clock, logger, environment: process.env, isAlive });
+  const warnings = createWarnings({ logger });
+  skipOutputCheck();
+  process.removeAllListeners('uncaughtException').on('uncaughtException', (error) => {
+    if (!isDiskFault(error))
+      warnings.set('bug', 'a task of this daemon failed unexpectedly. Look at its log, and restart it');
+    logger.error('a task failed unexpectedly. The daemon continues', { error });
+  });
+  daemon = await startWithGateway(context, config, { ...options, signal, service, warnings });
+  return { daemon, service };
+}
+
+/**
+ * Waits until nodes hold enough copies of what this seeder gave them. Never rejects, so that the daemon is closed in
+ * order.
+ */
+async function drain(daemon: RunningDaemon, timeoutMs: number, logger: Logger, context: CliContext): Promise<void> {
+  context.stopLater(timeoutMs);
+  const terminal = context.terminal();
+  let loggedMs = -Infinity;
+  try {
+    const leaving = await daemon.drain({
+      timeoutMs,
+      onProgress(now) {
+        if (now.mayLeave || now.waitedMs - loggedMs < LOG_LEAVING_MS) return;
+        if (loggedMs === -Infinity)
+          terminal.note(
+            `stopping: ${leavingLine(now.unsafeSegments, now.needers.length)}; press Ctrl-C again to leave now`,
+          );
+        loggedMs = now.waitedMs;
+        logger.info('this seeder waits before it stops, until three nodes have each segment that is still needed', {
+          ...now,
+        });
+      },
+    });
+    if (!leaving.mayLeave)
+      logger.warn(
+        'this seeder stops, but fewer than three nodes have some segments that are still needed. If downloads fail, start it again',
+        { ...leaving },
+      );
+  } catch (error) {
+    terminal.note(`stopping without waiting for nodes: ${String(error)}`);
+  }
+  context.stopLater(0);
+}
+
+function announceReady(daemon: RunningDaemon, config: Config, terminal: Terminal): void {
+  terminal.result(
+    { event: 'ready', nodeId: daemon.nodeId, addresses: daemon.addresses(), socket: config.control.socket },
+    () =>
+      terminal.canRedraw
+        ? 'Ready. Press Ctrl-C to stop.'
+        : [`ready: ${daemon.nodeId}`, ...daemon.addresses().map((address) => `  --bootstrap ${address}`)].join('\n'),
+  );
+}
+
+/**
+ * Loads the configuration again when SIGHUP arrives (`systemctl reload`). In a terminal, SIGHUP ends the daemon as
+ * usual. Call this before the daemon announces that it is ready, because SIGHUP kills a process without a handler.
+ */
+function reloadOnHangup(daemon: RunningDaemon, readConfig: () => Config, logger: DaemonLog): void {
+  if (process.stderr.isTTY) return;
+  const reload = async (): Promise<void> => {
+    const config = readConfig();
+    const { applied, needRestart } = await daemon.reload(config);
+    logger.setLevel(config.log.level);
+    logger.info('configuration loaded again', { applied });
+    if (needRestart.length > 0)
+      logger.warn('these settings have changed and need a restart of the daemon', { settings: needRestart });
+  };
+  process.on('SIGHUP', () => {
+    reload().catch((error: unknown) => {
+      logger.error('the configuration is wrong: the daemon keeps its settings', { error });
+    });
+  });
+}

@@ -1,0 +1,83 @@
+import { imageRef, publicDomain } from '@quarry/content';
+import type { PackId } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createDownloadTable } from '@quarry/download/records';
+import { ingestImage } from '@quarry/image';
+import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { exitCodeFor } from '../../../src/cli/exit-codes.ts';
+import { startFetch } from '../../../src/control/control-api.ts';
+import { createInProcessClient } from '../../../src/control/control-client.ts';
+import { fetchRoutes, type FetchRoutesDeps } from '../../../src/features/fetch/fetch-routes.ts';
+import { createFetchDeps } from '../../support/fetch-deps.ts';
+import { createSigner } from '../../support/signer.ts';
+
+/** Fetches an image that this host cannot get. Returns the exit code, and how long it took on the node's clock. */
+async function fetchMissing(facts: {
+  readonly peers: number;
+  readonly expectsPeers: boolean;
+  readonly isRefused?: boolean;
+  readonly known?: Partial<Pick<FetchRoutesDeps, 'swarm' | 'catalog' | 'trust'>>;
+}) {
+  const clock = createVirtualClock();
+  const downloads = createDownloadTable({ clock });
+  const routes = fetchRoutes({
+    ...createFetchDeps([]),
+    downloads,
+    clock,
+    peers: () => facts.peers,
+    expectsPeers: facts.expectsPeers,
+    isRefused: () => facts.isRefused === true,
+    ...facts.known,
+  });
+  const fetching = createInProcessClient(routes)
+    .call(startFetch, { id: '1', image: 'nothing.img' })
+    .then(
+      () => expect.fail('the image does not exist'),
+      (error: unknown) => {
+        // the record of the download has the error and the time of the command
+        const { message } = error as Error;
+        expect(downloads.records()).toMatchObject([{ result: 'failed', durationMs: clock.now(), message }]);
+        return { exitCode: exitCodeFor(error), tookMs: clock.now() };
+      },
+    );
+  let isOver = false;
+  void fetching.finally(() => (isOver = true));
+  while (!isOver) await clock.advance(100);
+  return await fetching;
+}
+
+test('an image that nobody has is reported within seconds', async () => {
+  expect(await fetchMissing({ peers: 0, expectsPeers: false })).toEqual({ exitCode: 3, tookMs: 0 });
+  const requested = await fetchMissing({ peers: 2, expectsPeers: true });
+  expect(requested.exitCode).toBe(3);
+  expect(requested.tookMs).toBeLessThan(6_000);
+});
+
+test('if no peer answers at all, the exit code says that a later attempt may succeed', async () => {
+  const alone = await fetchMissing({ peers: 0, expectsPeers: true });
+  expect(alone.exitCode).toBe(4);
+  expect(alone.tookMs).toBeLessThan(10_000);
+});
+
+test('a host that is banned reports at once that it is not connected', async () => {
+  const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true });
+  expect(banned).toEqual({ exitCode: 4, tookMs: 0 });
+});
+
+test('a banned host with a part of the image does not wait for the rest', async () => {
+  const [store, catalog, signer] = [createMemoryPackStore(), createMemoryImageCatalog(), createSigner()];
+  const bytes = (async function* all() {
+    yield createSeededRandom(2).bytes(100_000);
+  })();
+  const image = { ref: imageRef('nothing.img'), domain: publicDomain, bytes };
+  await ingestImage({ store, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
+  const known = {
+    catalog,
+    trust: { keys: [signer.publicKey] },
+    swarm: { ...createFetchDeps([]).swarm, findDescriptor: (id: PackId) => store.findPack(id) },
+  };
+  const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true, known });
+  expect(banned.exitCode).toBe(4);
+  expect(banned.tookMs).toBeLessThan(1000);
+});

@@ -1,0 +1,279 @@
+import { expect, test } from 'vitest';
+import { statusLine, statusText } from '../../../src/features/status/status-text.ts';
+import type { StatusReport } from '../../../src/features/status/status-text.ts';
+import type { DaemonStatus } from '../../../src/common/call-types.ts';
+import { shelvedFindings, summarizeReadiness } from '../../../src/common/unready-reasons.ts';
+import { forecastOf, readinessOf } from '../../support/forecasts.ts';
+import { memberOf } from '../../support/member.ts';
+
+const GIB = 2 ** 30;
+const MIB = 2 ** 20;
+const none = { local: 0, peer: 0, seeder: 0, origin: 0 };
+const traffic = { sentBytes: 0, receivedBytes: 0 };
+const midnightMs = new Date(2026, 11, 24).getTime();
+const ownId = `12D3KooW${'a'.repeat(44)}`;
+const otherId = `12D3KooW${'b'.repeat(44)}`;
+
+/** A node that has just started. */
+const newNode: DaemonStatus = {
+  versions: [],
+  lazyFiles: [],
+  lazyReaders: { open: [], unserved: [], failed: [] },
+  lazyHosts: [],
+  version: '0.1.0',
+  host: 'compute-07',
+  nodeId: ownId,
+  role: 'node',
+  zone: 'rack-2',
+  uptimeMs: 90_000,
+  activity: { downloads: [], reads: [], sentBytesPerSecond: 0, receivedBytesPerSecond: 0, originBytesPerSecond: 0 },
+  today: { sinceMs: midnightMs, images: 0, failed: 0, bytesBySource: none },
+  warnings: [],
+  addresses: [`/ip4/10.0.0.7/tcp/4747/p2p/${ownId}`],
+  digest: 'native, blake3-napi',
+  origin: 'none',
+  skipped: [],
+  store: {
+    directory: '/var/lib/quarry/store',
+    packs: 0,
+    presentBytes: 0,
+    storedBytes: 0,
+    maxBytes: 100 * GIB,
+    pinnedPacks: 0,
+  },
+  memory: { rssBytes: 150 * MIB },
+  members: 3,
+  crossZone: traffic,
+  offenders: [],
+  network: {
+    bulkAddresses: ['/tcp/4748'],
+    bulkConnections: 2,
+    bulkFallbacks: 0,
+    bulkRefused: 0,
+    bulk: traffic,
+    libp2p: traffic,
+  },
+  originBudget: undefined,
+  limits: { uploadBytesPerSecond: null, downloadBytesPerSecond: null, originBytesPerSecond: null, originReads: null },
+  control: { isPaused: false, isDraining: false, clusterBudget: null },
+  leaving: undefined,
+  peers: 1,
+  swarm: { members: [{ ...memberOf(otherId, 'store', 'seeder'), host: 'storage-1' }], peers: [], banned: [] },
+  tracker: { peer: otherId, host: 'storage-1', isFallback: false },
+};
+const well: StatusReport['health'] = { level: 'ok', findings: [] };
+const textOf = (status: DaemonStatus, health: StatusReport['health'] = well, isVerbose = false): string =>
+  statusText({ status, health }, { isVerbose });
+
+test('a healthy new node', () => {
+  expect(textOf(newNode)).toBe(`\
+compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+
+Now        no downloads
+Today      no images downloaded yet
+Tracker    storage-1
+Versions   0.1.0 on all 2 hosts
+Problems   none
+Console    run "quarry console" to open it in a browser
+
+quarry status --verbose shows addresses, limits and the other hosts.`);
+});
+
+const busyNode: DaemonStatus = {
+  ...newNode,
+  activity: {
+    ...newNode.activity,
+    downloads: [
+      {
+        fetch: '1',
+        image: '6f1c2a4e-0000-4000-8000-000000000000',
+        name: 'debian-12',
+        node: ownId,
+        zone: 'rack-2',
+        via: 'gateway',
+        beganAtMs: 0,
+        doneBytes: 1.25 * GIB,
+        totalBytes: 2.5 * GIB,
+        bytesBySource: none,
+        bytesPerSecond: 128 * MIB,
+        etaMs: 10_000,
+      },
+    ],
+    sentBytesPerSecond: 20 * MIB,
+  },
+  today: {
+    sinceMs: midnightMs,
+    images: 9,
+    failed: 1,
+    bytesBySource: { local: 50 * GIB, peer: 30 * GIB, seeder: 2 * GIB, origin: GIB },
+  },
+};
+
+test('a node with a download', () => {
+  expect(textOf(busyNode)).toBe(`\
+compute-07 is healthy. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+
+Now        downloads 1 image at 128.0 MiB/s, sends 20.0 MiB/s to other hosts
+           debian-12 [##########----------]  50 % of 2.50 GiB, 10.0 s left
+Today      9 images downloaded, 83.0 GiB: 50.0 GiB from this disk, 30.0 GiB from other hosts,
+           2.00 GiB from the seeder, 1.00 GiB from Glance
+           saved 80.0 GiB (96 %) of reads from the store
+           1 download failed: "quarry explain" lists them
+Tracker    storage-1
+Versions   0.1.0 on all 2 hosts
+Problems   none
+Console    run "quarry console" to open it in a browser
+
+quarry status --verbose shows addresses, limits and the other hosts.`);
+  expect(statusLine({ status: busyNode, health: well })).toBe(
+    'compute-07 is healthy. Now: downloads 1 image at 128.0 MiB/s, sends 20.0 MiB/s to other hosts',
+  );
+});
+
+test('a seeder that reads an image', () => {
+  const seeder: DaemonStatus = {
+    ...newNode,
+    host: 'storage-1',
+    role: 'seeder',
+    zone: 'store',
+    uptimeMs: 3 * 3_600_000,
+    origin: 'glance',
+    activity: {
+      ...newNode.activity,
+      reads: [{ image: 'x', name: 'ubuntu-24.04', doneBytes: GIB / 4, totalBytes: GIB }],
+      sentBytesPerSecond: 900 * MIB,
+    },
+    network: { ...newNode.network, bulk: { sentBytes: 84 * GIB, receivedBytes: 0 } },
+  };
+  expect(textOf(seeder)).toBe(`\
+storage-1 is healthy. Seeder in zone store, running for 3.0 h, with 2 other hosts.
+
+Now        reads 1 image from Glance, sends 900.0 MiB/s to other hosts
+           ubuntu-24.04 [#####---------------]  25 % of 1.00 GiB
+Sent       84.0 GiB to other hosts since the start 3.0 h ago
+Tracker    storage-1
+Versions   0.1.0 on all 2 hosts
+Problems   none
+Console    run "quarry console" to open it in a browser
+
+quarry status --verbose shows addresses, limits and the other hosts.`);
+});
+
+test('a node in trouble shows errors first, with what to do', () => {
+  const health: StatusReport['health'] = {
+    level: 'error',
+    findings: [
+      { check: 'clock', level: 'ok', message: 'the clock is right', advice: '' },
+      { check: 'zone', level: 'warning', message: 'no other host is in the zone "rack-2"', advice: 'Check node.zone.' },
+      { check: 'disk-space', level: 'error', message: 'the disk is full', advice: 'Run "quarry gc --max SIZE".' },
+    ],
+  };
+  const status: DaemonStatus = {
+    ...newNode,
+    control: { ...newNode.control, isPaused: true },
+    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
+    skipped: [{ name: 'notes.txt', reason: 'it is not a disk image' }],
+  };
+  expect(textOf(status, health)).toBe(`\
+compute-07 has 1 error and 4 warnings. Node in zone rack-2, running for 90.0 s, with 2 other hosts.
+
+Now        no downloads
+Today      no images downloaded yet
+Tracker    storage-1
+Versions   0.1.0 on all 2 hosts
+Problems   ERROR: the disk is full
+             Run "quarry gc --max SIZE".
+           warning: no other host is in the zone "rack-2"
+             Check node.zone.
+           warning: compute-09 is banned: sent wrong data
+             When it is repaired, run "quarry ban --remove compute-09".
+           warning: an operator paused reads from Glance
+             To continue, run "quarry resume".
+           warning: 1 file or image cannot be used: notes.txt: it is not a disk image
+Console    run "quarry console" to open it in a browser
+
+quarry status --verbose shows addresses, limits and the other hosts.`);
+});
+
+test('a problem that the daemon and the health check report is shown once', () => {
+  const message = '192.0.2.2:4747 refuses the connection: the port is closed';
+  const advice = 'Start the seeder on that host.';
+  const alone: DaemonStatus = {
+    ...newNode,
+    warnings: [`${message}. ${advice}`, 'the index of the cache was damaged'],
+    offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
+  };
+  const text = textOf(alone, {
+    level: 'error',
+    findings: [
+      { check: 'connections', level: 'error', message, advice },
+      {
+        check: 'banned',
+        level: 'warning',
+        message: '1 banned host, the last one because: sent wrong data',
+        advice: '',
+      },
+    ],
+  });
+  expect(text.split('refuses the connection')).toHaveLength(2);
+  expect(text.split('sent wrong data')).toHaveLength(2);
+  expect(text).toContain('warning: the index of the cache was damaged');
+  expect(textOf(alone, undefined)).toContain(`warning: ${message}`);
+});
+
+test.for([
+  [null, 'none yet'],
+  [{ peer: ownId, host: 'compute-07', isFallback: false }, 'this host\n'],
+  [{ peer: otherId, host: 'compute-09', isFallback: true }, 'compute-09, until a seeder can be reached'],
+] as const)('the tracker is named: %j', ([tracker, text]) => {
+  expect(textOf({ ...newNode, tracker })).toContain(`Tracker    ${text}`);
+});
+
+test('peer ids and addresses are only shown with --verbose', () => {
+  expect(textOf(newNode)).not.toContain('12D3');
+  const text = textOf(newNode, well, true);
+  for (const displayed of [ownId, otherId, '/ip4/10.0.0.7/tcp/4747', 'storage-1', 'Glance: no limit'])
+    expect(text).toContain(displayed);
+});
+
+test('every line fits on a screen of 100 columns, except addresses and ids', () => {
+  const status = { ...busyNode, warnings: ['a long warning '.repeat(30).trim()] };
+  for (const line of textOf(status).split('\n')) expect(line.length).toBeLessThanOrEqual(100);
+});
+
+test('a seeder with full hosts warns once, and names each reason with its remedy', () => {
+  const readiness = summarizeReadiness({
+    ...readinessOf([
+      ...Array.from({ length: 240 }, () => forecastOf()),
+      ...Array.from({ length: 48 }, () => forecastOf({ reason: 'no-room', missingCacheBytes: 25 * GIB })),
+      ...Array.from({ length: 12 }, () => forecastOf({ reason: 'copying' })),
+      ...Array.from({ length: 100 }, () => forecastOf({ reason: 'old' }, { isRecent: false })),
+    ]),
+    unaskedReads: { bytes: 310 * GIB, bytesPerSecond: 50 * MIB },
+  });
+  const health = { level: 'warning', findings: shelvedFindings(readiness.reasons) } as const;
+  expect(textOf({ ...newNode, host: 'storage-2', role: 'seeder', readiness }, health)).toMatchInlineSnapshot(`
+    "storage-2 works, with 1 warning. Seeder in zone rack-2, running for 90.0 s, with 2 other hosts.
+
+    Now        waits for requests
+    Sent       0 B to other hosts since the start 90.0 s ago
+    Shelved    240 of 400 snapshots can be unshelved without the store. The others need 3.13 TiB from it
+               Recent and ready: 240 of 300
+               48 no-room (960.0 GiB): No host has room for a copy.
+                 Add 1.17 TiB of cache: raise cache.maxBytes on the compute hosts, and check their free
+                 disk space and pins.maxBytes. Or lower pins.recentMs on the seeders.
+               100 old (1.95 TiB): A snapshot that is older than pins.recentMs gets no new copy.
+                 If you expect its unshelve, run "quarry prefetch IMAGE --hosts HOST".
+               12 copying (240.0 GiB): A copy runs, or waits for its turn.
+                 Wait. "quarry pin" shows the progress. watch.hours and watch.bytesPerSecond limit reads
+                 from the store.
+               Read unasked from the store: 310.0 GiB since the start, now 50.0 MiB/s
+    Tracker    storage-1
+    Versions   0.1.0 on all 2 hosts
+    Problems   warning: 48 recent shelved snapshots cannot become ready: 48 no-room
+                 "quarry shelved" lists the snapshots, and the remedy for each reason.
+    Console    run "quarry console" to open it in a browser
+
+    quarry status --verbose shows addresses, limits and the other hosts."
+  `);
+});

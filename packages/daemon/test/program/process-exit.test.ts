@@ -1,0 +1,76 @@
+import { execFile, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempDisposable, open } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { expect, onTestFinished, test } from 'vitest';
+
+const run = promisify(execFile);
+const quarry = ['--conditions=source', join(import.meta.dirname, '../../src/main.ts')];
+const PIPE_BYTES = 65_536;
+
+// Its own process has nothing else that keeps it alive, like a daemon that has closed its listeners.
+const SCRIPT = `
+  import { systemClock } from '@quarry/runtime';
+  import { createCleanStop } from '../../src/program/clean-stop.ts';
+  createCleanStop(systemClock, () => {
+    console.log('the stop was not complete');
+    process.exit(0);
+  }).stop('SIGTERM');
+  await new Promise(() => {});
+`;
+
+test('a stop reports a step that hangs with no open handle', async () => {
+  const args = ['--conditions=source', '--input-type=module', '--eval', SCRIPT];
+  const { stdout } = await run(process.execPath, args, { cwd: import.meta.dirname });
+  expect(stdout).toBe('the stop was not complete\n');
+});
+
+test('a second signal ends a process whose read of a file hangs', async () => {
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
+  const keyFile = join(directory.path, 'key');
+  await run('mkfifo', ['--mode=600', keyFile]);
+  const flags = ['--data', join(directory.path, 'data'), '--cluster-key-file', keyFile];
+  const seeder = spawn(process.execPath, [...quarry, 'seed', ...flags], { stdio: ['ignore', 'ignore', 'pipe'] });
+  onTestFinished(() => void seeder.kill('SIGKILL'));
+  let errors = '';
+  seeder.stderr.on('data', (text: Buffer) => (errors += text.toString()));
+  const closed = once(seeder, 'close');
+  // A named pipe opens when the seeder opens its other end. The seeder's read then waits for ever.
+  await using _writer = await open(keyFile, 'w');
+  seeder.kill('SIGTERM');
+  await expect.poll(() => errors).toContain('stopped before everything was closed');
+  seeder.kill('SIGTERM');
+  expect(await closed).toEqual([null, 'SIGTERM']);
+});
+
+/** Runs a shell script, in which "$@" is the command with these words. */
+const inShell = (script: string, ...words: string[]) =>
+  run('sh', ['-c', script, 'sh', process.execPath, ...quarry, ...words]);
+
+test.concurrent.each([
+  ['result', ['config', 'docs']],
+  ['error', ['nonsense']],
+])('a slow reader gets the whole %s of a command that has finished', async (_, words) => {
+  const slow = await inShell(`(head -c ${PIPE_BYTES} /dev/zero; "$@" 2>&1) | (sleep 10; cat)`, ...words);
+  const fast = await inShell('"$@" 2>&1 | cat', ...words);
+  expect(slow.stdout.slice(PIPE_BYTES)).toBe(fast.stdout);
+});
+
+test('a command fails if its output is on a full disk', async () => {
+  await expect(inShell('"$@" > /dev/full', 'config', 'docs')).rejects.toMatchObject({
+    code: 7,
+    stderr: expect.stringMatching(/^quarry: cannot write the output: ENOSPC.*\[CLI_OUTPUT_LOST]\n$/),
+  });
+});
+
+test.each(['config docs', '--help'])('%s fails if a file takes only a part of its output', async (command) => {
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-exit-'));
+  const result = inShell(`ulimit -f 1; "$@" > ${directory.path}/output`, ...command.split(' '));
+  await expect(result).rejects.toMatchObject({ code: 7, stderr: expect.stringContaining('CLI_OUTPUT_LOST') });
+});
+
+test('a command keeps its exit code if it cannot print its error', async () => {
+  await expect(inShell('"$@" 2> /dev/full', 'nonsense')).rejects.toMatchObject({ code: 2 });
+});

@@ -1,0 +1,36 @@
+// Root often types what the daemon's own user will have to read: as root only can it be tested.
+import { chown, lchown, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { describeIf } from '../../../../test/setup/describe-with.ts';
+import { refusePlantedLinks } from '../../src/program/data-directory.ts';
+
+const USER = 65_534;
+let directory: string;
+describeIf(process.getuid?.() === 0 ? [] : ['root'], 'a file that root makes', () => {
+  beforeEach(async () => {
+    directory = await mkdtemp(join(tmpdir(), 'quarry-root-'));
+    await chown(directory, USER, USER);
+  });
+  afterEach(() => rm(directory, { recursive: true }));
+
+  test('is not written into a data directory that has a link of another user', async () => {
+    await symlink('/etc', join(directory, 'link'));
+    await lchown(join(directory, 'link'), USER, USER);
+    await expect(refusePlantedLinks(directory)).rejects.toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  });
+
+  test('the owner of a directory cannot hide its links behind a path that is too long', async () => {
+    // Each half is short enough for the system, and both together are not.
+    const half = join(...Array.from({ length: 10 }, () => 'x'.repeat(250)));
+    const lower = join(directory, 'lower');
+    const moved = join(directory, half, 'lower');
+    await mkdir(join(directory, half), { recursive: true });
+    await mkdir(join(lower, half), { recursive: true });
+    await rename(lower, moved);
+    const outcome = await refusePlantedLinks(directory).catch((error: unknown) => error);
+    await rename(moved, lower); // otherwise the directory cannot be removed
+    expect(outcome).toMatchObject({ code: 'DAEMON_DIRECTORY_UNUSABLE' });
+  });
+});

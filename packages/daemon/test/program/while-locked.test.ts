@@ -1,0 +1,38 @@
+import { CodedError, createVirtualClock } from '@quarry/runtime';
+import { expect, test } from 'vitest';
+import { createTerminal } from '../../src/cli/terminal.ts';
+import { whileLocked } from '../../src/program/data-directory.ts';
+
+/** Starts a daemon whose data directory is in use until `freeAtMs`. */
+async function startWhileLocked(freeAtMs: number) {
+  const clock = createVirtualClock();
+  const { signal } = new AbortController();
+  const notes: { readonly atMs: number; readonly text: string }[] = [];
+  const err = { write: (text: string) => notes.push({ atMs: clock.now(), text }) };
+  const terminal = createTerminal({ out: err, err }, clock, { isJson: false });
+  let result: unknown;
+  const starting = whileLocked({ clock, signal, terminal: () => terminal }, async () => {
+    if (clock.now() < freeAtMs) throw new CodedError('CACHE_LOCKED', 'in use', { details: { pid: 4711 } });
+    return 'started';
+  });
+  starting.then(
+    (value) => (result = value),
+    (error: unknown) => (result = error),
+  );
+  while (result === undefined) await clock.advance(100);
+  return { result, notes, tookMs: clock.now() };
+}
+
+test('a daemon that starts while another one stops waits for the store, but not for ever', async () => {
+  expect((await startWhileLocked(2000)).result).toBe('started');
+  const { result, tookMs } = await startWhileLocked(Infinity);
+  expect(result).toMatchObject({ code: 'CACHE_LOCKED' });
+  expect(tookMs).toBeLessThan(15_000);
+});
+
+test('a start that must wait names the process at once, and only once', async () => {
+  expect((await startWhileLocked(0)).notes).toEqual([]);
+  expect((await startWhileLocked(Infinity)).notes).toEqual([
+    { atMs: 0, text: 'Waiting for process 4711, which uses the same data directory ...\n' },
+  ]);
+});

@@ -1,0 +1,81 @@
+import { mkdtemp, readdir, readlink, rm, writeFile } from 'node:fs/promises';
+import { tmpdir, userInfo } from 'node:os';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { runCli } from '../../src/program/run-cli.ts';
+
+/** Runs a command in this process. Returns its exit code and what it printed. */
+async function run(...words: string[]): Promise<{ code: number; out: string; err: string }> {
+  const printed = { out: '', err: '' };
+  const capture = (stream: NodeJS.WriteStream, name: 'out' | 'err'): void => {
+    const spy = vi.spyOn(stream, 'write').mockImplementation((text) => {
+      printed[name] += String(text);
+      return true;
+    });
+    onTestFinished(() => spy.mockRestore());
+  };
+  capture(process.stdout, 'out');
+  capture(process.stderr, 'err');
+  const code = await runCli(words, new AbortController().signal, () => {});
+  process.exitCode = undefined; // some commands set it, and other tests share this process
+  return { code, ...printed };
+}
+
+describe('wrong words end with 2 and a message that names them', () => {
+  test.each([
+    [['frobnicate'], 'frobnicate'],
+    [['fetch', 'x'], 'dest'],
+    [['node', '--cache-size', 'much', '--data', '/tmp'], '--cache-size'],
+    [['node', '--no-such-flag'], '--no-such-flag'],
+    [['gc', '--max', 'lots'], '--max'],
+    [['gc', '--max', '20'], '--max'],
+    [['node', '--cache-size', '20', '--data', '/tmp'], '--cache-size'],
+    [['node', '--set', 'cache.maxByte=20GiB'], 'cache.maxBytes'],
+    [['ban', 'compute-7'], '--reason'],
+    [['audit', '--since', 'long ago'], '--since'],
+    [['scan', '/tmp', '--rate', 'fast'], '--rate'],
+    [['scan', '/tmp', '--storm', 'many'], '--storm'],
+    [['seed', '/no/such/file'], '/no/such/file'],
+    [['config', 'show', '--config', '/no/such.toml'], '/no/such.toml'],
+  ])('%j', async (words, named) => {
+    expect(await run(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(named) });
+  });
+});
+
+test('a command without a daemon says how to start one, and creates nothing', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-idle-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const data = join(directory, 'data');
+  for (const words of [['fetch', 'debian-12', '-'], ['images'], ['pin'], ['gc'], ['console'], ['audit']]) {
+    const { code, err } = await run(...words, '--data', data);
+    expect(code, words[0]).toBe(4);
+    expect(err).toContain('no daemon');
+  }
+  expect(await readdir(directory)).toEqual([]);
+});
+
+test('a daemon without a certificate says how to get one', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-keyless-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const { code, err } = await run('node', '--data', directory, '--listen', '/ip4/127.0.0.1/tcp/0');
+  expect(code).toBe(2);
+  expect(err).toContain('quarry join --show');
+});
+
+test('base-directory creates its directory only for a host that needs it, and keeps it from then on', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'quarry-base-'));
+  onTestFinished(() => rm(directory, { recursive: true }));
+  const link = join(directory, 'link');
+  const config = join(directory, 'quarry.toml');
+  const runWith = async (setting: string): Promise<void> => {
+    await writeFile(config, `[nova]\ninstancesPath = "${directory}"\n${setting}\n`);
+    const outcome = await run('base-directory', '--user', userInfo().username, '--link', link, '--config', config);
+    expect(outcome).toMatchObject({ code: 0, err: '' });
+  };
+  await runWith('');
+  expect(await readdir(directory)).toEqual(['quarry.toml']);
+  await runWith('url = "http://nova"');
+  await runWith('');
+  expect(await readlink(link)).toBe(join(directory, '_base/quarry'));
+  expect(await readdir(link)).toEqual([]);
+});
