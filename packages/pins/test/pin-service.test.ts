@@ -108,7 +108,7 @@ test('a download goes on after a failure and after a restart, without another re
   expect(node.has(web)).toBe(true);
 });
 
-test('the last end that was requested survives a restart, and a member gets a week at most', async () => {
+test('an end survives a restart: the latest one of a prefetch, and the last one of a member, at most a week', async () => {
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(lives, async (all) => {
     const { seeder, node } = await start();
@@ -119,7 +119,7 @@ test('the last end that was requested survives a restart, and a member gets a we
     for (const host of [seeder, node]) await host.stop().then(() => host.start());
     const lastMs = all.at(-1) ?? 0;
     expect([...node.pins().list(), ...seeder.pins().list()]).toMatchObject([
-      { lifeMs: lastMs },
+      { lifeMs: Math.max(...all) },
       { lifeMs: Math.min(lastMs, 7 * DAY_MS) },
     ]);
   });

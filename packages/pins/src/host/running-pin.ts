@@ -109,8 +109,10 @@ export class RunningPin {
     this.settled = Promise.all([this.settled, after]).then(() => this.#attempt(signal));
   }
 
-  async renew({ untilMs, shelvedOn }: Pin): Promise<void> {
+  async renew({ untilMs: wantedMs, shelvedOn }: Pin): Promise<void> {
     const { table, clock } = this.#deps;
+    // All prefetches of an image share one pin, and a timer must not shorten what an operator has asked for.
+    const untilMs = this.pin.owner === 'prefetch' ? Math.max(this.pin.untilMs, wantedMs) : wantedMs;
     this.pin = { ...this.pin, untilMs, shelvedOn: renewedHome(this.pin.shelvedOn, shelvedOn) };
     const saved = table.find(this.key);
     if (!saved || this.#hasEnded) return;
