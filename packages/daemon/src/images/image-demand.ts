@@ -35,7 +35,7 @@ const MAX_PER_DAY = 100_000;
 
 export type ImageDemand = Awaited<ReturnType<typeof openImageDemand>>;
 
-/** How often images are requested: counted on this host, and on a seeder also on the nodes that trust it. */
+/** How often images are requested: counted on this host, and on a seeder also on the other hosts. */
 export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
   const { clock, logger, swarm } = deps;
   const path = join(deps.config.node.dataDirectory, 'demand.json');
@@ -58,19 +58,25 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
       counts.note(image, clock.wallMs());
       save();
     },
-    /** Requests per day. On a seeder, the counts of other nodes are those of the last `refresh`. */
+    /** Requests per day. On a seeder, the counts of other hosts are those of the last `refresh`. */
     perDay: (image: ImageRef): number => (reported.get(image) ?? 0) + counts.perDay(image, clock.wallMs()),
-    /** On a seeder, asks all nodes for their counts. Rejects only with the signal's reason. */
-    async refresh({ signal }: AbortOptions): Promise<void> {
-      if (deps.self.role !== 'seeder') return;
+    /**
+     * On a seeder, asks all other hosts for their counts. Resolves to the peer ids of those that did not answer. Their
+     * last answer counts for a day. Rejects only with the signal's reason.
+     */
+    async refresh({ signal }: AbortOptions): Promise<{ readonly unreachable: readonly string[] }> {
+      const unreachable: string[] = [];
       await requestFromEach(
-        swarm.members().filter(({ role }) => role === 'node'),
+        deps.self.role === 'seeder' ? swarm.members() : [],
         { clock, signal },
         async ({ peer }, options) => {
           const images = reportedCounts(await swarm.requestReport(peer, 'demand', {}, options));
           reports.set(peer, { atMs: clock.now(), images });
         },
-        ({ peer }, error) => logger.debug('a host did not report its requests', { peer, code: errorCode(error) }),
+        ({ peer }, error) => {
+          unreachable.push(peer);
+          logger.debug('a host did not report its requests', { peer, code: errorCode(error) });
+        },
       );
       const sums = new Map<string, number>();
       for (const [peer, { atMs, images }] of reports) {
@@ -78,6 +84,7 @@ export async function openImageDemand(deps: DemandDeps, lifecycle: Lifecycle) {
         else for (const [image, perDay] of images) sums.set(image, (sums.get(image) ?? 0) + perDay);
       }
       reported = sums;
+      return { unreachable };
     },
   };
 }

@@ -85,10 +85,10 @@ test('requests survive a restart, and a damaged file is renamed', async () => {
   expect(await readFile(join(directory, 'demand.json.damaged'), 'utf8')).toBe('{"version":1,"im');
 });
 
-test('a seeder adds up the requests on all nodes, and ignores malformed ones', async () => {
+test('a seeder adds up the requests on all hosts, ignores malformed ones, and names the hosts that fail', async () => {
   await during(
     async (demand) => {
-      await demand.refresh({});
+      expect(await demand.refresh({})).toEqual({ unreachable: ['n4'] });
       expect([base, web, other].map((image) => demand.perDay(image))).toEqual([7, 2, 0]);
     },
     {

@@ -12,6 +12,8 @@ export const metrics = {
 export const startPrefetch = work<PrefetchReport, PrefetchRequest & { watch?: boolean | undefined }>('/v1/prefetch');
 /** Ends the pins of earlier prefetches. Resolves to the peer ids of the hosts that have not confirmed that. */
 export const removePrefetch = work<{ readonly unconfirmed: readonly string[] }, PrefetchRequest>('/v1/prefetch/remove');
+/** Only on a seeder: the `count` images that the whole cluster has requested most. It changes nothing. */
+export const listPopular = work<PopularReport, { count: number }>('/v1/prefetch/popular', { isRecorded: false });
 /** `rest` is the id of an image. The result is that of `Coverage.copies`. */
 export const showCopies = query<number | null, { rest: string }>(`${summaryPaths.copies}/*`);
 
@@ -20,7 +22,7 @@ export interface PrefetchRequest extends PrefetchTargets {
   readonly images: readonly string[];
   /** The `nodes` that a number or a zone has selected. They get a private image only in its own group. */
   readonly unnamed?: readonly string[] | undefined;
-  /** Time until the pins end. Default: `DEFAULT_LIFE_MS`. */
+  /** Time until the pins end. A pin that ends later keeps its end. Default: `DEFAULT_LIFE_MS`. */
   readonly lifeMs?: number | undefined;
 }
 
@@ -48,4 +50,29 @@ export interface PrefetchReport {
   readonly state: 'running' | 'complete' | 'incomplete';
   readonly nodes: readonly PrefetchedNode[];
   readonly coverage: readonly Coverage[];
+}
+
+export interface PopularImage {
+  readonly image: string;
+  readonly name: string;
+  readonly imageBytes: number;
+  /** Id of the project that owns the image. Null: the origin states none. */
+  readonly project: string | null;
+  /** Requests per day on all hosts. */
+  readonly perDay: number;
+}
+
+/** Each list begins with the most requested image, and has at most the requested number of entries. */
+export interface PopularImages {
+  /** The public images to prefetch. */
+  readonly taken: readonly PopularImage[];
+  /** Public images that would be taken if a seeder had signed them as public. */
+  readonly unsigned: readonly PopularImage[];
+  /** Private, shared and community images. The operator decides about them. */
+  readonly ofProjects: readonly PopularImage[];
+}
+
+export interface PopularReport extends PopularImages {
+  /** Peer ids of the connected hosts that did not report their requests. */
+  readonly unreachable: readonly string[];
 }

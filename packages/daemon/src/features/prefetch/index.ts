@@ -7,15 +7,16 @@ import { addBatchOptions, chosenHosts, chosenImages, hostCountOf, namedHosts } f
 import type { BatchFlags } from '../../cli/batch-options.ts';
 import { CliError, countOption, durationOption, percentOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
-import type { Cli, Names } from '../../cli/feature-cli.ts';
+import type { Cli, Names, Session } from '../../cli/feature-cli.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { listShelved, showStatus } from '../../control/control-api.ts';
 import { limitOf, percentOf, textOf, textsOf } from '../../control/control-call.ts';
 import type { CallRequest } from '../../control/control-call.ts';
 import { ControlError } from '../../control/control-error.ts';
 import type { Feature } from '../../node/node.ts';
-import { metrics, removePrefetch, showCopies, startPrefetch } from './api.ts';
+import { listPopular, metrics, removePrefetch, showCopies, startPrefetch } from './api.ts';
 import type { Coverage, PrefetchReport, PrefetchRequest } from './api.ts';
+import { popularText } from './popular-text.ts';
 
 export const prefetch: Feature<{}, typeof metrics> = {
   name: 'prefetch',
@@ -45,6 +46,8 @@ export const prefetch: Feature<{}, typeof metrics> = {
     });
     const { findShelved } = await import('./find-shelved.ts');
     node.serve(listShelved, ({ signal }) => findShelved(node, { signal }));
+    const { findPopular } = await import('./find-popular.ts');
+    node.serve(listPopular, ({ args, signal }) => findPopular(node, countOf(args), { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
     node.serve(showCopies, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
   },
@@ -64,7 +67,14 @@ function requestOf(args: CallRequest<PrefetchRequest>['args']): PrefetchRequest 
   };
 }
 
+function countOf(args: { readonly count?: unknown }): number {
+  const count = limitOf(args, 'count', Number.isSafeInteger);
+  if (!count) throw new ControlError('CONTROL_BAD_REQUEST', '"count" must be a whole number from 1');
+  return count;
+}
+
 interface PrefetchFlags extends BatchFlags {
+  readonly popular?: string;
   readonly percent: string;
   readonly replicas?: string;
   readonly for: string;
@@ -72,32 +82,32 @@ interface PrefetchFlags extends BatchFlags {
   readonly remove?: boolean;
 }
 
+const EMPTY_REPORT: PrefetchReport = { state: 'complete', nodes: [], coverage: [] };
+
 function addCommands(cli: Cli): void {
   const command = addBatchOptions(cli.program.command('prefetch'))
     .description('Copy images to hosts in advance, and pin them there')
+    .option('--popular <number>', 'On a seeder: use this number of the most requested public images')
     .option('--percent <number>', 'Copy to this part of the hosts of each zone', '100')
     .option('--replicas <number>', 'Copy to at most this number of hosts in each zone')
-    .option('--for <duration>', 'Time until the pins end', '7d')
+    .option('--for <duration>', 'Time until the pins end. It never shortens a pin', '7d')
     .option('--detach', 'Do not wait for the copies. "quarry pin" shows their progress')
     .option('--remove', 'End the pins, and stop their downloads')
     .addHelpText(
       'after',
-      examples('quarry prefetch debian-12 --zone rack-7 --percent 50', 'quarry prefetch debian-12 --replicas 3'),
+      examples(
+        'quarry prefetch debian-12 --zone rack-7 --percent 50',
+        'quarry prefetch debian-12 --replicas 3',
+        'quarry prefetch --popular 10 --all-zones',
+      ),
     );
-  cli.run(command, async ({ send, print }, flags: PrefetchFlags, args) => {
+  cli.run(command, async (session, flags: PrefetchFlags, args) => {
+    if (flags.popular !== undefined) return await prefetchPopular(session, flags, popularCountOf(flags, args));
+    const { send, print } = session;
     const images = await chosenImages(send, flags, args);
     if (images.length === 0)
-      throw new CliError('CLI_BAD_ARGUMENT', 'name an image. "quarry pin" lists earlier prefetches');
-    const hosts = flags.hosts && chosenHosts(flags, (await send(showStatus)).swarm.members);
-    const request: PrefetchRequest = {
-      images,
-      nodes: hosts ?? [],
-      unnamed: hosts?.filter((host) => !namedHosts(flags).includes(host)),
-      zones: hosts ? [] : (flags.zone ?? []),
-      percent: percentOption('--percent', flags.percent),
-      replicasPerZone: flags.replicas === undefined ? undefined : countOption('--replicas', flags.replicas),
-      lifeMs: durationOption('--for', flags.for),
-    };
+      throw new CliError('CLI_BAD_ARGUMENT', 'name an image, or use --popular. "quarry pin" lists earlier prefetches');
+    const request = { ...(await readTargets(send, flags)), images };
     if (flags.remove) {
       const { unconfirmed } = await send(removePrefetch, request);
       const absent = (await findAbsentHosts(send)).filter((host) => mayBeMeant(host, flags));
@@ -108,13 +118,55 @@ function addCommands(cli: Cli): void {
     }
     const report = await send(startPrefetch, { ...request, watch: flags.detach !== true });
     await print(report, prefetchText);
-    const missed = report.nodes.filter(({ state }) => state !== 'complete' && state !== 'filling').length;
-    if (missed > 0)
-      throw new CliError(
-        'CLI_INCOMPLETE',
-        `${missed} of ${report.nodes.length} copies are incomplete. Repeat the command to try again`,
-      );
+    failIfIncomplete(report);
   });
+}
+
+/** @throws CliError CLI_BAD_ARGUMENT for a wrong number, and for arguments that contradict `--popular` */
+function popularCountOf({ popular = '', images, shelved, remove }: PrefetchFlags, args: readonly string[]): number {
+  const count = countOption('--popular', popular);
+  if (args.length > 0 || images || shelved)
+    throw new CliError('CLI_BAD_ARGUMENT', '--popular chooses the images. Prefetch other images in a second command');
+  if (remove)
+    throw new CliError(
+      'CLI_BAD_ARGUMENT',
+      '--remove needs the names of images, not --popular. "quarry pin" lists them',
+    );
+  return count;
+}
+
+async function prefetchPopular({ send, print, terminal }: Session, flags: PrefetchFlags, count: number): Promise<void> {
+  const targets = await readTargets(send, flags);
+  const popular = { ...(await send(listPopular, { count })), absent: await findAbsentHosts(send) };
+  // The copies can take long, so a person sees the choice first. A program gets one JSON object at the end.
+  if (!terminal.isJson) await print(popular, popularText);
+  const images = popular.taken.map(({ image }) => image);
+  if (images.length === 0) return terminal.result({ ...EMPTY_REPORT, popular }, () => '');
+  const report = await send(startPrefetch, { ...targets, images, watch: flags.detach !== true });
+  await print({ ...report, popular }, (shown, names) => `\n${prefetchText(shown, names)}`);
+  failIfIncomplete(report);
+}
+
+/** The hosts that the options choose, and the life of the pins. */
+async function readTargets(send: Session['send'], flags: PrefetchFlags): Promise<Omit<PrefetchRequest, 'images'>> {
+  const hosts = flags.hosts && chosenHosts(flags, (await send(showStatus)).swarm.members);
+  return {
+    nodes: hosts ?? [],
+    unnamed: hosts?.filter((host) => !namedHosts(flags).includes(host)),
+    zones: hosts ? [] : (flags.zone ?? []),
+    percent: percentOption('--percent', flags.percent),
+    replicasPerZone: flags.replicas === undefined ? undefined : countOption('--replicas', flags.replicas),
+    lifeMs: durationOption('--for', flags.for),
+  };
+}
+
+function failIfIncomplete({ nodes }: PrefetchReport): void {
+  const missed = nodes.filter(({ state }) => state !== 'complete' && state !== 'filling').length;
+  if (missed > 0)
+    throw new CliError(
+      'CLI_INCOMPLETE',
+      `${missed} of ${nodes.length} copies are incomplete. Repeat the command to try again`,
+    );
 }
 
 /** A host that is named must be connected. A number of hosts may have chosen any. */

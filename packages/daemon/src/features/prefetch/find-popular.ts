@@ -1,0 +1,48 @@
+import { publicDomain } from '@quarry/content';
+import type { ImageCatalog, Origin } from '@quarry/content';
+import { usableRecords } from '@quarry/download';
+import type { Trust } from '@quarry/download';
+import type { Abortable } from '@quarry/runtime';
+import type { Role } from '@quarry/tracker';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import { DaemonError } from '../../common/daemon-error.ts';
+import type { ImageDemand } from '../../images/image-demand.ts';
+import type { PopularReport } from './api.ts';
+import { rankPopular } from './rank-popular.ts';
+import type { RequestedImage } from './rank-popular.ts';
+
+interface PopularDeps {
+  readonly self: { readonly role: Role };
+  readonly origin: Pick<Origin, 'list'> | undefined;
+  readonly demand: Pick<ImageDemand, 'refresh' | 'perDay'>;
+  readonly catalog: Pick<ImageCatalog, 'listRecords'>;
+  readonly swarm: Pick<QuarrySwarm, 'listRecords'>;
+  readonly trust: Trust;
+}
+
+/**
+ * Finds the images that the whole cluster has requested most. It starts from the list of the origin, and not from the
+ * reports of hosts. So an id that a host has invented causes no work, and a deleted image takes no place.
+ * @throws DaemonError DAEMON_BAD_REQUEST on a node, and on a seeder without an origin; as `Origin.list`
+ */
+export async function findPopular(
+  { self, origin, demand, catalog, swarm, trust }: PopularDeps,
+  count: number,
+  { signal }: Abortable,
+): Promise<PopularReport> {
+  if (self.role !== 'seeder')
+    throw new DaemonError('DAEMON_BAD_REQUEST', 'a node knows only its own requests. Run this command on a seeder');
+  if (!origin)
+    throw new DaemonError('DAEMON_BAD_REQUEST', 'this seeder cannot check which images are public. Set its [origin]');
+  const { unreachable } = await demand.refresh({ signal });
+  const ownRecords = await Array.fromAsync(catalog.listRecords({ signal }));
+  const records = Map.groupBy([...ownRecords, ...(await swarm.listRecords({ signal }))], ({ ref }) => ref);
+  const requested: RequestedImage[] = [];
+  for await (const image of origin.list({ signal })) {
+    const perDay = demand.perDay(image.ref);
+    if (perDay === 0) continue;
+    const [latest] = usableRecords(records.get(image.ref) ?? [], trust, image);
+    requested.push({ ...image, perDay, isSignedAsPublic: latest?.domain === publicDomain });
+  }
+  return { ...rankPopular(requested, count), unreachable };
+}

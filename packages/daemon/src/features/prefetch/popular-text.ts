@@ -1,0 +1,53 @@
+/** The first part of the output of `quarry prefetch --popular`. Pure. */
+import { formatBytes } from '@quarry/runtime';
+import { absentHostsText } from '../../cli/absent-hosts.ts';
+import type { AbsentHost } from '../../cli/absent-hosts.ts';
+import type { Names } from '../../cli/feature-cli.ts';
+import { shortened, textTable } from '../../cli/terminal.ts';
+import type { PopularImage, PopularReport } from './api.ts';
+
+export interface ShownPopular extends PopularReport {
+  /** The hosts that are not connected. */
+  readonly absent: readonly AbsentHost[];
+}
+
+const HEADINGS = ['name', 'id', 'size', 'requests per day'];
+/** Users choose the names of their images. */
+const MAX_NAME_LENGTH = 40;
+
+export function popularText(
+  { taken, unsigned, ofProjects, unreachable, absent }: ShownPopular,
+  names: Pick<Names, 'host'>,
+): string {
+  const parts = [
+    taken.length > 0
+      ? `The most requested public images:\n${textTable(HEADINGS, taken.map(rowOf))}`
+      : 'No public image is popular yet, so there is nothing to prefetch.',
+  ];
+  if (unsigned.length > 0) parts.push(unsignedText(unsigned));
+  if (ofProjects.length > 0) parts.push(projectsText(ofProjects));
+  const missing = [...unreachable.map((peer) => names.host(peer)), ...absent.map((host) => absentHostsText([host]))];
+  if (missing.length > 0)
+    parts.push(`These hosts did not answer, so their requests may be missing: ${missing.join(', ')}`);
+  return parts.join('\n\n');
+}
+
+function unsignedText(images: readonly PopularImage[]): string {
+  return [
+    'Skipped, because no seeder has signed them as public images. "quarry watch --stage skipped" may show why:',
+    textTable(HEADINGS, images.map(rowOf)),
+  ].join('\n');
+}
+
+function projectsText(images: readonly PopularImage[]): string {
+  const rows = images.map((image) => [...rowOf(image), image.project ?? '']);
+  return [
+    'The most requested snapshots and images of projects. They are not public, so they are not prefetched:',
+    textTable([...HEADINGS, 'project'], rows),
+    'To prefetch one, run "quarry prefetch ID --hosts HOST,HOST".',
+  ].join('\n');
+}
+
+function rowOf({ name, image, imageBytes, perDay }: PopularImage): string[] {
+  return [shortened(name, MAX_NAME_LENGTH), image, formatBytes(imageBytes), perDay.toFixed(1)];
+}

@@ -1,0 +1,37 @@
+/** Decides which images `quarry prefetch --popular` takes. Pure. */
+import type { OriginImage } from '@quarry/content';
+import type { PopularImage, PopularImages } from './api.ts';
+
+/** An image in the list of the origin. Only `perDay` comes from hosts, which can invent it. */
+export interface RequestedImage extends Pick<OriginImage, 'ref' | 'name' | 'imageBytes' | 'isOfUser' | 'owner'> {
+  /** Requests per day on all hosts. */
+  readonly perDay: number;
+  /** Whether a seeder has signed this content as a public image. A host can pin only a signed image. */
+  readonly isSignedAsPublic: boolean;
+}
+
+/**
+ * Takes the `count` most requested public images that a seeder has signed. A tenant can request its own images at will,
+ * so they are only listed. Equal demand is ordered by id, so that two runs take the same images.
+ */
+export function rankPopular(images: readonly RequestedImage[], count: number): PopularImages {
+  const ranked = images.filter(({ perDay }) => perDay > 0).sort(byDemand);
+  const taken: PopularImage[] = [];
+  const unsigned: PopularImage[] = [];
+  for (const image of ranked.filter(({ isOfUser }) => !isOfUser)) {
+    if (taken.length === count) break;
+    if (image.isSignedAsPublic) taken.push(popularOf(image));
+    else if (unsigned.length < count) unsigned.push(popularOf(image));
+  }
+  const ofProjects = ranked.filter(({ isOfUser }) => isOfUser).slice(0, count);
+  return { taken, unsigned, ofProjects: ofProjects.map(popularOf) };
+}
+
+function byDemand(a: RequestedImage, b: RequestedImage): number {
+  if (a.perDay !== b.perDay) return b.perDay - a.perDay;
+  return a.ref < b.ref ? -1 : 1;
+}
+
+function popularOf({ ref, name, imageBytes, owner, perDay }: RequestedImage): PopularImage {
+  return { image: ref, name, imageBytes, project: owner ?? null, perDay };
+}

@@ -1,0 +1,69 @@
+import { imageRef } from '@quarry/content';
+import * as fc from 'fast-check';
+import { expect, test } from 'vitest';
+import type { PopularImage } from '../../../src/features/prefetch/api.ts';
+import { popularText } from '../../../src/features/prefetch/popular-text.ts';
+import { rankPopular } from '../../../src/features/prefetch/rank-popular.ts';
+import type { RequestedImage } from '../../../src/features/prefetch/rank-popular.ts';
+
+/** Few different counts, so that ties are common. */
+const demands = fc.constantFrom(0, 0.01, 1, 5, 9, 100_000);
+const facts = fc.record({
+  perDay: demands,
+  isOfUser: fc.constantFrom(true, false, undefined),
+  isSignedAsPublic: fc.boolean(),
+});
+const imageLists = fc
+  .array(facts, { maxLength: 30, size: 'max' })
+  .map((all) => all.map((one, i): RequestedImage => ({ ...one, ref: imageRef(`id-${i}`), name: 'x', imageBytes: 1 })));
+const counts = fc.integer({ min: 1, max: 8 });
+
+const mayBeTaken = (image: RequestedImage): boolean => !image.isOfUser && image.isSignedAsPublic;
+
+/** Checks that `chosen` are the `count` most requested of `candidates`, in that order. */
+function expectTop(chosen: readonly PopularImage[], candidates: readonly RequestedImage[], count: number): void {
+  const demandOf = new Map<string, number>(candidates.map(({ ref, perDay }) => [ref, perDay]));
+  const highest = [...demandOf.values()].filter((perDay) => perDay > 0).sort((a, b) => b - a);
+  expect(chosen.map(({ image }) => demandOf.get(image))).toEqual(highest.slice(0, count));
+  expect(chosen.map(({ perDay }) => perDay)).toEqual(highest.slice(0, count));
+  expect(new Set(chosen.map(({ image }) => image)).size).toBe(chosen.length);
+}
+
+test('the most requested signed public images are taken, and those of projects are only listed', () => {
+  fc.assert(
+    fc.property(imageLists, counts, (images, count) => {
+      const { taken, ofProjects } = rankPopular(images, count);
+      expectTop(taken, images.filter(mayBeTaken), count);
+      const notPublic = images.filter(({ isOfUser }) => isOfUser);
+      expectTop(ofProjects, notPublic, count);
+    }),
+  );
+});
+
+test('the order of the list does not change the result', () => {
+  fc.assert(
+    fc.property(imageLists, counts, (images, count) => {
+      expect(rankPopular(images.toReversed(), count)).toEqual(rankPopular(images, count));
+    }),
+  );
+});
+
+test('no demand for other images displaces a public one', () => {
+  fc.assert(
+    fc.property(imageLists, counts, demands, (images, count, perDay) => {
+      const invented = images.map((image) => (mayBeTaken(image) ? image : { ...image, perDay }));
+      expect(rankPopular(invented, count).taken).toEqual(rankPopular(images, count).taken);
+    }),
+  );
+});
+
+test('the output names an unsigned image that would have had a place, and the hosts that did not answer', () => {
+  const imageOf = (name: string, perDay: number, isSignedAsPublic: boolean): RequestedImage => {
+    return { ref: imageRef(`id-${name}`), name, imageBytes: 1024, perDay, isSignedAsPublic };
+  };
+  const ranked = rankPopular([imageOf('rare', 1, false), imageOf('next', 5, true), imageOf('top', 9, false)], 1);
+  const absent = [{ peer: 'p2', host: 'c2', zone: 'a', role: 'node' }] as const;
+  const text = popularText({ ...ranked, unreachable: ['p1'], absent }, { host: (peer) => `host-${peer}` });
+  expect(text).toMatch(/public images:\n.*\nnext +id-next .* 5\.0\n\nSkipped, .*\n.*\ntop +id-top .* 9\.0\n\n/);
+  expect(text).toMatch(/^These hosts did not answer, .*: host-p1, c2$/m);
+});

@@ -1,0 +1,246 @@
+// `quarry prefetch --popular`: Nova's own code, a real Glance, a seeder and three nodes. The tests build on each other.
+import { randomBytes, randomUUID } from 'node:crypto';
+import { mkdir, realpath, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { runToEnd, startProcess } from '@quarry/storm';
+import type { RunningProcess } from '@quarry/storm';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import type { PopularImage, PrefetchReport } from '../../packages/daemon/src/features/prefetch/api.ts';
+import type { ShownPopular } from '../../packages/daemon/src/features/prefetch/popular-text.ts';
+import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { describeWithOpenStack } from '../openstack/describe-with-openstack.ts';
+import { startNovaClient } from '../openstack/nova-client.ts';
+import type { NovaClient } from '../openstack/nova-client.ts';
+import { startCloud } from '../openstack/start-cloud.ts';
+import type { Cloud } from '../openstack/start-cloud.ts';
+import { createCluster } from './support/cluster.ts';
+import type { Cluster, Member } from './support/cluster.ts';
+import { quarry } from './support/fuse-host.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
+import type { GatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import type { Seeder } from './support/glance-seeder.ts';
+import { until } from './support/until.ts';
+
+const MIB = 2 ** 20;
+const DAY_MS = 86_400_000;
+/** Glance's log counts the head of an answer, too. */
+const MAX_HEAD_BYTES = 1024;
+const { signal } = new AbortController();
+
+/** The raw image of a compressed file has its own chunks. That of another file has the chunks of the file. */
+const IMAGES = {
+  'debian-13': { visibility: 'public', isCompressed: true },
+  'ubuntu-24.04': { visibility: 'public', isCompressed: false },
+  'rocky-10': { visibility: 'public', isCompressed: false },
+  'lab-desktop': { visibility: 'private', isCompressed: false },
+  'team-tools': { visibility: 'shared', isCompressed: false },
+  'free-games': { visibility: 'community', isCompressed: false },
+} as const;
+type Name = keyof typeof IMAGES;
+const POPULAR = ['debian-13', 'ubuntu-24.04'] as const;
+
+describeWithOpenStack('quarry prefetch --popular', () => {
+  let cluster: Cluster;
+  let cloud: Cloud;
+  let nova: NovaClient;
+  let seeder: Seeder;
+  let placer: RunningProcess;
+  let instances: string;
+  /** Only `c3` writes base files, as after `quarry join --fast-unshelve`. */
+  const hosts = {} as Record<'c1' | 'c2' | 'c3', GatewayNode>;
+  const images = {} as Record<Name, { readonly id: string; readonly path: string; readonly bytes: number }>;
+
+  const at = (...path: string[]): string => join(cluster.root, ...path);
+  const runOn = (member: Member, ...words: string[]) =>
+    cluster.run('prefetch', ...words, '--socket', join(member.directory, 'control.sock'));
+  const prefetch = (...words: string[]) => runOn(seeder.member(), ...words);
+  const prefetchJson = async (...words: string[]): Promise<PrefetchReport & { popular: ShownPopular }> => {
+    const outcome = await prefetch(...words, '--json');
+    expect(outcome).toMatchObject({ code: 0, err: '' });
+    return JSON.parse(outcome.out);
+  };
+  const namesOf = (some: readonly PopularImage[]): string[] => some.map(({ name }) => name);
+  const novaOn = (host: GatewayNode) => nova.at(host.url, cloud.alice, { DEFAULT: { instances_path: instances } });
+  const request = async (host: GatewayNode, name: Name, times = 1): Promise<void> => {
+    for (let i = 0; i < times; i += 1) await novaOn(host).download(images[name].id, at('download'));
+    await runToEnd(['cmp', at('download'), images[name].path], { signal });
+  };
+  const storeBytes = async (name?: Name): Promise<number> => {
+    const reads = readsOfImageData(await readAccessLog(cloud.glance), name && images[name].id);
+    return reads.reduce((sum, { answerBytes }) => sum + answerBytes, 0);
+  };
+  const readMetric = async (member: Member, name: string): Promise<number> => {
+    const line = (await member.client.call(showMetrics)).split('\n').find((one) => one.startsWith(`${name} `));
+    return Number(line?.slice(name.length));
+  };
+  const sentBytes = (): Promise<number[]> =>
+    Promise.all(
+      [seeder.member(), ...Object.values(hosts)].map((one) => readMetric(one, 'quarry_sent_plain_bytes_total')),
+    );
+  const listPins = async () => {
+    const { pins } = await seeder.member().client.call(showPins);
+    return pins.filter(({ owner }) => owner === 'prefetch');
+  };
+  const endsOf = async (name: Name): Promise<number[]> =>
+    (await listPins()).flatMap(({ image, untilMs }) => (image === images[name].id ? (untilMs ?? Infinity) : []));
+  const createImage = async (name: Name): Promise<void> => {
+    const { visibility, isCompressed } = IMAGES[name];
+    const path = at(`${name}.qcow2`);
+    // Each cluster has only 16 different values, so that it can be compressed.
+    await writeFile(at(`${name}.raw`), randomBytes(2 * MIB).toString('hex'));
+    await runToEnd(['qemu-img', 'convert', isCompressed ? '-cO' : '-O', 'qcow2', at(`${name}.raw`), path], { signal });
+    const owner = cloud.as(visibility === 'public' ? cloud.nova : cloud.alice);
+    const { id, size } = await owner.createImage({ name, diskFormat: 'qcow2', path, more: { visibility } });
+    images[name] = { id, path, bytes: Number(size) };
+  };
+  const startHost = async (name: keyof typeof hosts, zone: string, ...more: string[]): Promise<void> => {
+    const flags = [...seeder.joining, '--zone', zone, ...more];
+    hosts[name] = await startGatewayNode(cluster, name, cloud.glance.url, flags);
+  };
+  const hasMembers = async (count: number): Promise<boolean> =>
+    (await seeder.member().client.call(showStatus)).members === count;
+
+  beforeAll(async () => {
+    cluster = await createCluster();
+    instances = join(await realpath(cluster.root), 'instances');
+    await mkdir(instances);
+    const words = ['placer', '--listen', at('placer'), '--nova-set', `instances_path=${instances}`];
+    placer = startProcess('placer', [...quarry, ...words]);
+    [cloud, nova] = await Promise.all([startCloud({ dir: cluster.root }), startNovaClient(cluster.root)]);
+    const names = Object.keys(IMAGES) as Name[];
+    await Promise.all(names.map(createImage));
+    seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
+    for (const name of names) await seeder.seed(images[name].id, { getsView: IMAGES[name].visibility === 'public' });
+    const placing = ['--unshelve-base-files', 'whole', '--unshelve-instances', instances];
+    await Promise.all([
+      startHost('c1', 'a'),
+      startHost('c2', 'a'),
+      startHost('c3', 'b', ...placing, '--unshelve-placer', at('placer')),
+    ]);
+    await until(() => hasMembers(4));
+    await until(async () => (await createPlacerClient({ socketPath: at('placer') }).status()) !== undefined);
+  });
+
+  afterAll(async () => {
+    await Promise.all([placer?.stop(), nova?.stop()]);
+    await cloud?.stop();
+    await cluster?.stop();
+  });
+
+  test('succeeds and pins nothing before the first request', async () => {
+    const outcome = await prefetch('--popular', '2', '--all-zones');
+    expect(outcome).toEqual({ code: 0, err: '', out: expect.stringContaining('nothing to prefetch') });
+    expect(await prefetchJson('--popular', '2')).toMatchObject({
+      state: 'complete',
+      nodes: [],
+      popular: { taken: [] },
+    });
+  });
+
+  test.for([
+    [['--popular', '0'], '--popular is "0", but must be a whole number from 1'],
+    [['--popular', 'many'], '--popular is "many"'],
+    [['--popular', '2', 'debian-13'], '--popular chooses the images'],
+    [['--popular', '2', '--images', 'debian-13'], '--popular chooses the images'],
+    [['--popular', '2', '--shelved'], '--popular chooses the images'],
+    [['--popular', '2', '--remove'], '--remove needs the names'],
+    [['--popular', '2', '--for', 'ever'], '--for is "ever"'],
+  ] as const)('refuses %j', async ([words, message]) => {
+    expect(await prefetch(...words)).toEqual({ code: 2, out: '', err: expect.stringContaining(message) });
+  });
+
+  test('is refused on a node', async () => {
+    const outcome = await runOn(hosts.c1, '--popular', '2');
+    expect(outcome).toMatchObject({ code: 2, err: expect.stringContaining('on a seeder') });
+  });
+
+  test('brings the two most requested public images to each host, for one copy of each from the store', async () => {
+    const { c1, c2, c3 } = hosts;
+    // No single host has requested debian-13 more often than c2 has requested ubuntu-24.04.
+    await request(c1, 'debian-13', 5);
+    await request(c2, 'debian-13', 4);
+    await request(c2, 'ubuntu-24.04', 5);
+    await request(c3, 'rocky-10', 1);
+    await request(c1, 'lab-desktop', 12);
+    await request(c1, 'team-tools', 10);
+    await request(c1, 'free-games', 11);
+    // The requests still count when a host no longer has the image.
+    expect((await cluster.run('purge', 'debian-13', '--json', '--data', c1.directory)).code).toBe(0);
+
+    const { state, popular } = await prefetchJson('--popular', '2', '--all-zones');
+    expect([state, namesOf(popular.taken)]).toEqual(['complete', POPULAR]);
+    const [first, second] = popular.taken as [PopularImage, PopularImage];
+    expect(first.perDay / second.perDay).toBeCloseTo(9 / 5, 1);
+    expect(namesOf(popular.ofProjects)).toEqual(['lab-desktop', 'free-games']);
+    const pins = (await listPins()).map((pin) => `${pin.host} ${pin.name} ${pin.state}`);
+    const wanted = [c1, c2, c3].flatMap(({ id }) => POPULAR.map((name) => `${id} ${name} complete`));
+    expect(pins.toSorted()).toEqual(wanted.toSorted());
+    for (const name of POPULAR) {
+      expect(await storeBytes(name)).toBeGreaterThanOrEqual(images[name].bytes);
+      expect(await storeBytes(name)).toBeLessThan(images[name].bytes + MAX_HEAD_BYTES);
+    }
+  });
+
+  test('renews the pins in a second run, downloads nothing, and does not count itself as demand', async () => {
+    const sentBefore = await sentBytes();
+    expect(sentBefore[0]).toBeGreaterThan(0);
+    const endsBefore = await endsOf('debian-13');
+    expect(Math.max(...endsBefore)).toBeLessThan(Date.now() + 7 * DAY_MS + 60_000);
+    const readDemand = async () => (await prefetchJson('--popular', '2', '--all-zones')).popular.taken[0]?.perDay ?? 0;
+    const demandBefore = await readDemand();
+    expect(await readDemand()).toBeLessThanOrEqual(demandBefore);
+    const { code, out } = await prefetch('--popular', '2', '--all-zones', '--for', '8d');
+    expect(code).toBe(0);
+    expect(out).toMatch(new RegExp(`^debian-13 +${images['debian-13'].id} .* \\d+\\.\\d$`, 'm'));
+    expect(out).toMatch(new RegExp(`^lab-desktop +${images['lab-desktop'].id} .*\n.*\n.*"quarry prefetch ID `, 'm'));
+    expect(Math.min(...(await endsOf('debian-13')))).toBeGreaterThan(Math.max(...endsBefore) + DAY_MS / 2);
+    expect(await sentBytes()).toEqual(sentBefore);
+  });
+
+  test('lets later boots read nothing from the store, and nothing from another host', async () => {
+    const before = [await storeBytes(), await sentBytes()];
+    for (const name of POPULAR) {
+      for (const host of Object.values(hosts)) await request(host, name);
+      const instance = randomUUID();
+      // An instance without a file would be taken for the download of a kernel.
+      await mkdir(join(instances, instance, 'made'), { recursive: true });
+      const disk = await novaOn(hosts.c3).spawnDisk({ instance, image: images[name].id });
+      await runToEnd(['qemu-img', 'compare', disk, images[name].path], { signal });
+    }
+    expect([await storeBytes(), await sentBytes()]).toEqual(before);
+    // Nova converts the compressed image itself, because its raw image would need the network.
+    expect(await readMetric(hosts.c3, 'quarry_base_files_total{result="whole"}')).toBe(1);
+  });
+
+  test('does not shorten the pin of a prefetch by name', async () => {
+    await prefetchJson('debian-13', '--all-zones', '--for', '30d');
+    await prefetchJson('--popular', '2', '--all-zones');
+    const ends = await endsOf('debian-13');
+    expect(ends.map((untilMs) => Math.round((untilMs - Date.now()) / DAY_MS))).toEqual([30, 30, 30]);
+  });
+
+  test('names a host that is off', async () => {
+    await hosts.c1.kill();
+    await until(() => hasMembers(3));
+    const { popular } = await prefetchJson('--popular', '2', '--all-zones');
+    expect(popular.absent).toMatchObject([{ peer: hosts.c1.id }]);
+  });
+
+  test('skips deleted and invented images, and takes no private one, whatever a host reports', async () => {
+    const invented = Array.from({ length: 900 }, () => randomUUID());
+    const ids = [images['lab-desktop'].id, images['debian-13'].id, '../..', '', ...invented];
+    const counts = [...ids.map((id) => [id, 1e300]), ...Array.from({ length: 15_000 }, () => [randomUUID(), 1e200])];
+    const forged = { version: 1, images: { sinceMs: Date.now(), atMs: Date.now(), counts } };
+    await writeFile(join(hosts.c1.directory, 'demand.json'), JSON.stringify(forged));
+    await startHost('c1', 'a');
+    await until(() => hasMembers(4));
+    await cloud.as(cloud.nova).delete(images['debian-13'].id);
+    const { state, popular } = await prefetchJson('--popular', '2', '--all-zones');
+    expect([state, namesOf(popular.taken)]).toEqual(['complete', ['ubuntu-24.04', 'rocky-10']]);
+    expect(popular.ofProjects).toMatchObject([{ name: 'lab-desktop', perDay: 100_000 }]);
+  });
+});
