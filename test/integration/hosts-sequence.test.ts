@@ -49,7 +49,7 @@ test('private bytes reach only approved hosts of the right group, and leave a re
       secondCopies += 1;
     },
     async drain(host) {
-      await runOn(host, 'drain');
+      await runOn(host, 'drain', '--no-wait');
       await host.client.call(undrain, {});
     },
     async remove(host) {

@@ -3,8 +3,7 @@ import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { decodeSetting } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { evictPacks, showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
+import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { version } from '../../packages/daemon/src/version.ts';
 import { runQuarry } from './support/cluster.ts';
 import type { Seeder } from './support/glance-seeder.ts';
@@ -120,20 +119,12 @@ test('a reinstalled host has its name at once, and its approval ends the old cer
   await until(() => hasPinned(bank2, disk));
 });
 
-test('a connected host deletes its private bytes at its removal, and its pins on the seeder end', async () => {
-  const { client } = site.seeder.member();
-  const hasDrainPin = async () => (await client.call(showPins)).pins.some(({ owner }) => owner === 'drain');
+test('a connected host deletes its private bytes at its removal', async () => {
   const own = await site.shelve(shared);
-  await until(async () => {
-    await client.call(evictPacks, { maxBytes: 0 });
-    await runOn(shared, 'drain');
-    return await hasDrainPin();
-  });
   expect(await holdersOf(own)).toEqual(['shared']);
 
   expect(await run('hosts', 'remove', 'shared')).toContain('It has deleted 2 private images');
   expect([await holdersOf(own), await holdersOf(disk)]).toEqual([[], ['bank-1', 'bank-2']]);
-  await expect.poll(hasDrainPin).toBe(false);
   await expect.poll(usableShare).toBe(1);
   expect(await statusText()).not.toContain('shared');
   expect(await run('audit', '--host', 'shared')).toMatch(/joined.*was approved.*for a prefetch.*was removed/s);

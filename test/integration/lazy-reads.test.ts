@@ -82,7 +82,7 @@ describeIf(missingForFuse, 'a lazy file', () => {
     expect((await quarry(node, 'status')).out).toMatch(new RegExp(`^Lazy +(disk|${image.id}) `, 'm'));
 
     await until(async () => (await node.client.call(showStatus)).tracker?.peer === seeder.id);
-    expect(await node.client.call(drain, {})).toMatchObject({ isSafe: false, lazyFiles: [{ image: image.id }] });
+    expect(await node.client.call(drain, {})).toMatchObject({ isWaiting: true, lazyFiles: [{ image: image.id }] });
 
     await seeder.kill();
     await expectRead(file, 2 ** 20, 2 ** 20); // zeros

@@ -136,7 +136,7 @@ describe('an operator', () => {
   test('drains a node: it takes nothing new, and may go when the seeder has all that it holds', async () => {
     expect(await done(seeder, 'drain', '--dry-run', '--node', one.id)).toMatchObject({ images: [], bytes: 0 });
     expect((await one.client.call(showStatus)).control.isDraining).toBe(false);
-    expect(await done(seeder, 'drain', '--node', one.id)).toMatchObject({ isSafe: true, solePacks: 0 });
+    expect(await done(seeder, 'drain', '--node', one.id)).toMatchObject({ isWaiting: false, onlyInGlance: [] });
     const refused = await quarry(one, 'fetch', 'base', at('refused'));
     expect(refused.code).toBe(4);
     expect(refused.err).toContain('DAEMON_DRAINING');

@@ -23,7 +23,6 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   let glance: Glance;
   let seeder: Member;
   let killed: GatewayNode;
-  let usual: GatewayNode;
   let other: GatewayNode;
   const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
   const sentByGlance = async (id: string): Promise<number> =>
@@ -46,9 +45,8 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     // Without Keystone an image has no owner, and a gateway gives it this domain.
     const origin = ['--origin', 'glance', '--origin-url', glance.url, '--raw-images', 'false'];
     seeder = await cluster.startSeeder([], origin);
-    [killed, usual, other] = await Promise.all([start('killed'), start('usual'), start('other')]);
-    for (const node of [killed, usual, other])
-      await until(async () => (await node.client.call(showStatus)).members === 4);
+    [killed, other] = await Promise.all([start('killed'), start('other')]);
+    for (const node of [killed, other]) await until(async () => (await node.client.call(showStatus)).members === 3);
   });
 
   afterAll(async () => {
@@ -59,7 +57,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   test('comes from a host in another zone, which has copied it from the first host, until it is deleted', async () => {
     const first = await start('first');
     const far = await start('far', '--zone', 'far');
-    await until(async () => (await seeder.client.call(showStatus)).members === 6);
+    await until(async () => (await seeder.client.call(showStatus)).members === 5);
     const pinnedOn = async (): Promise<string[]> =>
       (await seeder.client.call(showPins)).pins.flatMap(({ host, state }) => (state === 'complete' ? host : [])).sort();
     const readiness = async () => (await seeder.client.call(showStatus)).readiness;
@@ -68,7 +66,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     expect(await pinnedOn()).toEqual([first.id, far.id].sort());
 
     await first.kill();
-    await until(async () => (await seeder.client.call(showStatus)).members === 5);
+    await until(async () => (await seeder.client.call(showStatus)).members === 4);
     const caveat = expect.stringContaining('watch.everyMs');
     expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 1, storeBytes: 0, caveat });
     await expectOn(other, image);
@@ -114,16 +112,6 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
     expect(await presentBytes(seeder)).toBe(IMAGE_BYTES);
     expect(await presentBytes(other)).toBe(0);
     await killed.kill();
-    await expectOn(other, image);
-    expect(await sentByGlance(image.id)).toBe(0);
-  });
-
-  test('comes from the seeder when the host was drained', async () => {
-    const image = await shelve(usual, 'evacuated');
-    await knows(usual, [image.id]);
-    const drained = await runQuarry(['drain', '--json', '--socket', join(usual.directory, 'control.sock')]);
-    expect(JSON.parse(drained.out)).toMatchObject({ isSafe: true });
-    await usual.kill();
     await expectOn(other, image);
     expect(await sentByGlance(image.id)).toBe(0);
   });

@@ -19,12 +19,10 @@ export async function openPins(
   deps: PinsDeps,
   lifecycle: Lifecycle,
 ): Promise<{ readonly pins: PinService; readonly requestPins: RequestPins }> {
-  const sparing = { ...deps, swarm: sparingStore(deps.swarm) };
   const works: PinServiceDeps['works'] = {
     operator: createLocalWork(deps),
     prefetch: createImageWork(deps),
-    shelve: new SnapshotWork(sparing),
-    drain: createImageWork(sparing),
+    shelve: new SnapshotWork({ ...deps, swarm: sparingStore(deps.swarm) }),
     lazy: createLazyWork(deps, lifecycle),
   };
   const pins = new PinService({ ...deps, works });

@@ -56,5 +56,4 @@ export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', 
   pins: [1, pb.repeated(pinStatus, MAX_LISTED_PINS)],
   roomBytes: [2, pb.optional(pb.uint())],
   roomWithBasesBytes: [3, pb.optional(pb.uint())],
-  isEvacuated: [4, pb.optional(pb.bool)],
 });

@@ -2,7 +2,7 @@
 import type { ImageRecord, ImageRef, ManifestId } from '@quarry/content';
 
 /** The order is part of the protocol. */
-export const pinOwners = ['operator', 'prefetch', 'shelve', 'drain', 'lazy'] as const;
+export const pinOwners = ['operator', 'prefetch', 'shelve', 'lazy'] as const;
 export type PinOwner = (typeof pinOwners)[number];
 
 export interface OwnerRules {
@@ -25,7 +25,6 @@ export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
   operator: { requester: 'none', isShared: true, isWeak: false, outlivesImage: false, maxPins: Infinity },
   prefetch: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 4096 },
   shelve: { requester: 'trusted', isShared: true, isWeak: true, outlivesImage: false, maxPins: 8192 },
-  drain: { requester: 'member', isShared: false, isWeak: true, outlivesImage: false, maxPins: 1024 },
   lazy: { requester: 'member', isShared: false, isWeak: false, outlivesImage: true, maxPins: 1024 },
 };
 
@@ -101,8 +100,6 @@ export interface PinAnswer {
   readonly roomBytes?: number | undefined;
   /** Like `roomBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
   readonly roomWithBasesBytes?: number | undefined;
-  /** Whether a drain of this host has ended, so that no seeder still copies from it. */
-  readonly isEvacuated?: boolean | undefined;
 }
 
 /** A host with a small cache keeps only the changes of a snapshot. They spare the store most. */

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import type { PeerId } from '@quarry/content';
-import { chooseHosts, rankFor } from '../src/cluster/decide-hosts.ts';
+import { chooseHosts } from '../src/cluster/decide-hosts.ts';
 import type { Candidate } from '../src/cluster/decide-hosts.ts';
 
 const memberOf = (name: string, zone: string, role: Candidate['role'] = 'node'): Candidate => ({
@@ -21,7 +21,10 @@ const members = [
 
 test('each host comes first for about the same number of images', () => {
   const hosts = Array.from({ length: 10 }, (_, i) => `12D3KooW${i}`);
-  const firsts = Array.from({ length: 400 }, (_, i) => rankFor(`image-${i}`, hosts, String)[0]);
+  const all = hosts.map((host) => memberOf(host, 'a'));
+  const one = { nodes: [], zones: [], percent: 100, replicasPerZone: 1 };
+  const firsts = Array.from({ length: 400 }, (_, i) => chooseHosts(all, one, `image-${i}`).chosen[0]?.peer);
+  expect(new Set(firsts)).toEqual(new Set(hosts));
   for (const host of hosts) expect(firsts.filter((first) => first === host).length).toBeLessThan(80);
 });
 

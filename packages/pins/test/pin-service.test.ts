@@ -16,6 +16,7 @@ import {
   packId,
   wanted,
   PACK_CHUNKS,
+  viewOf,
 } from './pin-world.ts';
 
 const base = await imageOf('base', [0, 1]);
@@ -109,18 +110,21 @@ test('a download goes on after a failure and after a restart, without another re
 });
 
 test('an end survives a restart: the latest one of a prefetch, and the last one of a member, at most a week', async () => {
+  const view = await viewOf(web, [4]);
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(lives, async (all) => {
     const { seeder, node } = await start();
+    await seeder.download(view);
     for (const lifeMs of all) {
       await seeder.request(node, { add: [wanted('prefetch', web, lifeMs)] });
-      await node.request(seeder, { add: [wanted('drain', web, lifeMs)] });
+      await node.request(seeder, { add: [wanted('lazy', view, lifeMs)] });
     }
     for (const host of [seeder, node]) await host.stop().then(() => host.start());
     const lastMs = all.at(-1) ?? 0;
     expect([...node.pins().list(), ...seeder.pins().list()]).toMatchObject([
       { lifeMs: Math.max(...all) },
-      { lifeMs: Math.min(lastMs, 7 * DAY_MS) },
+      // After its start, a seeder gives hosts an hour to renew their pins.
+      { lifeMs: Math.max(3_600_000, Math.min(lastMs, 7 * DAY_MS)) },
     ]);
   });
   await fc.assert(property, { numRuns: propertyRuns(20) });
@@ -151,7 +155,7 @@ describe('a host refuses', () => {
     const { seeder, node, other, run } = await start();
     await seeder.request(node, { add: [wanted('prefetch', web), wanted('shelve', web)] });
     await node.pins().pinLocal(nameOfPin(wanted('operator', web)));
-    const all = (['operator', 'prefetch', 'shelve', 'drain', 'lazy'] as const).map((owner) => wanted(owner, web, 1));
+    const all = (['operator', 'prefetch', 'shelve', 'lazy'] as const).map((owner) => wanted(owner, web, 1));
     const answers = await other.request(node, { add: all, remove: all.map(nameOfPin), isListing: true });
     expect(answers.map(({ state, wantedBytes }) => [state, wantedBytes])).toEqual(answers.map(() => ['refused', 0]));
     expect(await run(removePins(other, node.peer, [nameOfPin(wanted('prefetch', web))]))).toBe(false);
@@ -166,7 +170,7 @@ describe('a host refuses', () => {
 
   test('the requests of a node that sends too many', async () => {
     const { seeder, node } = await start();
-    const remove = Array.from({ length: 2048 }, () => nameOfPin(wanted('drain', web)));
+    const remove = Array.from({ length: 2048 }, () => nameOfPin(wanted('lazy', web)));
     await expect(node.request(seeder, { remove })).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
     await seeder.request(node, { remove });
   });
@@ -187,22 +191,6 @@ describe('space', () => {
       }
     });
     await fc.assert(property, { numRuns: propertyRuns(30) });
-  });
-
-  test('a seeder gives a node a quarter of it, only for private images, and evicts nothing for that', async () => {
-    const { seeder, node, other } = await start();
-    const stateOf = async (from: typeof node, image: typeof base) =>
-      (await from.request(seeder, { add: [wanted('drain', image)] }))[0]?.state;
-    expect(await stateOf(node, base)).toBe('refused');
-    seeder.state.freeBytes = 2 * PACK_BYTES;
-    expect(await stateOf(node, web)).toBe('refused');
-    seeder.state.freeBytes = Infinity;
-    seeder.state.maxPinnedBytes = 16 * PACK_BYTES;
-    expect([await stateOf(node, web), await stateOf(node, mail), await stateOf(other, mail)]).toEqual([
-      'complete',
-      'refused',
-      'complete',
-    ]);
   });
 
   test('a full store evicts other images first, then ends weak pins, and never those of an operator', async () => {
@@ -232,12 +220,12 @@ describe('space', () => {
   });
 });
 
-test.for(['prefetch', 'shelve', 'drain'] as const)(
+test.for(['prefetch', 'shelve'] as const)(
   'a pin of a snapshot that only Glance has fails, and only a prefetch makes a seeder read it: %s',
   async (owner) => {
     const world = createWorld();
     const requester = await world.add('seeder');
-    const host = await world.add(owner === 'drain' ? 'seeder-2' : 'a');
+    const host = await world.add('a');
     host.state.isSourceLost = true;
     const statuses = await requester.request(host, { add: [wanted(owner, await imageOf('evicted', [4]))] });
     expect(statuses).toMatchObject([{ state: 'failed', reason: expect.stringContaining('a pin cannot read Glance') }]);
@@ -248,8 +236,7 @@ test.for(['prefetch', 'shelve', 'drain'] as const)(
 test('a weak pin on a seeder ends when the chunks of a pack are evicted, although its descriptor stays', async () => {
   const world = createWorld();
   const seeder = await world.add('seeder');
-  const host = await world.add('a');
-  await host.request(seeder, { add: [wanted('drain', await imageOf('drained', [4]))] });
+  await seeder.request(seeder, { add: [wanted('prefetch', await imageOf('evicted', [4]))] });
   await seeder.store.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
   await world.clock.advance(1000);
   expect([(await seeder.store.pins()).size, seeder.state.storedChunks]).toEqual([0, PACK_CHUNKS]);

@@ -145,7 +145,6 @@ export function createWorld() {
       maxWithBasesBytes: Infinity,
       freeBytes: Infinity,
       isDraining: false,
-      isEvacuated: false,
       /** What a download does before it stores chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
       /** Whether only Glance has the chunks. */
@@ -210,7 +209,6 @@ export function createWorld() {
       isSigned: isValid,
       hasTombstone: ({ ref }) => tombstones.has(ref),
       isDraining: () => state.isDraining,
-      isEvacuated: () => state.isEvacuated,
       readSpace: async () => state,
       freeBytes: async () => state.freeBytes,
       downloads: createDownloadTable({ clock }),

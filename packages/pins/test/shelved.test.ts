@@ -295,17 +295,31 @@ describe('the seeder', () => {
     expect([nodes[0].content()[4], nodes[1].content()[4]]).toEqual([undefined, undefined]);
   });
 
-  test.for([1, 2])('deletes a copy that cannot move when its drain has ended, with %i wanted', async (copies) => {
-    const { nodes, shelve, hostsOf, clock, settings } = await start(['a', 'b']);
-    settings.copies = copies;
+  test.for([1, 2])('leaves a copy that cannot move on a drained host, with %i wanted', async (wantedCopies) => {
+    const { nodes, shelve, hostsOf, clock, settings, copies } = await start(['a', 'b']);
+    settings.copies = wantedCopies;
     nodes[1].state.maxPinnedBytes = 1;
     await shelve(nodes[0], web);
     nodes[0].state.isDraining = true;
+    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
+    await clock.advance(15_000);
+    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: [], unplaced: ['web'] });
+    expect(copies.movesFrom(nodes[1].peer)).toEqual({ moving: [], unplaced: [] });
     await clock.advance(5 * MINUTE_MS);
     expect(hostsOf(web)).toEqual(['n1']);
-    nodes[0].state.isEvacuated = true;
-    await clock.advance(2 * MINUTE_MS);
-    expect([hostsOf(web), nodes[0].content()[4]]).toEqual([[], undefined]);
+  });
+
+  test('reports a copy as moving until another host has all of it', async () => {
+    const { nodes, shelve, hostsOf, clock, copies } = await start(['a', 'b']);
+    const gate = Promise.withResolvers<void>();
+    nodes[1].state.beforeFetch = () => gate.promise;
+    await shelve(nodes[0], web);
+    nodes[0].state.isDraining = true;
+    await clock.advance(5 * MINUTE_MS);
+    expect(copies.movesFrom(nodes[0].peer)).toEqual({ moving: ['web'], unplaced: [] });
+    gate.resolve();
+    await clock.advance(MINUTE_MS);
+    expect([hostsOf(web), copies.movesFrom(nodes[0].peer)]).toEqual([['n2'], { moving: [], unplaced: [] }]);
   });
 
   test('leaves only the copy of the first host if the operator lowers the number to one', async () => {

@@ -55,6 +55,16 @@ export async function startSite() {
     await until(async () => (await list()).some(({ peer, isConnected }) => peer === node.id && isConnected));
     return { ...node, name };
   };
+  /** Uploads a shelved snapshot, and resolves to its id. Each chunk has the mark of that id. */
+  const upload = async (host: GatewayNode): Promise<string> => {
+    const id = glance.queueSnapshot();
+    const body = randomBytes(DISK_BYTES);
+    for (let at = 1024; at < DISK_BYTES; at += MARK_EVERY_BYTES) body.write(markOf(id), at);
+    const headers = { 'content-type': 'application/octet-stream', 'x-auth-token': 'tenant' };
+    const { status } = await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', headers, body });
+    expect(status).toBe(204);
+    return id;
+  };
   return {
     seeder,
     startSeeder,
@@ -71,14 +81,10 @@ export async function startSite() {
       await host.kill();
       await until(async () => !(await list()).some(({ peer, isConnected }) => peer === host.id && isConnected));
     },
-    /** Resolves to the id of the snapshot, when the host has pinned it. Each chunk has the mark of that id. */
+    upload,
+    /** Resolves to the id of the snapshot, when the host has pinned it. */
     async shelve(host: GatewayNode): Promise<string> {
-      const id = glance.queueSnapshot();
-      const body = randomBytes(DISK_BYTES);
-      for (let at = 1024; at < DISK_BYTES; at += MARK_EVERY_BYTES) body.write(markOf(id), at);
-      const headers = { 'content-type': 'application/octet-stream', 'x-auth-token': 'tenant' };
-      const { status } = await fetch(`${host.url}/v2/images/${id}/file`, { method: 'PUT', headers, body });
-      expect(status).toBe(204);
+      const id = await upload(host);
       await until(() => hasPinned(host, id));
       return id;
     },

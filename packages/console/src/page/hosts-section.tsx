@@ -131,7 +131,7 @@ function Host({ member, isSelf, again }: { member: HostRow; isSelf: boolean; aga
           button('End the ban', '/v1/unban', { peer, isClusterWide: true }, `All hosts accept ${name} again.`)}
         {state !== 'banned' && state !== 'removed' && (
           <>
-            {button('Drain', '/v1/drain', node, 'This host takes no new images. Seeders copy what only it has.')}
+            {button('Drain', '/v1/drain', node, 'This host takes no new images. Its copies move to other hosts.')}
             {button('End drain', '/v1/undrain', node, 'This host takes new images again.')}
             {role === 'seeder' && button('Pause', '/v1/pause', node, 'Paused: this host does not read from Glance.')}
             {role === 'seeder' && button('Resume', '/v1/resume', node, 'Resumed: this host reads from Glance again.')}

@@ -15,6 +15,7 @@ type MemberReportName =
   | 'fetches'
   | 'fetch'
   | 'demand'
+  | 'moves'
   | 'names'
   | 'offer'
   | 'refusal'
@@ -23,7 +24,7 @@ type MemberReportName =
   | 'view';
 
 /** Returns a report as JSON, or undefined if it does not exist. `query` comes from a peer and is not checked. */
-type ReadMemberReport = (query: unknown, options: Abortable) => unknown;
+type ReadMemberReport = (query: unknown, options: Abortable & { readonly peer: PeerId }) => unknown;
 
 /** Limit on the requests of one peer, because some reports are large. */
 const REQUEST_LIMIT = { burst: 64, perSecond: 20 };
@@ -55,7 +56,7 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
     ): Promise<unknown> {
       const report = reports.get(name);
       if (!report || !(report.isForAll || deps.trusts(peer)) || !admits(peer as PeerId)) return undefined;
-      return await report.read(query, { signal });
+      return await report.read(query, { peer: peer as PeerId, signal });
     },
   };
 }

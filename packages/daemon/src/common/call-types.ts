@@ -248,19 +248,20 @@ export interface ControlSummary {
   readonly clusterBudget: { readonly bytesPerSecond: number | null; readonly reads: number | null } | null;
 }
 
-/** Progress of a node that is being drained. */
+/** Progress of a host that is being drained. Snapshots are named by their ids. */
 export interface DrainSummary {
-  /** Whether another node has each chunk of this one, as far as known, and no lazy file is incomplete. */
-  readonly isSafe: boolean;
-  /** Number of packs with chunks that only this node has, and of these chunks. */
-  readonly solePacks: number;
-  readonly soleChunks: number;
-  /** Images that other nodes are fetching, or have fetched without reporting it yet. */
-  readonly underWay: number;
-  /** Images with such chunks that all nodes refused or failed to fetch. */
-  readonly untaken: number;
-  /** Packs that belong to no known image, so no node can be asked to take them. */
-  readonly orphanPacks: number;
+  /** Whether a copy still moves, or a lazy file is incomplete. */
+  readonly isWaiting: boolean;
+  /** The snapshots for which a seeder or another host still needs this host. */
+  readonly movingCopies: readonly string[];
+  /** The shelved snapshots that cannot move now. */
+  readonly stayingCopies: readonly string[];
+  /** Whether these stay because no seeder answers. Otherwise no other host can take them. */
+  readonly isSeederMissing: boolean;
+  /** The staying copies, and the other images of which only this host has some chunks. Empty while `isWaiting`. */
+  readonly onlyInGlance: readonly { readonly image: string; readonly name: string }[];
+  /** On a seeder: the names of the hosts whose lazy files need it. */
+  readonly lazyHosts: readonly string[];
   /** The incomplete ones. */
   readonly lazyFiles: readonly LazyFileSummary[];
   readonly lazyReaders: LazyReaders;

@@ -73,7 +73,7 @@ export const coreMetrics = {
     'reader',
   ),
   quarry_lazy_read_wait_seconds_total: counter('Time for which reads of lazy files have waited for other hosts.'),
-  quarry_pins: gauge('Pins on this host, by owner: operator, prefetch, shelve, drain, lazy.', 'owner'),
+  quarry_pins: gauge('Pins on this host, by owner: operator, prefetch, shelve, lazy.', 'owner'),
   quarry_incomplete_pins: gauge('Pins on this host whose download runs or has failed, by owner.', 'owner'),
   quarry_shelved_snapshots: gauge('Snapshots of shelved instances that this seeder knows.'),
   quarry_shelved_ready_snapshots: gauge('Shelved snapshots whose chunks are all on connected compute hosts.'),

@@ -4,7 +4,7 @@ import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
 import { openBaseFile } from '@quarry/nova/host';
-import { createEvacuation, createLazyPins, openPins, pinOwners, type Evacuation } from '@quarry/pins';
+import { createLazyPins, openPins, pinOwners } from '@quarry/pins';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf } from '../config/nova-section.ts';
 import { MAX_PINNED_PART, pinLimitsOf } from '../config/pins-section.ts';
@@ -31,30 +31,20 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   /** A reload of the configuration changes them. */
   const pinLimits = { ...pinLimitsOf(parts.config) };
   const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
-  const evacuation: Evacuation = createEvacuation({
-    ...parts,
-    isSeeder,
-    requestPins: (...call) => requestPins(...call),
-    seeders: otherSeeders,
-    isTrackerTrusted: () => swarm.tracker()?.isTrusted === true,
-    ownPins: () => pins.list(),
-  });
   const { pins, requestPins } = await openPins(
     {
       ...parts,
       isSeeder,
       isDraining: () => operator.summary().isDraining,
-      isEvacuated: () => operator.summary().isDraining && evacuation.hasEnded(),
       trustsPeer: (peer) => peer === self.peer || parts.trustsPeer(peer),
       isExpelled: operator.isExpelled,
       findMember: (peer) => swarm.services.client.members().get(peer),
       isSigned: (record) => isTrusted(parts.trust, record) && hasValidSignature(record),
       hasTombstone: (record) => swarm.hasTombstone(record),
       async readSpace() {
-        const freeBytes = await parts.freeBytes();
-        const allowedBytes = store.usage().storedBytes + freeBytes;
+        const allowedBytes = store.usage().storedBytes + (await parts.freeBytes());
         const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
-        return { freeBytes, maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
+        return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
       openBaseFile: (image) => openBaseFile(novaSectionOf(parts.config).instancesPath, image),
       async deleteCopy(image) {
@@ -86,7 +76,6 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       },
       lifecycle,
     ),
-    evacuation,
   };
 }
 

@@ -127,6 +127,8 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         copies?.noteRefusal(v.parse(refusalSchema, refusal));
         return true;
       });
+      // The answer names only snapshots that the asking host has reported or uploaded.
+      parts.memberReports.provide('moves', (_, { peer }) => copies?.movesFrom(peer), { isForAll: true });
       const running = copies.run(lifecycle);
       lifecycle.onClose('the copies of shelved snapshots', () => running);
     },

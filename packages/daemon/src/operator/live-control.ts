@@ -3,9 +3,7 @@
  * is saved first and then applied, so it survives a restart.
  */
 import type { Limits } from '@quarry/summaries';
-import type { ImageCatalog, PackStore, PeerId } from '@quarry/content';
-import type { Evacuation } from '@quarry/pins';
-import type { LazyFiles } from '@quarry/files';
+import type { PeerId } from '@quarry/content';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
 import type { Network } from '@quarry/network';
 import type { Clock, Logger } from '@quarry/runtime';
@@ -20,27 +18,21 @@ import { audited } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlRoute } from '../control/control-call.ts';
 import { ControlError } from '../control/control-error.ts';
-import type { ImageLabels } from '../images/image-names.ts';
-import { affectedImages } from '../images/purge-images.ts';
+import { findSoleImages, readDrainProgress, type DrainDeps } from './drain-progress.ts';
 import { eventOfSetting } from './host-events.ts';
 import type { HostFile } from './host-file.ts';
 import { liveRoutes } from './live-routes.ts';
 import { createMemberAnswerer, forwarding } from './member-routes.ts';
 import type { BannedPeers, OperatorState, SettingFile } from './operator-state.ts';
 
-interface OpenLiveControlDeps {
+interface OpenLiveControlDeps extends DrainDeps {
   readonly operator: OperatorState;
-  readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string };
+  readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string; readonly role: string };
   readonly hostNames: () => ReadonlyMap<string, string>;
   readonly hostList: HostList;
   readonly swarm: QuarrySwarm;
   readonly network: Pick<Network, 'addresses'>;
   readonly trustsPeer: (peer: string) => boolean;
-  readonly evacuation: Evacuation;
-  readonly store: PackStore;
-  readonly catalog: ImageCatalog;
-  readonly labels: ImageLabels;
-  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -83,20 +75,8 @@ export function openLiveControl(
     ...operator,
     live,
     swarm,
-    async previewDrain(options) {
-      return await affectedImages(deps, await deps.evacuation.findSolePacks(options), options);
-    },
-    async drain(options) {
-      const progress = await deps.evacuation.round(options);
-      const lazyFiles = await deps.lazyFiles.list(options);
-      const lazyReaders = await deps.lazyFiles.findReaders();
-      return {
-        isSafe: progress.solePacks === 0 && lazyFiles.length === 0,
-        ...progress,
-        lazyFiles,
-        lazyReaders,
-      };
-    },
+    previewDrain: (options) => findSoleImages(deps, options),
+    drain: (options) => readDrainProgress(deps, options),
     findPeer,
     isSeeder,
     logger,

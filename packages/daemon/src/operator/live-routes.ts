@@ -38,10 +38,9 @@ interface LiveRoutesDeps {
   readonly logger: Logger;
   readonly swarm: Pick<QuarrySwarm, 'setPaused' | 'issueSetting'>;
   readonly isSeeder: boolean;
-  /** The images with chunks that no seeder has. */
+  /** The images with chunks that no other host has. */
   readonly previewDrain: (options: Abortable) => Promise<AffectedImages>;
-  /** See `Evacuation.round`. */
-  readonly drain: (options: Abortable & { readonly isAnew: boolean }) => Promise<DrainSummary>;
+  readonly drain: (options: Abortable) => Promise<DrainSummary>;
   /** Returns the peer id of the host that an operator means. */
   readonly findPeer: (host: string, purpose: 'ban' | 'unban') => string;
 }
@@ -95,12 +94,12 @@ export function liveRoutes(deps: LiveRoutesDeps): readonly ControlRoute[] {
     routeOf(api.resume, ({ note }) => setPaused(false, note)),
     routeOf(api.drain, async ({ note, signal }) => {
       await setState({ isDraining: true }, note, 'draining: this host takes no new images');
-      return await drain({ signal, isAnew: true });
+      return await drain({ signal });
     }),
     routeOf(api.previewDrain, ({ signal }) => deps.previewDrain({ signal })),
     routeOf(api.continueDrain, async ({ signal }) => {
       if (!summary().isDraining) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is not being drained');
-      return await drain({ signal, isAnew: false });
+      return await drain({ signal });
     }),
     routeOf(api.undrain, ({ note }) =>
       setState({ isDraining: false, removedPeer: undefined }, note, 'this host takes new images again'),

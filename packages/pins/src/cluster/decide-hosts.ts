@@ -44,7 +44,7 @@ export function chooseHosts(
  * Sorts items into an order that differs from key to key, and changes little when an item comes or goes (rendezvous
  * hashing; Thaler and Ravishankar, 1998).
  */
-export function rankFor<Item>(key: string, items: readonly Item[], nameOf: (item: Item) => string): Item[] {
+function rankFor<Item>(key: string, items: readonly Item[], nameOf: (item: Item) => string): Item[] {
   return items
     .map((item) => ({ item, score: digestHex(Buffer.from(`${key} ${nameOf(item)}`)) }))
     .sort((a, b) => (a.score < b.score ? -1 : 1))

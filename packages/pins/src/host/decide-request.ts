@@ -1,5 +1,5 @@
 /** Decides whether a host accepts the request for a new pin. Pure. `decide-space.ts` decides about its size later. */
-import { isGuestView, publicDomain } from '@quarry/content';
+import { isGuestView } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { ownerRules } from '../pin.ts';
 import type { WantedPin } from '../pin.ts';
@@ -27,7 +27,6 @@ export function findObstacle({ owner, record }: WantedPin, from: Requester, host
   if (owner === 'lazy') return undefined;
   if (host.isDraining) return 'this host takes no new images';
   if (isGuestView(record.ref)) return 'only a lazy file pins a raw image';
-  if (!from.isTrusted && record.domain === publicDomain) return 'a node need not save a public image: Glance has it';
   if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';
   if (host.hasTombstone(record)) return 'the image was deleted';
   return undefined;

@@ -12,8 +12,6 @@ export interface Reservation {
   readonly needs: PinNeeds;
   /** Whether it is the copy of a shelved snapshot. A seeder fits these into the room that the other pins leave. */
   readonly isCopy: boolean;
-  /** The peer that has requested the pin, if this host does not trust it. */
-  readonly stranger: string | undefined;
 }
 
 export interface Space {
@@ -21,35 +19,20 @@ export interface Space {
   readonly maxPinnedBytes: number;
   /** Maximum size of these pins together with the base images of shelved snapshots. */
   readonly maxWithBasesBytes: number;
-  /** Bytes that the store can take without evicting anything. */
-  readonly freeBytes: number;
 }
 
 export type PresentChunks = (pack: PackId) => ChunkSet | undefined;
-
-/** The part of `maxPinnedBytes` that one peer may take, if this host does not trust it. */
-const STRANGER_SHARE = 0.25;
 
 /** Returns why the host refuses the new reservation. Undefined: it fits. Chunks that pins share count once. */
 export function findLackOfSpace(
   added: Reservation,
   others: readonly Reservation[],
-  { maxPinnedBytes, freeBytes }: Space,
-  present: PresentChunks,
+  { maxPinnedBytes }: Space,
 ): string | undefined {
-  const exceeds = (limitBytes: number, counted: readonly Reservation[], bytesOf: (all: PinNeeds) => number) => {
-    const bytes = bytesOf(unionOf([added, ...counted]));
-    return bytes > limitBytes && bytes > bytesOf(unionOf(counted));
-  };
   const withoutCopies = others.filter(({ isCopy }) => !isCopy);
-  if (exceeds(maxPinnedBytes, withoutCopies, totalBytesOf))
-    return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
-  const own = withoutCopies.filter(({ stranger }) => stranger === added.stranger);
-  if (added.stranger !== undefined && exceeds(STRANGER_SHARE * maxPinnedBytes, own, totalBytesOf))
-    return 'the pins of one node may take a quarter of pins.maxBytes on this seeder';
-  if (added.stranger !== undefined && exceeds(freeBytes, others, (needs) => arrivingBytesOf(needs, present)))
-    return `its cache has only ${formatBytes(Math.max(0, freeBytes))} of free space, and this pin evicts nothing. Run "quarry gc --max SIZE" there, or raise cache.maxBytes`;
-  return undefined;
+  const bytes = totalBytesOf(unionOf([added, ...withoutCopies]));
+  if (bytes <= maxPinnedBytes || bytes <= totalBytesOf(unionOf(withoutCopies))) return undefined;
+  return `pins may take ${formatBytes(maxPinnedBytes)} on this host. Raise pins.maxBytes and cache.maxBytes, or free disk space`;
 }
 
 /** See `PinAnswer`. */
@@ -107,12 +90,6 @@ export function totalBytesOf({ chunks, meanChunkBytes }: PinNeeds): number {
   let bytes = 0;
   for (const [pack, set] of chunks) bytes += countChunks(set) * (meanChunkBytes.get(pack) ?? 0);
   return Math.round(bytes);
-}
-
-/** Counts whole segments, because the tracker may assign them. */
-function arrivingBytesOf(needs: PinNeeds, present: PresentChunks): number {
-  const segments = wholeSegmentsOf(missingChunksOf(needs.chunks, present));
-  return totalBytesOf({ ...needs, chunks: missingChunksOf(segments, present) });
 }
 
 /** All chunks of the segments in which these chunks lie. */

@@ -1,4 +1,4 @@
-/** The work of the pins that copy a whole image to this host: for a prefetch, and for a drain. */
+/** The work of a prefetch, which copies a whole image to this host. */
 import { asImage, type PackId } from '@quarry/content';
 import { listImage, openImageFile } from '@quarry/download';
 import type { ImageFile } from '@quarry/download';

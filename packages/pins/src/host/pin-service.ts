@@ -22,10 +22,6 @@ export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' 
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
-  /** See `PinAnswer.isEvacuated`. */
-  readonly isEvacuated: () => boolean;
-  /** Whether the peer is this host, or a seeder. */
-  readonly trustsPeer: (peer: string) => boolean;
   /** Whether the whole cluster has banned or removed the peer. */
   readonly isExpelled: (peer: string) => boolean;
   readonly readSpace: () => Promise<Space>;
@@ -110,7 +106,7 @@ export class PinService {
     const reported = new Set([...added, ...removed.filter(({ state }) => state === 'ending'), ...listed]);
     const statuses = Array.from(reported, (running) => running.status());
     for (const running of added) running.isReported = true;
-    return { ...room, isEvacuated: this.#deps.isEvacuated(), pins: [...refused, ...statuses] };
+    return { ...room, pins: [...refused, ...statuses] };
   }
 
   /** Pins what this host has of an image, for an operator. @throws PinError PIN_REFUSED */
@@ -213,13 +209,10 @@ export class PinService {
   }
 
   async #reserve(running: RunningPin, needs: PinNeeds): Promise<void> {
-    const { store, readSpace, trustsPeer } = this.#deps;
-    const { owner, requester } = running.pin;
-    const space = await readSpace();
+    const space = await this.#deps.readSpace();
     // No await from here on: concurrent pins must not count the same free space.
-    const stranger = requester === '' || trustsPeer(requester) ? undefined : requester;
-    const added = { needs, isCopy: owner === 'shelve', stranger };
-    const reason = findLackOfSpace(added, this.#reservations(), space, (pack) => store.present(pack));
+    const added = { needs, isCopy: running.pin.owner === 'shelve' };
+    const reason = findLackOfSpace(added, this.#reservations(), space);
     if (reason !== undefined) throw refusal(reason);
     running.reservation = added;
   }

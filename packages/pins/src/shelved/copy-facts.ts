@@ -13,8 +13,6 @@ export interface HostRoom extends CopyHost {
   readonly roomBytes: number;
   /** The size that its copies may have together with their base packs. */
   readonly roomWithBasesBytes: number;
-  /** See `PinAnswer.isEvacuated`. */
-  readonly isEvacuated?: boolean;
   /** False for a host that has left a short time ago, and may come back. Its copies still count. */
   readonly isAvailable: boolean;
 }

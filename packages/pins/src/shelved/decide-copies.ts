@@ -122,8 +122,8 @@ function findSurplus({ snapshot, copies, kept, added }: Plan, wantedCopies: numb
   const others = copies.filter((copy) => copy.bin.host.isAvailable && !kept.includes(copy));
   if (wantedCopies === 0 || kept.some(isSource)) return others;
   if (kept.length + added.length > 0) return others.filter((copy) => copy.state === 'failed');
-  // The snapshot has no place. A drained host keeps it while a seeder may still be copying it from there.
-  return others.filter((copy) => copy.bin.host.isEvacuated === true || !mustLeave(copy, snapshot));
+  // The snapshot has no place. A drained host keeps it until another host has room.
+  return others.filter((copy) => !mustLeave(copy, snapshot));
 }
 
 function isSource({ state, bin }: Placed): boolean {

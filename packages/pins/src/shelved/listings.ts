@@ -13,7 +13,8 @@ export interface Listing {
   /** See `PinAnswer.roomBytes`. Pins of images that the seeder does not know are subtracted. */
   roomBytes: number;
   roomWithBasesBytes: number;
-  isEvacuated: boolean;
+  /** The pinned images that the seeder does not know. */
+  unknownImages: readonly ImageRef[];
   /** Whether the host has answered the last request. */
   isAnswering: boolean;
   /** Times of `Clock.now`. */
@@ -56,7 +57,7 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
     const unknownBytes = unknown.reduce((sum, { wantedBytes }) => sum + wantedBytes, 0);
     listing.roomBytes = Math.max(0, roomBytes - unknownBytes);
     listing.roomWithBasesBytes = Math.max(0, roomWithBasesBytes - unknownBytes);
-    listing.isEvacuated = answer.isEvacuated === true;
+    listing.unknownImages = unknown.map(({ image }) => image);
     listing.answeredAtMs = clock.now();
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
@@ -104,7 +105,7 @@ function newListing(peer: PeerId): Listing {
     pins: new Map(),
     roomBytes: 0,
     roomWithBasesBytes: 0,
-    isEvacuated: false,
+    unknownImages: [],
     isAnswering: true,
     answeredAtMs: -Infinity,
     dueAtMs: -Infinity,

@@ -10,6 +10,7 @@ import type { Holder } from '../groups.ts';
 import type { PinRequest, ShelvedOn } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
+import { decisionOf, findMoves, type Decision, type Moves } from './find-moves.ts';
 import type { Unready } from './forecast.ts';
 import { findKnownSnapshots, wantedPinOf, type KnownSnapshotsDeps } from './known-snapshots.ts';
 import { holdersIn, roomOf, type KnownSnapshot } from './listed-pins.ts';
@@ -67,6 +68,7 @@ export class ShelvedCopies {
   readonly #startedAtMs: number;
   #restUntilMs = -Infinity;
   #hasSeenAll = false;
+  #decision: Decision | undefined;
   /** The last round in which another seeder has decided. An older list may lack the copies that it has made. */
   #followedAtMs = -Infinity;
 
@@ -128,6 +130,15 @@ export class ShelvedCopies {
     });
   }
 
+  /** For a host that is being drained. The next round lists that host, so a drain does not wait for its regular turn. */
+  movesFrom(host: PeerId): Moves {
+    const listing = this.#listings.findOrAdd(host);
+    listing.dueAtMs = -Infinity;
+    const unpinned = this.#offers.values().filter((offer) => offer.host === host && !offer.isPinned);
+    const offered = unpinned.flatMap(({ image }) => (this.#deps.describe(image) ? image : []));
+    return findMoves(this.#decision, listing, offered);
+  }
+
   /** Takes a refusal that the seeder that decides has got. */
   noteRefusal(refusal: Refusal): void {
     this.#fromStore.reads.noteRefusal(refusal);
@@ -182,6 +193,7 @@ export class ShelvedCopies {
     const known = this.#fromStore.withDeliveries(await this.#findSnapshots(listings, { hasSeenHosts, wallMs }));
     const beganAtMs = clock.now();
     const changes = mayDecide ? decideCopies(known, rooms, wantedCopies()) : [];
+    this.#decision = mayDecide ? decisionOf(known, changes, rooms, hasSeenHosts) : undefined;
     const findUnable = (image: ImageRef): ReadonlySet<string> => this.#requested.get(image) ?? new Set();
     await this.#fromStore.plan({ known, wallMs, hosts: rooms, hasSeenHosts, findUnable }, { mayRead: mayDecide });
     if (changes.length === 0)

@@ -1,19 +1,17 @@
 /** Commands that change a running daemon: `limits`, `drain`, `pause` and `ban`. */
 import type { Limits } from '@quarry/summaries';
-import { formatRate, printableData } from '@quarry/runtime';
+import { formatRate } from '@quarry/runtime';
 import { badOption, CliError } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
-import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
-import type { ConfirmFlags } from '../../cli/confirm.ts';
 import type { Cli, GivenSettings, Names } from '../../cli/feature-cli.ts';
 import { SettingOption } from '../../cli/setting-option.ts';
 import { textTable } from '../../cli/terminal.ts';
 import { finiteOrNull } from '../../common/call-types.ts';
-import type { BannedPeer, ClusterReport, DrainSummary } from '../../common/call-types.ts';
+import type { BannedPeer, ClusterReport } from '../../common/call-types.ts';
 import { coreSettings } from '../../config/settings.ts';
 import * as api from '../../control/control-api.ts';
-import { lazyFileLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
 import type { Feature } from '../../node/node.ts';
+import { addDrain } from './drain.ts';
 
 export const operator: Feature = {
   name: 'operator',
@@ -75,54 +73,6 @@ function parseLimit(key: `limits.${keyof Limits}`, given: GivenSettings): number
 
 function rateText(bytesPerSecond: number | null): string {
   return formatRate(bytesPerSecond ?? Infinity);
-}
-
-const ROUND_MS = 2000;
-
-/** Adds `drain` and `undrain`, for hosts that leave service. */
-function addDrain(cli: Cli): void {
-  const drain = addConfirmFlags(
-    cli.program
-      .command('drain')
-      .description('Prepare a host for removal: seeders copy what only it has, and lazy files are completed')
-      .option('--node <host>', 'On a seeder: another host')
-      .option('--no-wait', 'Do not wait until the seeders have copied everything'),
-  ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
-  cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
-    const { send, terminal, clock, signal } = session;
-    const { node, wait } = flags;
-    const question = (list: string): string => `The host will take no new images. Seeders copy ${list}`;
-    if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
-    let summary = await send(api.drain, { node });
-    while (wait && !summary.isSafe && (summary.underWay > 0 || summary.lazyFiles.length > 0)) {
-      terminal.note(...drainText(summary).split('\n'));
-      await clock.sleep(ROUND_MS, { signal });
-      summary = await send(api.continueDrain, { node });
-    }
-    terminal.result(summary, (shown) => [drainText(shown), ...lazyReaderLines(shown.lazyReaders)].join('\n'));
-    if (wait && !summary.isSafe)
-      throw new CliError(
-        'CLI_INCOMPLETE',
-        'Some images are only on the drained host, and no seeder copies them. If Glance has them, other hosts can read them there. The log shows which seeder refused, and why',
-      );
-  });
-  const undrain = cli.program
-    .command('undrain')
-    .description('Let a drained host take images again')
-    .option('--node <host>', 'On a seeder: another host')
-    .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
-  cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
-    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
-  );
-}
-
-function drainText({ isSafe, underWay, untaken, orphanPacks, lazyFiles }: DrainSummary): string {
-  if (isSafe) return 'Drained: seeders have everything that this host has.';
-  if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(printableData(lazyFiles)).join('; ')}`;
-  return [
-    `Only this host has parts of ${underWay + untaken} images. Seeders are copying ${underWay} of them.`,
-    ...(orphanPacks === 0 ? [] : [`${orphanPacks} packs belong to no known image and are not copied.`]),
-  ].join(' ');
 }
 
 const pauseCommands = [

@@ -1,0 +1,85 @@
+/** `quarry drain` and `quarry undrain`, for hosts that leave service. */
+import { counted, printableData } from '@quarry/runtime';
+import { CliError } from '../../cli/cli-error.ts';
+import { examples } from '../../cli/command-help.ts';
+import { addConfirmFlags, confirm } from '../../cli/confirm.ts';
+import type { ConfirmFlags } from '../../cli/confirm.ts';
+import type { Cli } from '../../cli/feature-cli.ts';
+import type { DrainSummary } from '../../common/call-types.ts';
+import * as api from '../../control/control-api.ts';
+import { lazyFileLines, lazyReaderLines } from '../../cli/lazy-file-lines.ts';
+
+const ROUND_MS = 2000;
+const MAX_LISTED_IMAGES = 20;
+
+export function addDrain(cli: Cli): void {
+  const drain = addConfirmFlags(
+    cli.program
+      .command('drain')
+      .description('Prepare a host for removal: its copies move to other hosts, and its lazy files are completed')
+      .option('--node <host>', 'On a seeder: another host')
+      .option('--no-wait', 'Do not wait for the copies and the lazy files'),
+  ).addHelpText('after', examples('quarry drain --dry-run', 'quarry drain --node compute-7'));
+  cli.run(drain, async (session, flags: ConfirmFlags & { node?: string; wait: boolean }) => {
+    const { send, terminal, clock, signal } = session;
+    const { node, wait } = flags;
+    const question = (list: string): string =>
+      `The host will take no new images, and its copies of shelved snapshots will move. No other host has ${list}`;
+    if (!(await confirm(session, flags, () => send(api.previewDrain, { node }), question))) return;
+    let summary = await send(api.drain, { node });
+    let shown = '';
+    while (wait && summary.isWaiting) {
+      const line = waitingLine(printableData(summary));
+      if (line !== shown) terminal.note(line);
+      shown = line;
+      await clock.sleep(ROUND_MS, { signal });
+      summary = await send(api.continueDrain, { node });
+    }
+    terminal.result(summary, drainText);
+    const problem = wait ? problemOf(summary) : undefined;
+    if (problem !== undefined) throw new CliError('CLI_INCOMPLETE', problem);
+  });
+  const undrain = cli.program
+    .command('undrain')
+    .description('Let a drained host take images again')
+    .option('--node <host>', 'On a seeder: another host')
+    .addHelpText('after', examples('quarry undrain', 'quarry undrain --node compute-7'));
+  cli.run(undrain, async ({ send, terminal }, { node }: { node?: string }) =>
+    terminal.result(await send(api.undrain, { node }), () => 'This host takes new images again.'),
+  );
+}
+
+function waitingLine({ lazyFiles, movingCopies }: DrainSummary): string {
+  if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(lazyFiles).join('; ')}`;
+  return `Waiting for ${counted(movingCopies.length, 'snapshot')} to move to other hosts.`;
+}
+
+function drainText(summary: DrainSummary): string {
+  const lines = summary.isWaiting ? [waitingLine(summary)] : endLines(summary);
+  return [...lines, ...lazyReaderLines(summary.lazyReaders)].join('\n');
+}
+
+function endLines(summary: DrainSummary): string[] {
+  const { onlyInGlance } = summary;
+  const state = problemOf(summary) === undefined ? 'Drained.' : 'This host takes no new images.';
+  if (onlyInGlance.length === 0) return [`${state} No image depends on its cache.`];
+  const listed = onlyInGlance.slice(0, MAX_LISTED_IMAGES).map(({ image, name }) => `  ${name}  ${image}`);
+  const more = onlyInGlance.length - listed.length;
+  // Without a seeder, this host cannot know what the others have.
+  const verb = summary.isSeederMissing ? 'may be' : 'will be';
+  return [
+    `${state} Without this host, ${counted(onlyInGlance.length, 'image')} ${verb} only in Glance:`,
+    ...listed,
+    ...(more > 0 ? [`  and ${more} more. --json lists all`] : []),
+  ];
+}
+
+/** Why the host is still of use to the cluster. Undefined: it may leave. */
+function problemOf({ lazyHosts, stayingCopies, isSeederMissing }: DrainSummary): string | undefined {
+  const snapshots = counted(stayingCopies.length, 'shelved snapshot');
+  if (lazyHosts.length > 0)
+    return `lazy files on ${lazyHosts.join(', ')} still need this seeder. Keep it running until they are complete`;
+  if (isSeederMissing) return `no seeder answers, so ${snapshots} cannot move. Start a seeder, and repeat the command`;
+  if (stayingCopies.length === 0) return undefined;
+  return `no other host can take ${snapshots}. Make room in the group and repeat the command, or go on without these copies`;
+}

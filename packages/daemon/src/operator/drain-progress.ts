@@ -1,0 +1,119 @@
+/** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
+import { asImage, imageKeyOf, isGuestView, isOwnRecord, publicDomain } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore, Signer } from '@quarry/content';
+import { isTrusted, type Trust } from '@quarry/download';
+import type { LazyFiles } from '@quarry/files';
+import { findUncopied, type Moves, type PinService } from '@quarry/pins';
+import type { Abortable, Logger } from '@quarry/runtime';
+import { textAs } from '@quarry/runtime/schema';
+import * as v from 'valibot';
+import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import type { AffectedImages, DrainSummary } from '../common/call-types.ts';
+import type { ImageLabels } from '../images/image-names.ts';
+import { affectedImages } from '../images/purge-images.ts';
+
+export interface DrainDeps {
+  readonly self: { readonly role: string };
+  readonly swarm: Pick<QuarrySwarm, 'tracker' | 'members' | 'holdings' | 'requestReport' | 'seedersFor' | 'askSeeder'>;
+  readonly store: Pick<PackStore, 'inventory' | 'findPack' | 'present' | 'access'>;
+  readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
+  readonly labels: Pick<ImageLabels, 'of'>;
+  readonly pins: Pick<PinService, 'list' | 'imagesOf'>;
+  readonly lazyFiles: Pick<LazyFiles, 'list' | 'findReaders'>;
+  readonly hostNames: () => ReadonlyMap<string, string>;
+  readonly signer: Signer;
+  readonly trust: Trust;
+  readonly logger: Logger;
+}
+
+type CopyProgress = Pick<DrainSummary, 'movingCopies' | 'stayingCopies' | 'isSeederMissing'>;
+
+const images = v.array(textAs<ImageRef>());
+const movesSchema = v.object({ moving: images, unplaced: images });
+
+export async function readDrainProgress(deps: DrainDeps, options: Abortable): Promise<DrainSummary> {
+  const isSeeder = deps.self.role === 'seeder';
+  const copies = isSeeder
+    ? { movingCopies: [], stayingCopies: [], isSeederMissing: false }
+    : await readCopyProgress(deps, options);
+  const lazyFiles = await deps.lazyFiles.list(options);
+  const requesters = deps.pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? requester : []));
+  const isWaiting = copies.movingCopies.length > 0 || lazyFiles.length > 0;
+  const sole = isWaiting ? [] : (await findSoleImages(deps, options)).images.map(({ image }) => image);
+  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingCopies, ...sole])];
+  return {
+    isWaiting,
+    ...copies,
+    onlyInGlance: onlyInGlance.map((image) => ({ image, name: deps.labels.of(image as ImageRef).name })),
+    lazyFiles,
+    lazyReaders: await deps.lazyFiles.findReaders(),
+    lazyHosts: Array.from(new Set(requesters), (peer) => deps.hostNames().get(peer) ?? peer),
+  };
+}
+
+/**
+ * The images of which only this host has some chunks. On a node only private chunks count, because the seeders keep the
+ * public ones. Raw images do not count, because a seeder can make them again.
+ */
+export async function findSoleImages(deps: DrainDeps, { signal }: Abortable): Promise<AffectedImages> {
+  const { swarm, store, catalog, logger } = deps;
+  const isCounted = (pack: PackId): boolean => deps.self.role === 'seeder' || store.access(pack)?.kind !== 'open';
+  const own = [...store.inventory({ skipsEmpty: true })].filter(({ pack }) => isCounted(pack));
+  const chunks = new Map(own.map(({ pack, present }) => [pack, present]));
+  // A tracker that is no seeder could invent what other hosts have.
+  const hosts = swarm.tracker()?.isTrusted ? swarm.members().map(({ peer }) => peer) : [];
+  const sole = await findUncopied(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
+    signal.throwIfAborted();
+    logger.info('the tracker did not list the chunks of other hosts', { error });
+    return chunks;
+  });
+  const among = (await Array.fromAsync(catalog.listRecords({ signal }))).filter(({ ref }) => !isGuestView(ref));
+  return await affectedImages(deps, sole.keys(), { signal, among });
+}
+
+async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<CopyProgress> {
+  // The order matters: a seeder knows an upload as a snapshot before it ends the offer.
+  const uploads = await findUploadsInWork(deps, options);
+  const moves = await requestMoves(deps, options);
+  const pinned = deps.pins.imagesOf('shelve');
+  if (!moves) return { movingCopies: uploads, stayingCopies: [...pinned], isSeederMissing: pinned.size > 0 };
+  const leaving = pinned.difference(new Set(moves.unplaced));
+  const movingCopies = [...new Set([...uploads, ...leaving, ...moves.moving])];
+  return { movingCopies, stayingCopies: moves.unplaced, isSeederMissing: false };
+}
+
+/** Undefined if no seeder decides on the copies now, or if it does not answer. */
+async function requestMoves({ swarm, logger }: DrainDeps, { signal }: Abortable): Promise<Moves | undefined> {
+  const tracker = swarm.tracker();
+  if (!tracker?.isTrusted) return undefined;
+  try {
+    return v.parse(movesSchema, await swarm.requestReport(tracker.peer, 'moves', {}, { signal }));
+  } catch (error) {
+    signal.throwIfAborted();
+    logger.info('the seeder did not report the copies of this host', { peer: tracker.peer, error });
+    return undefined;
+  }
+}
+
+/** The private uploads of this host that a seeder is signing. Such a snapshot has no pin yet. */
+async function findUploadsInWork(deps: DrainDeps, options: Abortable): Promise<ImageRef[]> {
+  const { catalog, signer, trust } = deps;
+  const refs: ImageRef[] = [];
+  for (const record of await Array.fromAsync(catalog.listRecords(options))) {
+    const isUpload = record.domain !== publicDomain && isOwnRecord(signer, record) && !isTrusted(trust, record);
+    if (isUpload && (await isOfferTaken(deps, record, options))) refs.push(asImage(record).ref);
+  }
+  return refs;
+}
+
+async function isOfferTaken({ swarm, logger }: DrainDeps, offer: ImageRecord, options: Abortable): Promise<boolean> {
+  const key = imageKeyOf(offer);
+  if (!key) return false;
+  for (const seeder of swarm.seedersFor(key.ref)) {
+    const logFailure = (error: unknown): void =>
+      logger.debug('a seeder did not answer an offer', { peer: seeder, error });
+    const answer = await swarm.askSeeder(seeder, { kind: 'offer', key, offer }, options).catch(logFailure);
+    if (answer?.state === 'working' || answer?.state === 'signed') return true;
+  }
+  return false;
+}

@@ -1,0 +1,69 @@
+// `quarry drain` with real daemons. The loop of the seeder moves the copies, and the command only waits for it.
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import type { DrainSummary } from '../../packages/daemon/src/common/call-types.ts';
+import { evictPacks, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { runQuarry } from './support/cluster.ts';
+import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
+import type { NamedHost, Site } from './support/named-hosts.ts';
+import { until } from './support/until.ts';
+
+let site: Site;
+let leaving: NamedHost;
+let full: NamedHost;
+let roomy: NamedHost;
+let snapshot: string;
+
+const drain = ({ directory }: { readonly directory: string }, ...flags: string[]) =>
+  runQuarry(['drain', ...flags, '--data', directory]);
+
+beforeAll(async () => {
+  site = await startSite();
+  leaving = await site.add('leaving');
+  await site.joinAs('full');
+  full = await site.start('full', { flags: ['--pin-size', '1KiB'] });
+  await runOn(site.seeder, 'hosts', 'approve', 'leaving', 'full', '--yes');
+  snapshot = await site.shelve(leaving);
+});
+
+afterAll(() => site?.stop());
+
+test('a drained seeder copies nothing, and ends at once', async () => {
+  expect(await drain(site.seeder)).toMatchObject({ code: 0, out: 'Drained. No image depends on its cache.\n' });
+  await runOn(site.seeder, 'undrain');
+});
+
+test('if no other host has room, the drain ends and names the snapshot, which stays on the host', async () => {
+  const { code, out, err } = await drain(leaving);
+  expect(out).toMatch(new RegExp(`1 image will be only in Glance:\\n.*${snapshot}`));
+  expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no other host can take 1 shelved snapshot') });
+  expect(await hasPinned(leaving, snapshot)).toBe(true);
+  expect(await findOnDisks(snapshot, [leaving, full])).toEqual(['leaving']);
+});
+
+test('the drained host sends its only copy to a host with room, and deletes it afterwards', async () => {
+  const { client } = site.seeder.member();
+  await client.call(evictPacks, { maxBytes: 0 });
+  expect((await client.call(showStatus)).store.presentBytes).toBe(0);
+  roomy = await site.add('roomy');
+  await runOn(site.seeder, 'hosts', 'approve', 'roomy', '--yes');
+  // The seeder decides every few seconds, so its first answer can be from before the approval.
+  await until(async () => (await drain(site.seeder, '--node', 'leaving')).code === 0);
+  expect([await hasPinned(leaving, snapshot), await hasPinned(roomy, snapshot)]).toEqual([false, true]);
+  await expect.poll(() => findOnDisks(snapshot, [leaving, full, roomy])).toEqual(['roomy']);
+  expect((await client.call(showStatus)).store.presentBytes).toBe(0);
+});
+
+test('the drain waits for a snapshot that the host has only just uploaded', async () => {
+  const late = await site.upload(leaving);
+  const { code, out } = await drain(leaving, '--json');
+  expect({ code, ...(JSON.parse(out) as DrainSummary) }).toMatchObject({ code: 0, stayingCopies: [] });
+  expect(await hasPinned(roomy, late)).toBe(true);
+});
+
+test('without a seeder, the drain ends and says that the copies cannot move', async () => {
+  await site.seeder.kill();
+  await until(async () => (await roomy.client.call(showStatus)).tracker?.isFallback !== false);
+  const { code, out, err } = await drain(roomy);
+  expect(out).toMatch(new RegExp(`2 images may be only in Glance:.*${snapshot}`, 's'));
+  expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining('no seeder answers') });
+});
