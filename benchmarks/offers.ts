@@ -29,7 +29,7 @@ const POLL = { everyMs: 250, limitMs: 1_800_000 };
 
 export const offers: Bench = {
   about: 'CPU time and memory of a seeder that gets many offers at once',
-  parts: ['in-place'],
+  parts: [],
   sizeBytes: 8 * 2 ** 20,
   async run(options) {
     const { directory, count: offerCount = DEFAULT_OFFERS, signal, notify } = options;
@@ -37,10 +37,8 @@ export const offers: Bench = {
     try {
       const cluster = await createCluster({ command: await bundled(directory, signal), directory });
       lifecycle.onClose('the daemons', () => cluster.stop());
-      const files = join(cluster.root, 'glance');
-      const glance = await serveGlance(files, lifecycle);
-      const inPlace = ['--origin', 'glance-store', '--origin-path', files, '--in-place', 'true'];
-      const flags = ['--watch', '1m', ...(options.only.includes('in-place') ? inPlace : [])];
+      const glance = await serveGlance(join(cluster.root, 'glance'), lifecycle);
+      const flags = ['--watch', '1m'];
       // The hosts must know the id of the seeder, so it runs once before them.
       const seeder = await startGlanceSeeder(cluster, glance.url, { token: glance.token, flags });
       await seeder.member().client.call(listNow);

@@ -65,7 +65,7 @@ function comparedWithCurl([quarry, curl]: readonly Result[]): Record<string, num
 async function quarry({ root, image, signal }: Setup): Promise<Contestant> {
   const { command, start } = await prepareQuarry(root, signal);
   const startSeeder = (): ReturnType<typeof start> => {
-    const origin = ['--origin=directory', `--origin-path=${dirname(image)}`, '--in-place=true'];
+    const origin = ['--origin=directory', `--origin-path=${dirname(image)}`];
     return start(['seed', basename(image), ...origin, `--data=${join(root, 'seeder')}`]);
   };
   await (await startSeeder()).stop();

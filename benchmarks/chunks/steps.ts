@@ -1,12 +1,11 @@
 // The process of the benchmark `chunks`. Its arguments are a directory and the number of chunks. It prints JSON.
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { stat, truncate, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { createManifestBuilder, domain, fixed64k, limits } from '@quarry/content';
-import type { Manifest, PackStore } from '@quarry/content';
+import type { Manifest, PackStage, PackStore } from '@quarry/content';
 import { createCompute } from '@quarry/image';
-import { fileState, silentLogger, systemClock } from '@quarry/runtime';
+import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskStore } from '@quarry/store';
 import { digestOfContent } from '../../packages/download/src/images/digest-of-content.ts';
 import { ChunkPacker } from '../../packages/image/src/ingest/chunk-packer.ts';
@@ -47,14 +46,13 @@ async function measure<T>(name: string, work: () => Promise<T>): Promise<T> {
   return result;
 }
 
-/** The chunks stay in an empty sparse file at `path`. */
-async function ingest(store: PackStore, path: string, chunkCount: number): Promise<Manifest> {
-  await writeFile(path, '');
-  await truncate(path, 2 * chunkCount * CHUNK_BYTES);
-  const file = { path, state: fileState(await stat(path, { bigint: true })) };
+/** The cache gets only the descriptors and the index, because the chunks would not fit on the disk. */
+async function ingest(packs: PackStore, chunkCount: number): Promise<Manifest> {
+  const stage: PackStage = { async append() {}, finish: (pack) => packs.addPack(pack), async discard() {} };
+  const store = { ...packs, stagePack: async () => stage };
   const digests = async ({ length }: readonly Uint8Array[]) => randomBytes(length * limits.digestBytes);
   const compute = { ...createCompute({ maxThreads: 0 }), digests };
-  const packer = new ChunkPacker({ store, compute }, { domain: project, seed: randomBytes(limits.digestBytes), file });
+  const packer = new ChunkPacker({ store, compute }, { domain: project, seed: randomBytes(limits.digestBytes) });
   const run = Array.from({ length: RUN_CHUNKS }, () => new Uint8Array(CHUNK_BYTES));
   await measure('cut and store', async () => {
     for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
@@ -96,7 +94,7 @@ const deps = { clock: systemClock, logger: silentLogger };
 const store = await measure('open an empty cache', () =>
   createDiskStore(deps, { directory: join(directory, 'store') }),
 );
-const manifest = await ingest(store.packs, join(directory, 'image'), Number(chunkCount));
+const manifest = await ingest(store.packs, Number(chunkCount));
 await measure('save the manifest', () => store.images.putManifest(manifest));
 await measure('prove the offer', () => digestOfContent(store.packs, manifest));
 await measure('make the raw image', () =>

@@ -95,7 +95,7 @@ async function makeDisk(
   }
   const disk = openExt4(path, { workDir, signal });
   await disk.edit(guest.commands());
-  await stage.changeInPlace(disk, createDraws(seed, 200, stages.indexOf(stage)), scale);
+  await stage.changeBlocks(disk, createDraws(seed, 200, stages.indexOf(stage)), scale);
   await disk.check();
 }
 

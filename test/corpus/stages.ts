@@ -8,7 +8,7 @@ export interface Stage {
   readonly from?: string;
   readonly isCompressedToo: boolean;
   live(guest: Guest, scale: number): Promise<void>;
-  changeInPlace(disk: Ext4Image, draws: Draws, scale: number): Promise<void>;
+  changeBlocks(disk: Ext4Image, draws: Draws, scale: number): Promise<void>;
 }
 
 const MiB = 1024 * 1024;
@@ -26,7 +26,7 @@ export const stages: readonly Stage[] = [
       for (let i = 1; i <= 8; i += 1) await guest.install(`base-${i}`, 2.9 * MiB * scale);
       await guest.write('/var/log/installer.log', 'text', 0.5 * MiB * scale);
     },
-    async changeInPlace() {},
+    async changeBlocks() {},
   },
   {
     name: 'light',
@@ -37,7 +37,7 @@ export const stages: readonly Stage[] = [
       await guest.boot(1);
       guest.use('base-1');
     },
-    changeInPlace: (disk, draws, scale) => writeJournal(disk, draws, 12 * scale),
+    changeBlocks: (disk, draws, scale) => writeJournal(disk, draws, 12 * scale),
   },
   {
     name: 'app',
@@ -51,7 +51,7 @@ export const stages: readonly Stage[] = [
       await guest.write('/var/log/access.log', 'text', 1.3 * MiB * scale);
       await guest.createDatabase('/var/lib/db/main', Math.round(64 * scale));
     },
-    changeInPlace: (disk, draws, scale) => writeJournal(disk, draws, 20 * scale),
+    changeBlocks: (disk, draws, scale) => writeJournal(disk, draws, 20 * scale),
   },
   {
     name: 'app2',
@@ -65,7 +65,7 @@ export const stages: readonly Stage[] = [
       await guest.install('app-1', 1.4 * MiB * scale, 2);
       guest.use('app-2');
     },
-    async changeInPlace(disk, draws, scale) {
+    async changeBlocks(disk, draws, scale) {
       await writeJournal(disk, draws, 10 * scale);
       const updateRow = (page: Buffer): void => void page.writeUInt32LE(draws.next32(), 3584);
       await disk.change(drawBlocks(await disk.blocksOf('/var/lib/db/main'), 6 * scale, draws), updateRow);

@@ -1,4 +1,4 @@
-// Two seeders with the README's settings and no room at all. The store sends nothing for snapshots that hosts offer.
+// Two seeders whose caches have room only for the base image. The store sends nothing for snapshots that hosts offer.
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
@@ -14,6 +14,8 @@ import { startGlanceSeeder, type Seeder } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
 const BASE = diskImage(48, 0);
+/** A community image may fill three quarters of a cache. The changes of a snapshot do not fit into the rest. */
+const CACHE_BYTES = Math.round(1.4 * BASE.length);
 const SNAPSHOTS = [1, 2, 3, 4, 5, 6].map((seed) => Buffer.concat([BASE, diskImage(24, seed)]));
 
 async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined): Promise<void> {
@@ -21,7 +23,7 @@ async function expectOn(node: GatewayNode, id: string, bytes: Buffer | undefined
   expect(bytes?.equals(Buffer.from(await answer.arrayBuffer()))).toBe(true);
 }
 
-/** The bytes of Glance's files that a seeder has read for itself, or has sent. */
+/** The bytes of images that a seeder has read from Glance, or has sent. */
 async function storeBytesOf(seeder: Seeder): Promise<number> {
   const { client } = seeder.member();
   const sent = /^quarry_sent_plain_bytes_total (\d+)$/m.exec(await client.call(showMetrics))?.[1];
@@ -36,8 +38,7 @@ describeWithGlance('two full seeders', () => {
     onTestFinished(() => glance.stop());
     const fields = { name: 'base', diskFormat: 'raw', more: { visibility: 'community' }, bytes: BASE } as const;
     const base = (await createGlanceClient(glance.url).createImage(fields)).id;
-    const origin = ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--in-place', '--watch', '1m'];
-    const flags = [...origin, '--cache-size', '1KiB'];
+    const flags = ['--watch', '1m', '--cache-size', `${CACHE_BYTES}B`];
     const first = await startGlanceSeeder(cluster, glance.url, { flags });
     const second = await startGlanceSeeder(cluster, glance.url, { name: 'b', flags: [...flags, ...first.joining] });
     const seeders = [first, second];
@@ -59,13 +60,15 @@ describeWithGlance('two full seeders', () => {
     const [ofFirst, ofSecond] = await Promise.all([first.countSigned(), second.countSigned()]);
     expect(ofFirst.offered + ofSecond.offered).toBe(ids.length);
     expect(await Promise.all(seeders.map(storeBytesOf))).toEqual(before);
-    for (const seeder of seeders) expect((await seeder.member().client.call(showStatus)).store.storedBytes).toBe(0);
+    for (const seeder of seeders)
+      expect((await seeder.member().client.call(showStatus)).store.storedBytes).toBe(BASE.length);
 
     await (ofFirst.offered > ofSecond.offered ? first : second).kill();
     const unshelving = await startHost('unshelving');
     await until(async () => (await unshelving.client.call(showStatus)).members === 3);
     for (const [index, id] of ids.entries()) await expectOn(unshelving, id, SNAPSHOTS[index]);
     const log = await readAccessLog(glance);
-    expect([base, ...ids].flatMap((id) => readsOfImageData(log, id))).toEqual([]);
+    expect(readsOfImageData(log, base)).toHaveLength(1);
+    expect(ids.flatMap((id) => readsOfImageData(log, id))).toEqual([]);
   });
 });

@@ -8,7 +8,7 @@ import { imageRef } from '@quarry/content';
 import type { ImageRef, Origin, OriginImage } from '@quarry/content';
 import { originSuite } from '@quarry/content/conformance';
 import type { OriginSubject } from '@quarry/content/conformance';
-import { createGlanceOrigin, createGlanceStoreOrigin, originDefaults } from '@quarry/origin';
+import { createGlanceOrigin, originDefaults } from '@quarry/origin';
 import { createVirtualClock, systemClock } from '@quarry/runtime';
 import type { VirtualClock } from '@quarry/runtime';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
@@ -61,23 +61,6 @@ describeWithGlance('Glance as an origin', () => {
     capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
     rangeRuns: 10,
     create: async () => subjectOf(createGlanceOrigin({ clock: systemClock }, { url: glance.url })),
-  });
-
-  originSuite('the file store of Glance, with its records', {
-    capabilities: { hasRanges: true, hasHashes: true, isReplaceable: false },
-    rangeRuns: 10,
-    async create() {
-      const records = createGlanceOrigin({ clock: systemClock }, { url: glance.url });
-      const origin = createGlanceStoreOrigin({ clock: systemClock, records }, { directory: glance.imagesDir });
-      const subject = subjectOf(origin);
-      return {
-        ...subject,
-        async dispose() {
-          await subject.dispose();
-          await records.close();
-        },
-      };
-    },
   });
 
   const origins: Origin[] = [];
@@ -158,9 +141,6 @@ describeWithGlance('Glance as an origin', () => {
     next.catch(() => {});
     await clock.advance(originDefaults.idleTimeoutMs);
     await expectCode(next, 'ORIGIN_STALLED');
-    // Read by path it is found out at once.
-    const store = createGlanceStoreOrigin({ clock, records: origin }, { directory: glance.imagesDir });
-    await expectCode(store.describe(image.ref), 'ORIGIN_TRUNCATED');
   });
 
   test('a Glance that hangs stalls a question, and answers the next when it goes on', async () => {

@@ -1,13 +1,11 @@
 // A host can finish a private guest view that was deleted. The cores of real daemons run in this process, on loopback.
-import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { imageKeyOf, imageRef, publicDomain } from '@quarry/content';
-import { ingestImage } from '@quarry/image';
 import { findGuestView, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
-import { createLifecycle, fileState, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
+import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { metricCatalogue } from '../../packages/daemon/src/catalogue.ts';
 import { createWarnings } from '../../packages/daemon/src/common/warnings.ts';
@@ -17,8 +15,6 @@ import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
 import { openImages } from '../../packages/daemon/src/node/open-images.ts';
 import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
 import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/view-host.ts';
-import { streamOf } from '../../packages/image/test/support/streams.ts';
-import { writeQcow2 } from '../../packages/seeder/test/views/write-qcow2.ts';
 import { runQuarry } from './support/cluster.ts';
 import { until } from './support/until.ts';
 
@@ -100,31 +96,4 @@ test('a stopped seeder names the host for which it keeps a view, until that host
   await until(async () => (await seeder.store.pins()).size === 0);
   await seeder.close();
   expect((await findDependents()).err).not.toContain(host.self.peer);
-});
-
-test('a view that has the chunks of a file of the origin outlives that file, once a host has asked to keep it', async () => {
-  const { root, open } = await createCores();
-  const seeder = await open('seeder');
-  const host = await open('host', {
-    'network.bootstrap': seeder.network.addresses(),
-  });
-  const data = systemRandom.bytes(65_536);
-  const bytes = writeQcow2({ virtualBytes: 2 ** 20, clusters: new Map([[3, data]]) });
-  const path = join(root, 'image');
-  await writeFile(path, bytes);
-  const file = { path, state: fileState(await stat(path, { bigint: true })) };
-  const image = { ref: imageRef('a'), domain: publicDomain, imageBytes: bytes.length };
-  const { record, manifest } = await ingestImage(seeder, { ...image, bytes: streamOf(bytes), file, hash: 'sha512' });
-  seeder.viewMaker?.keep(image.ref, manifest, { ...image, name: 'a', hash: record.hash, format: 'qcow2', version: '' });
-  await until(async () => !seeder.viewMaker?.isMaking(image.ref));
-  const key = imageKeyOf(record);
-  const view = key && (await findGuestView(host, { ...key, domain: publicDomain }, { searchMs: 60_000 }));
-  if (!view) throw new Error('the image has no view');
-  expect(seeder.store.usage().storedBytes).toBe(0);
-
-  const reference = host.pinLazyView(view.record);
-  await until(() => reference.isKept());
-  await rm(path);
-  await using opened = openImageFile(host, view, { searchMs: 60_000 });
-  expect((await buffer(opened.read([{ from: 3 * 65_536, to: 4 * 65_536 }]))).equals(data)).toBe(true);
 });

@@ -11,7 +11,7 @@ import type { Cluster, Member } from './support/cluster.ts';
 
 const ID = '6f1c2a4e-0b1d-4c3a-9e55-7a13ad148fcf';
 const SHA1 = 'da39a3ee5e6b4b0d3255bfef95601890afd80709';
-const ADVICE = 'origin.kind = "glance-store"';
+const ADVICE = 'origin.kind = "glance"';
 
 let cluster: Cluster;
 const at = (...path: string[]): string => join(cluster.root, ...path);
@@ -70,9 +70,12 @@ test('a running daemon seeds no file of OpenStack, however it is named in the ca
   expect(await offered(seeder)).toEqual(['debian.qcow2', 'disk', `ubuntu-${ID}.img`]);
 });
 
-test.for(['directory', 'glance-store'])('a watched %s without Glance skips a file that appears later', async (kind) => {
+test('a watched directory skips a file of Glance that appears later', async () => {
   await mkdir(at('empty'));
-  const seeder = await cluster.startSeeder([], ['--origin', kind, '--origin-path', at('empty'), '--watch', '1h']);
+  const seeder = await cluster.startSeeder(
+    [],
+    ['--origin', 'directory', '--origin-path', at('empty'), '--watch', '1h'],
+  );
   await put(`empty/${ID}`);
   const { counts } = await seeder.client.call(listNow);
   expect(counts).toEqual({ queued: 0, seeded: 0, skipped: 1 });

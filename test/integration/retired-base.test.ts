@@ -31,8 +31,8 @@ function forgets({ client }: Member, id: string): Promise<unknown> {
 }
 
 /** The host `home` runs an instance of a public image. The site's `node` never gets that image. */
-async function bootInstance(isInPlace: boolean) {
-  const site = await startUnshelveSite({ nodeFlags: [], isInPlace });
+async function bootInstance() {
+  const site = await startUnshelveSite({ nodeFlags: [] });
   const home = await site.startCompute('home', join(site.root, 'home-nova'));
   const path = join(site.root, 'base.qcow2');
   await runToEnd(['qemu-img', 'create', '-f', 'qcow2', path, `${DISK_MIB}M`]);
@@ -43,8 +43,8 @@ async function bootInstance(isInPlace: boolean) {
 }
 
 describeWithOpenStack('a retired base image', () => {
-  test.for([false, true])('costs its instances only their changes. In place: %s', async (isInPlace) => {
-    const { site, home, base, disk } = await bootInstance(isInPlace);
+  test('costs its instances only their changes', async () => {
+    const { site, home, base, disk } = await bootInstance();
     const { seeder, glance } = site;
     const remove = async (id: string): Promise<void> => {
       await glance.delete(id);
@@ -76,7 +76,7 @@ describeWithOpenStack('a retired base image', () => {
     expect(await seeder.countSigned()).toEqual({ offered: 1, adopted: 0, cut: 0 });
     expect(await readMetric(site.node, 'quarry_unshelve_disks_total{result="prepared"}')).toBe(2);
     const reads = (await readFile(glance.logFile, 'utf8')).matchAll(/"GET \S+\/(\S+)\/file \S+" 20[06]/g);
-    expect(Array.from(reads, ([, id]) => id)).toEqual(isInPlace ? [] : [base]);
+    expect(Array.from(reads, ([, id]) => id)).toEqual([base]);
 
     await remove(after.snapshot);
     await until(async () => (await countPresentBytes(home)) === BASE_MIB * MIB);
@@ -87,7 +87,7 @@ describeWithOpenStack('a retired base image', () => {
   });
 
   test('leaves no pack in a base file if the operator purges it in the whole cluster', async () => {
-    const { site, home, base } = await bootInstance(false);
+    const { site, home, base } = await bootInstance();
     expect(await countPresentBytes(home)).toBe(BASE_MIB * MIB);
     await site.seeder.member().client.call(purgeImages, { what: base, isClusterWide: true });
     await until(async () => (await countPresentBytes(home)) === 0);

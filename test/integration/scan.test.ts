@@ -122,9 +122,8 @@ describeWithGlance('quarry scan of Glance', () => {
   });
   afterAll(() => glance?.stop());
 
-  test.for(['glance', 'glance-store'] as const)('read as %s has a domain for each project', async (kind) => {
-    const path = kind === 'glance' ? [] : ['--origin-path', glance.imagesDir];
-    const report = await scan('--origin', kind, '--origin-url', glance.url, ...path);
+  test('read through its API has a domain for each project', async () => {
+    const report = await scan('--origin', 'glance', '--origin-url', glance.url);
     const [base, red, ...blue] = images.map((image) => image.path) as [string, string, ...string[]];
     const countUnique = async (paths: readonly string[]): Promise<number> =>
       (await uniqueBytes([], paths, 'fixed-64k')).bytes;
@@ -140,7 +139,7 @@ describeWithGlance('quarry scan of Glance', () => {
   });
 
   test('as a directory of files has one domain', async () => {
-    const report = await scan('--origin', 'glance-store', '--origin-path', glance.imagesDir);
+    const report = await scan(glance.imagesDir);
     expect(report.domains).toMatchObject([{ domain: 'public', images: 4 }]);
   });
 });

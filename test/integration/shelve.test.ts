@@ -132,21 +132,17 @@ describeWithOpenStack('a shelved snapshot', () => {
     };
   }
 
-  test.for(['over HTTP', 'in place'])(
-    'never leaves Glance, and its changes come from the shelving host: a seeder that reads %s',
-    async (way) => {
-      const inPlace = ['--origin', 'glance-store', '--origin-path', cloud.glance.imagesDir, '--in-place', 'true'];
-      const { seeder, hosts, boot, shelve, unshelve } = await openCluster({ flags: way === 'in place' ? inPlace : [] });
-      for (const visibility of ['public', 'private'] as const) {
-        const id = await shelve(await boot(visibility));
-        await hasSigned(hosts.shelving, [id]);
-        // The host lacks the guest view of a public original. Of a private one, the snapshot has its own copy.
-        expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
-        expect(await readsOfGlance(id), visibility).toBe(0);
-      }
-      expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, cut: 0 });
-    },
-  );
+  test('never leaves Glance, and its changes come from the shelving host', async () => {
+    const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
+    for (const visibility of ['public', 'private'] as const) {
+      const id = await shelve(await boot(visibility));
+      await hasSigned(hosts.shelving, [id]);
+      // The host lacks the guest view of a public original. Of a private one, the snapshot has its own copy.
+      expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
+      expect(await readsOfGlance(id), visibility).toBe(0);
+    }
+    expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, cut: 0 });
+  });
 
   test('takes the space of the changes, outlives a public original, and shares nothing with a private one', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();

@@ -4,7 +4,7 @@ import { afterEach, expect, it } from 'vitest';
 import { createStormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import type { Place, StormNetwork } from '../../packages/storm/src/network/storm-network.ts';
 import { describeWithNetwork } from '../../packages/storm/test/network/describe-with-network.ts';
-import { canReach, sendWithoutEnd, transfer } from '../../packages/storm/test/network/in-place.ts';
+import { canReach, sendWithoutEnd, transfer } from '../../packages/storm/test/network/probes.ts';
 import { MBIT, stormOf } from '../../packages/storm/test/network/storm-of.ts';
 import type { SmallStorm } from '../../packages/storm/test/network/storm-of.ts';
 

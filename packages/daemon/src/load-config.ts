@@ -93,12 +93,11 @@ function finish(config: Config): Config {
     throw badValue('node.zone', `node.zone must be one line of at most ${MAX_ZONE_BYTES} bytes`);
   const { kind, path } = config.origin;
   const url = withoutVersion(config.origin.url);
-  if ((kind === 'directory' || kind === 'glance-store') && path === '')
-    throw incomplete('origin.path', `the origin is "${kind}"`);
+  if (kind === 'directory' && path === '') throw incomplete('origin.path', `the origin is "${kind}"`);
   if (kind === 'glance') checkUrl('origin.url', url, `the origin is "${kind}"`);
   if (kind === 'none' && (path !== '' || url !== ''))
     throw incomplete('origin.kind', 'origin.path or origin.url is set');
-  const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' || kind === 'glance-store' ? url : '');
+  const glance = withoutVersion(config.gateway.glance) || (kind === 'glance' ? url : '');
   if (config.gateway.listen !== '') checkUrl('gateway.glance', glance, 'gateway.listen is set');
   checkListen('gateway.listen', config.gateway.listen, '127.0.0.1:9292');
   if (
@@ -114,16 +113,7 @@ function finish(config: Config): Config {
       `cannot read origin.caFile (${JSON.stringify(caFile)}). It must be a file or directory with certificates in PEM form`,
     );
   }
-  if (config.watch.everyMs > 0 && !['glance', 'glance-store', 'directory'].includes(kind))
-    throw incomplete(
-      'origin.kind',
-      'watch.everyMs is set, and only "glance", "glance-store" and "directory" can list images',
-    );
-  if (config.origin.inPlace && kind !== 'glance-store' && kind !== 'directory')
-    throw incomplete(
-      'origin.kind',
-      'origin.inPlace is set, and only "glance-store" and "directory" have files on this host',
-    );
+  if (config.watch.everyMs > 0 && kind === 'none') throw incomplete('origin.kind', 'watch.everyMs is set');
   if (config.origin.tokenFile !== '' && config.origin.credentialsFile !== '') {
     throw badValue(
       'origin.credentialsFile',

@@ -102,7 +102,6 @@ describe('configuration', () => {
 
   test.for([
     [['watch.everyMs=1m'], 'watch.everyMs'],
-    [['origin.inPlace=true'], 'origin.inPlace'],
     [['origin.tokenFile=/token', 'origin.credentialsFile=/openrc'], 'both set'],
   ] as const)('refuses settings that do not fit together: %j', ([set, named]) => {
     expect(errorOf(() => loadConfig({ set })).message).toContain(named);

@@ -1,8 +1,8 @@
 /** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
 import { asImage, chunkNeeds } from '@quarry/content';
 import type { ImageRef, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
-import { dataBytesOf, findBadChunks, imageSteps } from '@quarry/image';
-import type { BlockReaderDeps, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
+import { dataBytesOf, imageSteps } from '@quarry/image';
+import type { VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { differs, gatheredSteps, piecesOf } from './direct/verified-steps.ts';
 import { copyLocal } from './file/copy-local.ts';
@@ -81,38 +81,26 @@ export async function fillFromManifest(
 
 /**
  * Compares each chunk and each run of zeros of the manifest with `blocks`, which are the whole image in order. A block
- * without bytes is a hole. Stores the missing chunks of all packs except `skippedPacks`.
+ * without bytes is a hole. Stores the missing chunks.
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the store
  */
 export async function fillFromBlocks(
-  deps: Pick<FillDeps, 'store'> & Pick<BlockReaderDeps, 'compute'>,
+  deps: Pick<FillDeps, 'store'>,
   image: DescribedManifest,
   blocks: AsyncIterable<VerifiedStep>,
-  { signal, skippedPacks }: Abortable & { readonly skippedPacks: ReadonlySet<PackId> },
+  { signal }: Abortable,
 ): Promise<void> {
   const descriptorOf = descriptorsOf(image);
   chunkNeeds(image.manifest, descriptorOf);
-  const stored = image.descriptors.values().filter(({ id }) => !skippedPacks.has(id));
-  await addPacks(deps, stored, { signal });
+  await addPacks(deps, image.descriptors.values(), { signal });
   const range = { from: 0, to: image.manifest.imageBytes };
   const steps = await Array.fromAsync(imageSteps(image.manifest, descriptorOf, range));
-  const isSkipped = ({ descriptor }: StepPart): boolean => skippedPacks.has(descriptor.id);
-  // Threads can hash shared memory, so a seeder compares one image on each core.
-  const pool = deps.compute?.blocks.openPool();
-  const allocate = ({ length, parts }: ImageStep): Uint8Array =>
-    pool && parts.every(isSkipped) ? pool.take().subarray(0, length) : new Uint8Array(length);
-  const compare = async (part: StepPart, bytes: Uint8Array): Promise<void> => {
-    const [chunk] = await findBadChunks(deps, part, bytes.subarray(part.at, part.at + part.length));
-    if (chunk !== undefined) throw differs({ pack: part.descriptor.id, chunk });
-  };
   let comparedBytes = 0;
-  for await (const { length, parts, bytes } of gatheredSteps(steps, range, () => blocks, allocate)) {
+  for await (const { length, parts, bytes } of gatheredSteps(steps, range, () => blocks)) {
     comparedBytes += length;
     if (!bytes) continue;
-    await Promise.all(parts.filter(isSkipped).map((part) => compare(part, bytes)));
-    const pieces = parts.flatMap((part) => (isSkipped(part) ? [] : piecesOf(part, bytes)));
+    const pieces = parts.flatMap((part) => piecesOf(part, bytes));
     await Promise.all(pieces.map((piece) => deps.store.writePiece(piece, { signal })));
-    pool?.give(bytes);
   }
   if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
 }

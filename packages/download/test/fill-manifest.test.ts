@@ -1,6 +1,6 @@
 import { domain } from '@quarry/content';
 import type { PackDescriptor, PackId } from '@quarry/content';
-import { createCompute, ingestImage, type VerifiedStep } from '@quarry/image';
+import { ingestImage, type VerifiedStep } from '@quarry/image';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -16,8 +16,6 @@ const CHUNK = 65_536;
 const { signal } = new AbortController();
 const runs = { numRuns: propertyRuns(10) };
 const anyBlockBytes = fc.oneof(fc.constant(CHUNK), fc.integer({ min: 1000, max: 20 * CHUNK }));
-/** Its blocks are used again, so they contain the bytes of earlier images. */
-const compute = createCompute({ maxThreads: 0 });
 const DIFFERS = { code: 'IMAGE_ORIGIN_DIFFERS' };
 /** Data, zeros, data, and zeros up to an end within a chunk. */
 const sparse = Buffer.concat([diskImage(2, 1), Buffer.alloc(2 * CHUNK), diskImage(1, 2), Buffer.alloc(CHUNK + 512)]);
@@ -41,9 +39,9 @@ async function* blocksOf(bytes: Uint8Array, blockBytes: number): AsyncGenerator<
   }
 }
 
-async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep>, skipped: readonly PackId[] = []) {
+async function fill(image: DescribedManifest, blocks: AsyncIterable<VerifiedStep>) {
   const node = createTestNode();
-  await fillFromBlocks({ ...node, compute }, image, blocks, { signal, skippedPacks: new Set(skipped) });
+  await fillFromBlocks(node, image, blocks, { signal });
   return node;
 }
 
@@ -59,21 +57,20 @@ describe('a manifest that is filled from the blocks of a file', () => {
 
   test('is refused if a hole lies where the image has data', async () => {
     const image = await cut(sparse);
-    await fill(image, blocksOf(sparse, CHUNK), image.manifest.packs);
+    await fill(image, blocksOf(sparse, CHUNK));
     const holed = Buffer.from(sparse).fill(0, 0, CHUNK / 2);
-    await expect(fill(image, blocksOf(holed, CHUNK / 2), image.manifest.packs)).rejects.toMatchObject(DIFFERS);
+    await expect(fill(image, blocksOf(holed, CHUNK / 2))).rejects.toMatchObject(DIFFERS);
   });
 
-  test('is refused if one byte differs, in a chunk or a run of zeros, also in a pack that is not stored', async () => {
+  test('is refused if one byte differs, in a chunk or a run of zeros', async () => {
     const image = await cut(sparse);
     const edges = Array.from({ length: 7 }, (_, chunk) => [chunk * CHUNK, (chunk + 1) * CHUNK - 1]).flat();
-    const examples = edges.map((at): [number, number, boolean] => [Math.min(at, sparse.length - 1), CHUNK, true]);
+    const examples = edges.map((at): [number, number] => [Math.min(at, sparse.length - 1), CHUNK]);
     const anyPosition = fc.noBias(fc.nat(sparse.length - 1));
-    const property = fc.asyncProperty(anyPosition, anyBlockBytes, fc.boolean(), async (at, blockBytes, isSkipped) => {
+    const property = fc.asyncProperty(anyPosition, anyBlockBytes, async (at, blockBytes) => {
       const changed = Buffer.from(sparse);
       changed[at] = (changed[at] ?? 0) ^ 1;
-      const skipped = isSkipped ? image.manifest.packs : [];
-      await expect(fill(image, blocksOf(changed, blockBytes), skipped)).rejects.toMatchObject(DIFFERS);
+      await expect(fill(image, blocksOf(changed, blockBytes))).rejects.toMatchObject(DIFFERS);
     });
     await fc.assert(property, { examples, numRuns: examples.length + propertyRuns(30) });
   });
@@ -85,12 +82,6 @@ describe('a manifest that is filled from the blocks of a file', () => {
 
   test.for([0, 1, CHUNK, 3 * CHUNK, sparse.length - 1])('is refused if the file ends after %i bytes', async (end) => {
     await expect(fill(await cut(sparse), blocksOf(sparse.subarray(0, end), CHUNK))).rejects.toMatchObject(DIFFERS);
-  });
-
-  test('stores nothing of the skipped packs', async () => {
-    const image = await cut(sparse);
-    const node = await fill(image, blocksOf(sparse, CHUNK), image.manifest.packs);
-    expect(node.store.usage().packs).toBe(0);
   });
 });
 

@@ -89,7 +89,7 @@ function cutTo(range: ImageRange, { offset, length, bytes }: VerifiedStep): Veri
 }
 
 /** The numbers of the chunks of a part that differ from their digests. `bytes` are those of the part. */
-export async function findBadChunks(
+async function findBadChunks(
   { compute }: Pick<BlockReaderDeps, 'compute'>,
   { descriptor, firstChunk, count }: StepPart,
   bytes: Uint8Array,

@@ -1,6 +1,6 @@
 // Finds which packs and chunks a range needs, and where each chunk lies in the image.
-import { addRun, chunkNeeds, createChunkSet, hasChunk, NOWHERE } from '@quarry/content';
-import type { ChunkSet, Manifest, PackDescriptor, PackId, PackPlaces, PackStore } from '@quarry/content';
+import { addRun, chunkNeeds, createChunkSet, hasChunk } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
 
@@ -85,24 +85,4 @@ export function dataBytesOf({ imageBytes, extents }: Manifest): number {
   for (let i = 0; i < extents.count; i += 1)
     if (extents.packs[i] !== -1) bytes += (extents.offsets[i + 1] ?? imageBytes) - (extents.offsets[i] ?? 0);
   return bytes;
-}
-
-/** The manifest read backwards: for each chunk of each pack, the first byte of the image at which it occurs. */
-export function chunkPlaces(
-  { extents, packs }: Manifest,
-  descriptorOf: (pack: PackId) => PackDescriptor | undefined,
-): ReadonlyMap<PackId, PackPlaces> {
-  const places = new Map<PackId, { readonly descriptor: PackDescriptor; readonly positions: number[] }>();
-  for (let i = 0; i < extents.count; i += 1) {
-    const pack = packs[extents.packs[i] ?? -1];
-    const descriptor = pack && descriptorOf(pack);
-    if (!descriptor) continue;
-    const positions = places.get(pack)?.positions ?? Array.from({ length: descriptor.chunkCount }, () => NOWHERE);
-    places.set(pack, { descriptor, positions });
-    const first = extents.firstChunks[i] ?? 0;
-    const start = (extents.offsets[i] ?? 0) - (descriptor.offsets[first] ?? 0);
-    for (let chunk = first; chunk < first + (extents.chunkCounts[i] ?? 0); chunk += 1)
-      if (positions[chunk] === NOWHERE) positions[chunk] = start + (descriptor.offsets[chunk] ?? 0);
-  }
-  return places;
 }

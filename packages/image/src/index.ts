@@ -6,14 +6,14 @@
  * - range-reader.ts does the same, and leaves the bytes in their files.
  * - threads/ hashes and writes on other threads.
  */
-export { findBadChunks, openBlockReader, selectOldChunks } from './block-reader.ts';
+export { openBlockReader, selectOldChunks } from './block-reader.ts';
 export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
 export { checkDestination, checkRoom } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
 export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';
 export { digestRangesOf, imageChunks, type ImageChunk } from './image-chunks.ts';
 export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
-export { chunkPlaces, dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
+export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';

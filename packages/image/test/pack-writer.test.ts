@@ -23,7 +23,7 @@ describe('a pack writer', () => {
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
       const location = { packNumber: Math.floor(number / 4096), chunk: number % 4096 };
-      expect(writer.add(key, digest, bytes, 0)).toEqual(location);
+      expect(writer.add(key, digest, bytes)).toEqual(location);
       expect(writer.find(key)).toEqual(location);
       if (number % 1000 === 0) await writer.awaitRoom();
     }
@@ -44,7 +44,7 @@ describe('a pack writer', () => {
     const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
-      writer.add(key, digest, bytes, 0);
+      writer.add(key, digest, bytes);
     }
     await writer.finish();
     expect(store.usage().presentBytes).toBe(count * 8);
@@ -55,7 +55,7 @@ describe('a pack writer', () => {
     const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) {
       const { key, bytes, digest } = chunk(number);
-      writer.add(key, digest, bytes, 0);
+      writer.add(key, digest, bytes);
     }
     const ids = await writer.finish();
     expect(writer.finishedPacks).toBe(1);
@@ -74,7 +74,7 @@ describe('a pack writer', () => {
     expect(written).toEqual(['nothing']);
     for (const number of [1, 2, 3]) {
       const { key, bytes, digest } = chunk(number);
-      writer.add(key, digest, bytes, 0);
+      writer.add(key, digest, bytes);
       writer.whenWritten(() => written.push(key));
     }
     expect(written).toEqual(['nothing']);
@@ -87,7 +87,7 @@ describe('a pack writer', () => {
     const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack + 5; number += 1) {
       const { key, bytes, digest } = chunk(number);
-      writer.add(key, digest, bytes, 0);
+      writer.add(key, digest, bytes);
     }
     while (writer.finishedPacks === 0) await new Promise((resolve) => setImmediate(resolve));
     await writer.discard();

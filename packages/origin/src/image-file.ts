@@ -1,7 +1,7 @@
 import { constants } from 'node:fs';
 import { open, realpath, type FileHandle } from 'node:fs/promises';
-import { dirname, join, resolve } from 'node:path';
-import type { ByteRange, ForeignFile, OriginImage } from '@quarry/content';
+import { dirname, join } from 'node:path';
+import type { ByteRange, OriginImage } from '@quarry/content';
 import { allocateBlock, errorCode, fileState, inForeignDirectory, type BufferPool } from '@quarry/runtime';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError } from './options.ts';
@@ -36,11 +36,6 @@ export async function waitIn<T>(directory: string, work: () => Promise<T>, what:
 export async function closeImageFile({ directory, handle }: OpenFile, call: Call): Promise<void> {
   const closed = inForeignDirectory(directory, () => handle.close());
   await call.wait(closed, directory).catch(() => {}); // the file was only read
-}
-
-/** Returns the file of an image that was described from a file. The version of the image ends with that of the file. */
-export function foreignFile(directory: string, { ref, version }: OriginImage): ForeignFile {
-  return { path: join(resolve(directory), ref), state: version.slice(version.lastIndexOf(' ') + 1) };
 }
 
 const ABSENT = new Set(['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG', 'ENXIO', 'EISDIR']);

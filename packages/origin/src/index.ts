@@ -1,9 +1,9 @@
 /**
- * Sources of images outside the cluster: a directory, Glance over HTTP, and the file store of Glance.
+ * Sources of images outside the cluster: a directory, and Glance over HTTP.
  * Retries and limits are separate wrappers around the port `Origin`.
  */
-export { createDirectoryOrigin, createGlanceStoreOrigin } from './file-origins.ts';
-export type { DirectoryOriginOptions, GlanceStoreOriginDeps } from './file-origins.ts';
+export { createDirectoryOrigin } from './directory-origin.ts';
+export type { DirectoryOriginOptions } from './directory-origin.ts';
 export { createGlanceOrigin } from './glance-origin.ts';
 export type { GlanceListing, GlanceOrigin, GlanceOriginDeps, GlanceOriginOptions } from './glance-origin.ts';
 export type { GlancePresence } from './glance-presence.ts';

@@ -3,9 +3,8 @@ import { rename, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { originSuite, type OriginSubject } from '@quarry/content/conformance';
-import { createMemoryOrigin } from '@quarry/content/memory';
 import { systemClock } from '@quarry/runtime';
-import { createDirectoryOrigin, createGlanceOrigin, createGlanceStoreOrigin } from '../src/index.ts';
+import { createDirectoryOrigin, createGlanceOrigin } from '../src/index.ts';
 import { createGlanceLike, glanceId } from './support/glance-like.ts';
 import { startHttpServer } from './support/http-server.ts';
 import { makeScratchDirectory } from './support/scratch.ts';
@@ -40,39 +39,6 @@ originSuite('a directory', {
     };
   },
 });
-
-for (const hasRecords of [false, true]) {
-  originSuite(`Glance's file store ${hasRecords ? 'with' : 'without'} Glance's records`, {
-    capabilities: { hasRanges: true, hasHashes: hasRecords, isReplaceable: true },
-    async create(): Promise<OriginSubject> {
-      const scratch = await makeScratchDirectory();
-      const records = createMemoryOrigin();
-      const origin = createGlanceStoreOrigin({ ...deps, ...(hasRecords && { records }) }, { directory: scratch.path });
-      let count = 0;
-      const put = async (id: string, bytes: Uint8Array): Promise<void> => {
-        records.put(imageRef(id), bytes);
-        await place(scratch.path, id, bytes);
-      };
-      return {
-        origin,
-        async put(bytes) {
-          const ref = imageRef(glanceId((count += 1)));
-          await put(ref, bytes);
-          return ref;
-        },
-        async remove(ref) {
-          records.remove(ref);
-          await rm(join(scratch.path, ref));
-        },
-        replace: put,
-        async dispose() {
-          await origin.close();
-          await scratch.remove();
-        },
-      };
-    },
-  });
-}
 
 for (const ranges of ['supports', 'rejects', 'ignores'] as const) {
   const hasRanges = ranges === 'supports';

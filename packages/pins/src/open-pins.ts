@@ -23,7 +23,7 @@ export async function openPins(
     operator: createLocalWork(deps),
     prefetch: createImageWork(deps),
     shelve: new SnapshotWork({ ...deps, swarm: sparingStore(deps.swarm) }),
-    lazy: createLazyWork(deps, lifecycle),
+    lazy: createLazyWork(deps),
   };
   const pins = new PinService({ ...deps, works });
   lifecycle.onClose('pins', () => pins.close());

@@ -144,23 +144,3 @@ test('a seeder keeps only whole views whose record the host has read, and a limi
   const kept = answers.filter(({ state }) => state !== 'refused').length;
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });
-
-test('a view in the file of the origin is copied once if it fits, and is kept only after that', async () => {
-  const { seeder, a, b, isKept } = await start();
-  const foreign = new Set(view.manifest.packs);
-  seeder.store.isInForeignFile = (pack) => foreign.has(pack);
-  expect(await isKept(a)).toBe(false);
-  const disk = Promise.withResolvers<void>();
-  let copies = 0;
-  seeder.store.copyFromForeignFile = async (pack) => {
-    copies += 1;
-    await disk.promise;
-    foreign.delete(pack);
-  };
-  seeder.state.freeBytes = 1;
-  expect([await isKept(a), copies]).toEqual([false, 0]);
-  seeder.state.freeBytes = Infinity;
-  expect([await isKept(a), await isKept(b)]).toEqual([false, false]);
-  disk.resolve();
-  expect([await isKept(a), await isKept(b), copies]).toEqual([true, true, 2]);
-});

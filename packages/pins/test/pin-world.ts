@@ -210,7 +210,6 @@ export function createWorld() {
       hasTombstone: ({ ref }) => tombstones.has(ref),
       isDraining: () => state.isDraining,
       readSpace: async () => state,
-      freeBytes: async () => state.freeBytes,
       downloads: createDownloadTable({ clock }),
       restored: () => [],
       hasLostRecords: () => false,

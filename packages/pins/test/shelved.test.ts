@@ -378,8 +378,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     trust,
     holdings,
     nodes: () => peersOf('node'),
-    cachingSeeders: () => [],
-    hasRanges: true,
+    seeders: () => [],
     hasWholeCopy: () => false,
     describe: () => undefined,
     snapshots: () => [listedOf(web)],
@@ -392,7 +391,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
   };
 }
 
-test('a snapshot is ready if connected compute hosts have all its packs, and each missing pack counts once', async () => {
+test('a snapshot is ready if connected compute hosts have all its packs, and else it counts in full', async () => {
   const unsigned = { ...listedOf(web), ref: 'new' as ImageRef, imageBytes: 1234 };
   const ofHost = fc.tuple(fc.subarray([0, 1, 4, 5, 6, 7]), fc.boolean());
   const property = fc.asyncProperty(fc.array(ofHost, { maxLength: 3 }), async (hosts) => {
@@ -410,12 +409,11 @@ test('a snapshot is ready if connected compute hosts have all its packs, and eac
     }
     const listed = () => [unsigned, ...snapshots.map(listedOf)];
     const deps = { ...readinessDeps(world, seeder), snapshots: listed };
-    const missing = snapshots.map(({ manifest }) => manifest.packs.filter((pack) => !reachable.has(pack)));
+    const incomplete = snapshots.filter(({ manifest }) => manifest.packs.some((pack) => !reachable.has(pack)));
     expect(await run(createReadiness(deps, new AbortController())())).toMatchObject({
       snapshots: 4,
-      readySnapshots: missing.filter(({ length }) => length === 0).length,
-      storeBytes: new Set(missing.flat()).size * PACK_BYTES + unsigned.imageBytes,
-      caveat: 'This seeder has not read 1 of them, and counts these with their whole size',
+      readySnapshots: snapshots.length - incomplete.length,
+      storeBytes: incomplete.reduce((sum, { record }) => sum + record.imageBytes, unsigned.imageBytes),
     });
   });
   await fc.assert(property, { numRuns: 30 });
@@ -470,18 +468,17 @@ describe('the count', async () => {
     expect(await count(reading('view'))).toEqual(ready);
   });
 
-  test('has the whole file for one missing chunk in a store without ranges, unless a seeder has it', async () => {
+  test('has the whole file for one missing chunk, unless a seeder has it', async () => {
     const { seeder, node, count } = await startCounting();
     await node.store.evict(0, { only: new Set([packId(4)]) });
-    expect(await count({})).toEqual(needing(1));
-    expect(await count({ hasRanges: false })).toEqual(needing(2));
-    expect(await count({ hasRanges: false, cachingSeeders: () => [seeder.peer] })).toEqual(needing(0));
+    expect(await count({})).toEqual(needing(2));
+    expect(await count({ seeders: () => [seeder.peer] })).toEqual(needing(0));
   });
 
   test('believes a whole copy about its base image, but not about its changes', async () => {
     const { node, count } = await startCounting();
     await node.store.evict(0, { only: new Set([packId(0)]) });
-    expect(await count({})).toEqual(needing(1));
+    expect(await count({})).toEqual(needing(2));
     expect(await count({ hasWholeCopy: () => true })).toEqual(ready);
     await node.store.evict(0);
     expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));

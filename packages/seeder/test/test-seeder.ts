@@ -24,7 +24,7 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'isInPlace' | 'viewMaker'>>;
+type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker'>>;
 
 const SECOND_MS = 1000;
 /** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
@@ -34,7 +34,6 @@ const LONGEST_SILENCE_SECONDS = 600;
 export function createTestSeeder(settings: Settings = {}) {
   const node = {
     ...createTestNode(),
-    isInPlace: false,
     ...settings,
   };
   const { store, catalog, clock } = node;
@@ -53,7 +52,6 @@ export function createTestSeeder(settings: Settings = {}) {
   // Like the real swarm, this one checks only ids, digests, and the domain of a manifest.
   const swarm: SigningDeps['swarm'] = {
     ...createStoreBackedSwarm(store, hosts),
-    openOriginRead: async () => ({ async take() {}, release() {} }),
     async requestManifest(peer, record, { signal }) {
       await waitFor(hostOf(peer), 'manifest', signal);
       const manifest = await hostOf(peer)?.catalog.findManifest(record.manifest);

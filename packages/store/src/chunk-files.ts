@@ -10,7 +10,7 @@ import { unknownPackError } from './pack-table.ts';
 import type { KnownPack, ThreadHandle } from './known-pack.ts';
 import { openChunks } from './open-chunks.ts';
 import { addPresent } from './present-chunks.ts';
-import { chunksOfRun, isFilling, isFinished, placesOf } from './pack-source.ts';
+import { chunksOfRun, isFilling, placesOf } from './pack-source.ts';
 import type { Place } from './pack-source.ts';
 import { createReports, onAnnouncement, writtenOf } from './write-reports.ts';
 import { packFile } from './store-directory.ts';
@@ -97,7 +97,6 @@ function readChunks(parts: Parts, target: Target, read: Parameters<ChunkFiles['r
   const hasOwnChunks = places.some((place) => !place.source && chunksOfRun(place).some((at) => hasChunk(present, at)));
   const file: Omit<ChunkFile, 'fds' | 'positions'> = {
     isWritten: new Uint8Array(count).map((_, i) => Number(hasChunk(present, first + i))),
-    state: (!isFinished(source) && source?.state) || undefined,
   };
   return withHandle(pack, undefined, async (recall) => {
     const readBoth = async (sourceFd: number, ownFd: number): Promise<true> => {

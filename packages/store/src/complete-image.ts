@@ -48,7 +48,7 @@ function* stepsOf({ image, packs }: ImageJob): Generator<Step> {
   }
 }
 
-function isInPlace({ place, offset }: Step, path: string): boolean {
+function isPlaced({ place, offset }: Step, path: string): boolean {
   return place.source?.path === path && place.position === offset;
 }
 
@@ -56,7 +56,7 @@ function isInPlace({ place, offset }: Step, path: string): boolean {
 export function findMissingBytes(job: ImageJob, path: string): number {
   let bytes = 0;
   for (const step of stepsOf(job)) {
-    if (!isInPlace(step, path)) bytes += bytesOfRun(step.descriptor, step);
+    if (!isPlaced(step, path)) bytes += bytesOfRun(step.descriptor, step);
   }
   return bytes;
 }
@@ -99,7 +99,7 @@ export async function completeImage(
     else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
     return isEmpty(damaged) && opened.isIntact();
   };
-  for (const steps of batchesOf(stepsOf(job).filter((step) => !isVerified || !isInPlace(step, path)))) {
+  for (const steps of batchesOf(stepsOf(job).filter((step) => !isVerified || !isPlaced(step, path)))) {
     job.check();
     for (const ofPack of Map.groupBy(steps, ({ pack }) => pack).values())
       if (!(await take(ofPack))) hasLostChunks = true;
@@ -134,7 +134,7 @@ function copiesOf(steps: readonly Step[], ranges: readonly FileRange[], path: st
       ...(sources.next().value as FileRange),
       to: step.offset + bytesBetween(step.descriptor, step.first, chunk),
     }));
-    return isInPlace(step, path) ? [] : copies;
+    return isPlaced(step, path) ? [] : copies;
   });
 }
 

@@ -2,7 +2,6 @@
 import { dirname } from 'node:path';
 import type { DiscardReport, PackId } from '@quarry/content';
 import { vacateFile } from './leave-source.ts';
-import { storedBytesOf } from './present-chunks.ts';
 import { imageFilePrefix } from './store-directory.ts';
 import type { PackStoreParts } from './store-parts.ts';
 
@@ -29,12 +28,12 @@ export async function discardPacks(
     check();
     const pack = known.find(id);
     if (!pack) continue;
-    const storedBytes = storedBytesOf(pack.presence);
+    const { presentBytes } = pack.presence;
     const fate = await lifecycle.discard(pack);
     if (fate === 'pinned') pinnedPacks.push(id);
     if (fate === 'removed') removedPacks.push(id);
     if (fate === 'referenced') referencedPacks.push(id);
-    if (fate === 'removed' || fate === 'referenced') bytes += storedBytes;
+    if (fate === 'removed' || fate === 'referenced') bytes += presentBytes;
   }
   // The data is deleted with the file of its image. Glance may have no other copy of the remaining packs.
   for (const path of paths) {

@@ -6,7 +6,6 @@ import { createChunkFiles } from './chunk-files.ts';
 import type { StoreSettings } from './store-settings.ts';
 import { closedError } from './errors.ts';
 import { createSpaceCalls } from './evict-packs.ts';
-import { copyFromForeignFile, isInForeignFile, keepSource } from './files-to-packs.ts';
 import { createImageFiles } from './image-files.ts';
 import { dropIfChanged } from './leave-source.ts';
 import { openPackStoreParts } from './open-store-parts.ts';
@@ -17,7 +16,7 @@ import { recallHandles } from './known-pack.ts';
 import { unknownPackError } from './pack-table.ts';
 import type { KnownPack } from './known-pack.ts';
 import { startUpkeep } from './recover-packs.ts';
-import { bytesOfRun, packSource } from './pack-source.ts';
+import { bytesOfRun } from './pack-source.ts';
 import { findStrayFiles, verifyPacks } from './verify-packs.ts';
 import type { StrayFileUses } from './verify-packs.ts';
 import type { ChunkRun } from './pack-source.ts';
@@ -104,10 +103,6 @@ export async function openDiskPackStore(deps: PackStorePartsDeps, settings: Stor
           if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);
         });
       }),
-    isInForeignFile: (id) => isInForeignFile(parts, id),
-    copyFromForeignFile: (id, { signal, read } = {}) => calls.run(signal, () => copyFromForeignFile(parts, id, read)),
-    referPack: (descriptor, source, { signal } = {}) =>
-      calls.run(signal, () => keepSource(parts, descriptor, packSource(source, descriptor, source.positions))),
     ...createImageFiles(parts, calls),
     stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
     readChunks: (id, first, count, { into, signal } = {}) =>

@@ -191,7 +191,7 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     isProtected: packs.some(({ id, users }) => users > 0 || protections.isProtected(id) || isExcluded(id)),
     isWeaklyPinned: packs.some(goesLast),
   }));
-  // Packs in files of other programs use no space here. They are evicted only if `only` names them.
+  // A limit of -1 also evicts the named packs that use no space.
   return planEviction(candidates, only ? -1 : maxBytes).victims.flat();
 }
 

@@ -15,11 +15,11 @@
  *   pack-lifecycle      adds and removes packs
  *   piece-writer        writes pieces from peers
  *   pack-stage          collects the chunks of a new pack in a file
- *   files-to-packs      turns such a file, or a file of another program, into a pack
+ *   keep-staged         turns such a file into a pack
  *   image-files         files of whole images, in which chunks arrive. `complete-image` copies the other chunks
  *   pack-marks          the order of writes that survives a crash. `sync-batcher` decides when to sync
  * Reading
- *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads files of other programs
+ *   pack-reader         reads chunks. `raw-reader` finds their bytes, `source-files` reads finished image files
  *   chunk-files         gives file handles to the thread that sends and receives segments
  * Upkeep
  *   recover-packs (at the start), evict-packs, discard-packs, verify-packs, free-space, image-sweeper

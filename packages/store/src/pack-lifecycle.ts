@@ -16,7 +16,7 @@ import type { PackMarks } from './pack-marks.ts';
 import type { KnownPack } from './known-pack.ts';
 import type { PackTable } from './pack-table.ts';
 import type { PinsAndReferences } from './pins-and-references.ts';
-import { confirmMark, createPresentChunks, durableMark, storedBytesOf } from './present-chunks.ts';
+import { confirmMark, createPresentChunks, durableMark } from './present-chunks.ts';
 import { packFile } from './store-directory.ts';
 
 /** Adds, finds and removes packs. Changes of the same pack run one after the other. */
@@ -85,7 +85,7 @@ export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
       known.publish(pack);
       known.touch(pack);
       marks.noteWritten(pack);
-      deps.onWritten(storedBytesOf(presence) > 0 ? presence.presentBytes - presence.durableBytes : 0);
+      deps.onWritten(presence.presentBytes - presence.durableBytes);
       for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
         const mask = pieceMask(presence.present, piece, descriptor.chunksPerPiece);
         if (mask !== 0) deps.onPresent(pack.id, piece, mask);

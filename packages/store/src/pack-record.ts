@@ -25,13 +25,12 @@ export interface PackRecord {
   readonly dataEnd: number;
   /** One bit per chunk, in the layout of ChunkSet. */
   readonly bits: Uint8Array;
-  /** Set if chunks have their places in another file. */
+  /** Set if chunks have their places in an image file. */
   readonly source?: PackSource | undefined;
 }
 
 /** The first byte of a record: the kind of the pack's source. */
 const NO_SOURCE = 0;
-const FOREIGN_FILE = 1;
 const IMAGE_FILE = 2;
 const MAX_PATH_BYTES = 4096;
 /** Position of chunks that the source does not contain. */
@@ -47,7 +46,7 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
   if ((secret === undefined) !== (record.domain === publicDomain))
     throw new TypeError('a pack has a secret if and only if it is private');
   const writer = new ByteWriter(128 + record.bits.length);
-  writer.u8(kindOf(source));
+  writer.u8(source ? IMAGE_FILE : NO_SOURCE);
   writer.varint(record.number);
   writer.text(record.domain);
   if (secret) writer.raw(secret);
@@ -58,11 +57,6 @@ export function encodePackRecord(record: PackRecord): Uint8Array {
   if (source) writeSource(writer, source);
   const body = writer.finish();
   return Buffer.concat([body, digestOf(body).subarray(0, CHECK_BYTES)]);
-}
-
-function kindOf(source: PackSource | undefined): number {
-  if (!source) return NO_SOURCE;
-  return source.placedBytes > 0 ? IMAGE_FILE : FOREIGN_FILE;
 }
 
 /**
@@ -78,7 +72,7 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   }
   const fields = new ByteReader(body, 'pack record');
   const kind = fields.u8();
-  if (kind > IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
+  if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
   const number = fields.varint();
   const domainText = fields.text();
   const domain = fields.checked(() => checkedDomain(domainText));
@@ -88,7 +82,7 @@ export function decodePackRecord(bytes: Uint8Array): PackRecord {
   const presentBytes = fields.varint();
   const dataEnd = fields.varint();
   const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
-  const source = kind === NO_SOURCE ? undefined : readSource(fields, kind, chunkCount);
+  const source = kind === NO_SOURCE ? undefined : readSource(fields, chunkCount);
   fields.end();
   return { number, domain, secret, chunkCount, presentBytes, dataEnd, bits, source };
 }
@@ -101,10 +95,10 @@ function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: Pac
     writer.u16(chunk);
     writer.varint(position === NOWHERE ? NO_PLACE : position);
   }
-  if (placedBytes > 0) writer.varint(placedBytes);
+  writer.varint(placedBytes);
 }
 
-function readSource(fields: ByteReader, kind: number, chunkCount: number): PackSource {
+function readSource(fields: ByteReader, chunkCount: number): PackSource {
   const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
   const state = fields.text();
   const runs = Array.from({ length: fields.u16() }, () => {
@@ -114,5 +108,5 @@ function readSource(fields: ByteReader, kind: number, chunkCount: number): PackS
   });
   const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
   if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
-  return { path, state, runs, placedBytes: kind === IMAGE_FILE ? fields.varint() : 0 };
+  return { path, state, runs, placedBytes: fields.varint() };
 }

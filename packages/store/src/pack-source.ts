@@ -1,17 +1,23 @@
-// Where the chunks of a pack lie. A pack can have one *source*: an image file of the store, or a file of another
-// program. A chunk that has a place in the source lies there, and any other chunk lies in the pack's own file.
+// Where the chunks of a pack lie. A pack can have one image file as its *source*. A chunk that has a place in the
+// source lies there, and any other chunk lies in the pack's own file.
 import { chunkLength, chunkOffset, NOWHERE, pieceChunks } from '@quarry/content';
-import type { ForeignFile, PackDescriptor } from '@quarry/content';
+import type { PackDescriptor } from '@quarry/content';
 
 export interface ChunkRun {
   readonly first: number;
   readonly count: number;
 }
 
-export interface PackSource extends ForeignFile {
+export interface SourceFile {
+  readonly path: string;
+  /** FILLING, or from `finishedState`. */
+  readonly state: string;
+}
+
+export interface PackSource extends SourceFile {
   /** In the order of the chunks. The first run starts with chunk 0. */
   readonly runs: readonly SourceRun[];
-  /** Size of the chunks with a place in an image file. 0 for a file of another program, which costs the store nothing. */
+  /** Size of the chunks with a place in the file. */
   readonly placedBytes: number;
 }
 
@@ -45,42 +51,31 @@ export function finishedState(state: string, packCount: number): string {
   return `${FINISHED}${packCount}:${state}`;
 }
 
-export function isFinished(source: ForeignFile | undefined): boolean {
+export function isFinished(source: SourceFile | undefined): boolean {
   return source?.state.startsWith(FINISHED) === true;
 }
 
 /**
- * Whether a source with the `fileState` `now` can still be read. The time of a finished image file does not count,
- * because Nova sets it at each use.
+ * Whether a finished source with the `fileState` `now` can still be read. Its time does not count, because Nova sets
+ * that at each use.
  */
-export function isUnchanged({ state }: ForeignFile, now: string): boolean {
-  if (!state.startsWith(FINISHED)) return now === state;
+export function isUnchanged({ state }: SourceFile, now: string): boolean {
   return state.includes(`:${now.slice(0, now.lastIndexOf('-'))}-`);
 }
 
-/** Describes a pack in a file of another program. `positions`: the place of each chunk in the file. */
-export function packSource(
-  { path, state }: ForeignFile,
-  descriptor: PackDescriptor,
-  positions: readonly number[],
-): PackSource {
+/** Describes a pack in an image file that the cache fills. `positions`: the place of each chunk, or NOWHERE. */
+export function imageSource(path: string, descriptor: PackDescriptor, positions: readonly number[]): PackSource {
   if (positions.length !== descriptor.chunkCount)
     throw new TypeError(`${positions.length} places for ${descriptor.chunkCount} chunks`);
   const runs: SourceRun[] = [];
+  let placedBytes = 0;
   let end: number | undefined;
   for (const [chunk, position] of positions.entries()) {
     if (position !== end) runs.push({ chunk, position });
     end = position === NOWHERE ? NOWHERE : position + chunkLength(descriptor, chunk);
-  }
-  return { path, state, runs, placedBytes: 0 };
-}
-
-/** Describes a pack in an image file that the store fills. `positions`: the place of each chunk, or NOWHERE. */
-export function imageSource(path: string, descriptor: PackDescriptor, positions: readonly number[]): PackSource {
-  let placedBytes = 0;
-  for (const [chunk, position] of positions.entries())
     if (position !== NOWHERE) placedBytes += chunkLength(descriptor, chunk);
-  return { ...packSource({ path, state: FILLING }, descriptor, positions), placedBytes };
+  }
+  return { path, state: FILLING, runs, placedBytes };
 }
 
 export function isInSource(source: PackSource | undefined, chunk: number): boolean {

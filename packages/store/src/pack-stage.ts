@@ -5,7 +5,7 @@ import { packBytes } from '@quarry/content';
 import type { PackDescriptor, PackStage } from '@quarry/content';
 import type { Calls } from './calls.ts';
 import { StoreError, ioError } from './errors.ts';
-import { keepStaged } from './files-to-packs.ts';
+import { keepStaged } from './keep-staged.ts';
 import { writeAllFully } from './handle-pool.ts';
 import type { PackStoreParts } from './store-parts.ts';
 import { removeStagedFile } from './staged-file.ts';

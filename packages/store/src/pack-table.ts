@@ -3,7 +3,6 @@ import { StoreError } from './errors.ts';
 import { KnownPack } from './known-pack.ts';
 import { PackTotals } from './pack-totals.ts';
 import { isFilling } from './pack-source.ts';
-import { storedBytesOf } from './present-chunks.ts';
 import type { PackContent, PresentChunks } from './present-chunks.ts';
 
 export interface PackTable {
@@ -83,7 +82,7 @@ export function createPackTable(deps: {
   const isArriving = ({ id, presence }: KnownPack): boolean => isFilling(presence.source) && deps.isProtected(id);
   const unlinkedBytesOf = (pack: KnownPack): number => {
     const placedBytes = isLinked(pack) || isArriving(pack) ? (pack.presence.source?.placedBytes ?? 0) : 0;
-    return Math.max(0, storedBytesOf(pack.presence) - placedBytes);
+    return Math.max(0, pack.presence.presentBytes - placedBytes);
   };
   return {
     find: (id) => byId.get(id),
@@ -155,8 +154,8 @@ export function createPackTable(deps: {
     isLinked,
     storedBytesOf: unlinkedBytesOf,
     storedBytes() {
-      let bytes = totals.storedBytes;
-      for (const pack of totals.inImageFiles) bytes -= storedBytesOf(pack.presence) - unlinkedBytesOf(pack);
+      let bytes = totals.presentBytes;
+      for (const pack of totals.inImageFiles) bytes -= pack.presence.presentBytes - unlinkedBytesOf(pack);
       for (const pack of hidden.values()) bytes -= unlinkedBytesOf(pack);
       return bytes;
     },

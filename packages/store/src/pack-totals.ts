@@ -1,4 +1,3 @@
-import { storedBytesOf } from './present-chunks.ts';
 import type { PackContent } from './present-chunks.ts';
 
 /**
@@ -7,7 +6,6 @@ import type { PackContent } from './present-chunks.ts';
  */
 export class PackTotals<Pack> {
   presentBytes = 0;
-  storedBytes = 0;
   /** The packs that have chunks in files of the store. */
   readonly stored: Set<Pack> = new Set();
   /** The packs with places in an image file of the store. */
@@ -17,10 +15,9 @@ export class PackTotals<Pack> {
 
   change(pack: Pack, before: PackContent, after: PackContent): void {
     this.presentBytes += after.presentBytes - before.presentBytes;
-    this.storedBytes += storedBytesOf(after) - storedBytesOf(before);
-    if (storedBytesOf(after) > 0) this.stored.add(pack);
+    if (after.presentBytes > 0) this.stored.add(pack);
     else this.stored.delete(pack);
-    if (after.source?.placedBytes) this.inImageFiles.add(pack);
+    if (after.source) this.inImageFiles.add(pack);
     else this.inImageFiles.delete(pack);
     if (before.source?.path === after.source?.path) return;
     if (before.source) this.#leave(pack, before.source.path);

@@ -5,11 +5,9 @@ import {
   chunksOf,
   copyChunkSet,
   createChunkSet,
-  fullChunkSet,
   hasChunk,
   isEmpty,
   maskedBytes,
-  packBytes,
   pieceChunks,
   pieceMask,
   removeChunk,
@@ -88,11 +86,6 @@ export function setContent(presence: PresentChunks, content: Partial<PackContent
   presence.onContent?.({ presentBytes, source });
 }
 
-/** Size of the present chunks in the files of the store. A file of another program has all chunks of its packs. */
-export function storedBytesOf({ presentBytes, source }: PackContent): number {
-  return source?.placedBytes === 0 ? 0 : presentBytes;
-}
-
 /** Returns a set of present chunks that can be changed. */
 function ownPresent(presence: PresentChunks): ChunkSet {
   const { present, durable } = presence;
@@ -125,13 +118,6 @@ export function addPresent(presence: PresentChunks, descriptor: PackDescriptor, 
     if (isInOwnFile) presence.dataEnd = Math.max(presence.dataEnd, chunkOffset(descriptor, first + i + 1));
   }
   return added;
-}
-
-/** Marks every chunk of an empty pack as present, with its data in another file. */
-export function addSource(presence: PresentChunks, descriptor: PackDescriptor, source: PackSource): void {
-  if (!isEmpty(presence.present)) throw new TypeError('chunks of the pack are in its own file');
-  presence.present = sharedSet(fullChunkSet(descriptor.chunkCount));
-  setContent(presence, { presentBytes: packBytes(descriptor), source });
 }
 
 /** Called when the present chunks of the source are durable in the pack's own file. */

@@ -1,29 +1,27 @@
 import { constants, fstat } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
-import { dirname } from 'node:path';
-import type { ForeignFile } from '@quarry/content';
-import { errorCode, fileState, inForeignDirectory } from '@quarry/runtime';
+import { errorCode, fileState } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { readFully } from './handle-pool.ts';
-import { isFinished, isUnchanged } from './pack-source.ts';
+import { isUnchanged, type SourceFile } from './pack-source.ts';
 
-/** Reads packs in files that other programs can change, replace or delete. */
+/** Reads packs in finished image files, which other programs can change, replace or delete. */
 export interface SourceFiles {
   /**
    * Calls `work` with the open file. Returns undefined without a call if the file is missing or has changed. The file
    * can also change during `work`.
    */
-  use<T>(file: ForeignFile, work: (handle: FileHandle) => Promise<T>): Promise<T | undefined>;
+  use<T>(file: SourceFile, work: (handle: FileHandle) => Promise<T>): Promise<T | undefined>;
   /** Fills `into` from the byte `position` on. Returns the number of bytes, or 0 if the file has changed. */
-  read(file: ForeignFile, position: number, into: Uint8Array): Promise<number>;
+  read(file: SourceFile, position: number, into: Uint8Array): Promise<number>;
   /** Closes the file after its current uses, so that its deletion frees space. */
   forget(path: string): Promise<void>;
   close(): Promise<void>;
 }
 
 interface OpenFile {
-  readonly source: ForeignFile;
+  readonly path: string;
   readonly opening: Promise<FileHandle | undefined>;
   users: number;
   /** Whether to close the file after its last use. */
@@ -42,8 +40,8 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
   const closeUnused = (file: OpenFile): void => {
     if (!file.isOld || file.users > 0) return;
     // The file was only read, and its users got the error of opening it.
-    const closed = file.opening.then((handle) => handle && callOn(file.source, () => handle.close())).catch(() => {});
-    closing.set(closed, file.source.path);
+    const closed = file.opening.then((handle) => handle?.close()).catch(() => {});
+    closing.set(closed, file.path);
     void closed.then(() => closing.delete(closed));
   };
   const retire = (path: string, file: OpenFile): void => {
@@ -52,11 +50,10 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
     file.isOld = true;
     closeUnused(file);
   };
-  const find = (source: ForeignFile): OpenFile => {
-    const { path } = source;
+  const find = (path: string): OpenFile => {
     const known = openFiles.get(path);
     if (known) return known;
-    const file: OpenFile = { source, opening: callOn(source, () => openSource(path)), users: 0, isOld: false };
+    const file: OpenFile = { path, opening: openSource(path), users: 0, isOld: false };
     openFiles.set(path, file);
     clock.after(KEEP_OPEN_MS, () => retire(path, file));
     return file;
@@ -66,13 +63,12 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
    * name another file now.
    */
   const using = async <T>(
-    source: ForeignFile,
+    { path }: SourceFile,
     work: (handle: FileHandle) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
-    const { path } = source;
     for (;;) {
       const wasOpen = openFiles.has(path);
-      const file = find(source);
+      const file = find(path);
       file.users += 1;
       try {
         const handle = await file.opening;
@@ -90,14 +86,11 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
     }
   };
   return {
-    use: (file, work) =>
-      using(file, async (handle) =>
-        (await callOn(file, () => isSame(handle, file))) ? await work(handle) : undefined,
-      ),
+    use: (file, work) => using(file, async (handle) => ((await isSame(handle, file)) ? await work(handle) : undefined)),
     async read(file, position, into) {
       const bytesRead = await using(file, async (handle) => {
-        const bytes = await callOn(file, () => readFully(handle, into, position));
-        return (await callOn(file, () => isSame(handle, file))) ? bytes : undefined;
+        const bytes = await readFully(handle, into, position);
+        return (await isSame(handle, file)) ? bytes : undefined;
       });
       return bytesRead ?? 0;
     },
@@ -113,11 +106,6 @@ export function createSourceFiles({ clock }: { readonly clock: Clock }): SourceF
   };
 }
 
-/** A finished image file is on a disk of this host. A file of the origin can be on a share that hangs. */
-function callOn<T>(source: ForeignFile, work: () => Promise<T>): Promise<T> {
-  return isFinished(source) ? work() : inForeignDirectory(dirname(source.path), work);
-}
-
 async function openSource(path: string): Promise<FileHandle | undefined> {
   try {
     return await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
@@ -128,7 +116,7 @@ async function openSource(path: string): Promise<FileHandle | undefined> {
 }
 
 /** Whether the open file is neither deleted nor changed. */
-function isSame({ fd }: FileHandle, file: ForeignFile): Promise<boolean> {
+function isSame({ fd }: FileHandle, file: SourceFile): Promise<boolean> {
   return new Promise((resolve, reject) => {
     fstat(fd, { bigint: true }, (error, stats) => {
       if (error) reject(error);

@@ -10,7 +10,7 @@ import { packKey } from '../src/database-keys.ts';
 import { openDatabase } from '../src/database.ts';
 import type { Database } from '../src/database.ts';
 import { storeSettings } from '../src/store-settings.ts';
-import { keepStaged } from '../src/files-to-packs.ts';
+import { keepStaged } from '../src/keep-staged.ts';
 import { decodePackRecord } from '../src/pack-record.ts';
 import { openPackStoreParts } from '../src/open-store-parts.ts';
 import type { PackStoreParts } from '../src/store-parts.ts';

@@ -9,7 +9,7 @@ const source = (chunkCount: number): fc.Arbitrary<PackSource> =>
   fc.record({
     path: fc.string({ unit: 'binary', maxLength: 900 }),
     state: fc.string({ maxLength: 60 }),
-    placedBytes: fc.oneof(fc.constant(0), fc.nat(2 ** 30)),
+    placedBytes: fc.nat(2 ** 30),
     runs: fc
       .uniqueArray(fc.record({ chunk: fc.nat(chunkCount - 1), position: fc.nat(2 ** 40) }), {
         selector: ({ chunk }) => chunk,

@@ -53,8 +53,8 @@ export interface AttemptAccount {
   readonly sourcesByHost?: ReadonlyMap<string, HostSources> | undefined;
   /** Bytes that compression on the way has kept off the link of the origin. */
   readonly originSavedBytes?: number;
-  /** Bytes from the store that its link did not carry during the storm: the evening, and reads of Glance's files. */
-  readonly otherStoreBytes?: number;
+  /** Bytes of images that Glance has sent in the whole day. Default: all that the link of the origin has carried. */
+  readonly dayStoreBytes?: number;
   /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
   readonly explanation?: readonly string[];
   /** What took most of the time of each download. `host` is an index, `image` a name. */

@@ -1,17 +1,16 @@
 // Real hosts with real stores, threads and sockets. They are shared, because a thread needs time to start.
 import { once } from 'node:events';
-import { open, readFile, rm, stat, symlink, truncate, writeFile } from 'node:fs/promises';
+import { readFile, stat, symlink, truncate } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
-import { join } from 'node:path';
 import type { Duplex } from 'node:stream';
 import { execFileSync } from 'node:child_process';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib';
-import { chunkOffset, domain, makePackProof } from '@quarry/content';
+import { domain, makePackProof } from '@quarry/content';
 import type { SendQuota } from '@quarry/content';
 import type { SamplePack } from '@quarry/content/sample-pack';
-import { createSeededRandom, fileState } from '@quarry/runtime';
+import { createSeededRandom } from '@quarry/runtime';
 import { createTransfer } from '@quarry/transfer';
 import type { Worker } from 'node:worker_threads';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -68,8 +67,6 @@ const fetchFrom = async (...call: Parameters<TestHost['receive']>) => (await b.r
 const chunks = (pack: SamplePack, first: number, end: number) =>
   plainRecord(...range(first, end).map((chunk) => pack.chunk(chunk)));
 const frameOf = (plain: Uint8Array) => frameRecord(zstdCompressSync(plain));
-const placesIn = ({ descriptor }: SamplePack, shift: (chunk: number) => number) =>
-  range(0, descriptor.chunkCount).map((chunk) => chunkOffset(descriptor, chunk) + shift(chunk));
 
 async function rawServer(...[answer, options]: [Parameters<typeof serveRaw>[1], Parameters<typeof serveRaw>[2]?]) {
   const server = await serveRaw(await newCredentials(), answer, options);
@@ -325,41 +322,16 @@ describe('streams that are still running', () => {
 });
 
 describe('damage', () => {
-  const inForeignFile = async (pack: SamplePack): Promise<string> => {
-    const path = join(a.directory, `foreign-${pack.descriptor.id}`);
-    await writeFile(path, Buffer.concat([Buffer.alloc(9), pack.bytes]));
-    const state = fileState(await stat(path, { bigint: true }));
-    await a.store.referPack?.(pack.descriptor, { path, state, positions: placesIn(pack, () => 9) });
-    return path;
-  };
   test.each<[string, (pack: SamplePack) => Promise<unknown>, number[]]>([
     ['a rotten chunk', (pack) => a.put(pack).then(() => a.damage(pack, 5)), [0, 1, 2, 3, 4, 6, 7]],
     ['a file that was cut', (pack) => a.put(pack).then(() => truncate(a.pathOf(pack), 7000)), [0, 1]],
-    ['a foreign file that has changed', async (pack) => writeFile(await inForeignFile(pack), 'other data'), []],
-    ['a foreign file that was deleted', async (pack) => rm(await inForeignFile(pack)), []],
-    ['no damage in a foreign file', inForeignFile, ALL],
   ])('an honest host with %s sends and keeps the good chunks', async (_, prepare, good) => {
     const pack = newPack({ isCompressible: true });
     await prepare(pack);
     const { outcome } = await a.afterWaiting(fetchFrom(a, pack));
-    expect(outcome).toBe(good.length < 8 ? 'absent' : 'complete');
+    expect(outcome).toBe('absent');
     expect(await b.chunksOf(pack)).toEqual(good);
     await expect.poll(() => a.chunksOf(pack)).toEqual(good);
-  });
-
-  test('data that another program writes into a foreign file during an answer is not sent', async () => {
-    const pack = newPack({ chunkBytes: () => 262_144 });
-    const path = await inForeignFile(pack);
-    limitQuota(1000);
-    const client = await rawClient(a);
-    client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
-    await client.read(1000);
-    await using file = await open(path, 'r+');
-    await file.write('a secret of the new owner', 300_000);
-    await file.utimes(1, 1);
-    budget.bytes = Infinity;
-    await client.read(4 + 262_144 - 1000);
-    expect(await client.read(4)).toEqual(absentRecord(1));
   });
 
   test('a liar must check its chunks, is then corrupt, and its lies reach neither store nor child', async () => {

@@ -149,14 +149,23 @@ reset_cloud() {
   use_mode "$1"
 }
 
-# Prints the bytes from the store so far: all that the controller has sent, and what its seeder has read to sign images.
+# seeder_metric NAME: prints the sum over all labels of a counter of the seeder.
+seeder_metric() {
+  on controller quarry status --metrics |
+    awk -F '[{ ]' -v name="$1" '$1 == name { sum += $NF } END { if (NR == 0) exit 1; printf "%.0f", sum }'
+}
+
+# Prints the bytes that the seeder has sent to hosts so far. They come from its cache.
+seeder_bytes() { seeder_metric quarry_sent_bytes_total; }
+
+# Prints the bytes that Glance has sent so far: over the link of the controller, and to the seeder on the same host.
 store_bytes() {
-  local read_bytes packets header_bytes=66
-  read_bytes=$(on controller quarry status --metrics |
-    awk '$1 == "quarry_watch_read_bytes_total" { bytes = $2 } END { if (NR == 0) exit 1; printf "%.0f", bytes }') || return
+  local read_bytes sent_bytes packets header_bytes=66
+  read_bytes=$(seeder_metric quarry_watch_read_bytes_total) || return
+  sent_bytes=$(seeder_bytes) || return
   # Without the headers of packets, because the acknowledgements of an upload are no data from the store.
   packets=$(on controller cat /sys/class/net/eth0/statistics/tx_packets)
-  echo $(($(link_bytes controller tx) - packets * header_bytes + read_bytes))
+  echo $(($(link_bytes controller tx) - packets * header_bytes - sent_bytes + read_bytes))
 }
 
 # Prints the current time in the form that node_log accepts.

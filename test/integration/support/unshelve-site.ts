@@ -21,8 +21,6 @@ interface SiteOptions {
   readonly hasFuse?: boolean;
   /** Further flags of the host that prepares disks. */
   readonly hostFlags?: readonly string[];
-  /** Whether the seeder sends chunks from the files of Glance's store. */
-  readonly isInPlace?: boolean;
 }
 
 export interface Shelved {
@@ -33,12 +31,7 @@ export interface Shelved {
   readonly path: string;
 }
 
-export async function startUnshelveSite({
-  nodeFlags,
-  hasFuse = false,
-  hostFlags = [],
-  isInPlace = false,
-}: SiteOptions) {
+export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags = [] }: SiteOptions) {
   const lifecycle = createLifecycle();
   const { signal } = new AbortController();
   const started = <Service extends { stop(): Promise<void> }>(service: Service): Service => {
@@ -60,13 +53,10 @@ export async function startUnshelveSite({
   const snapshots = new Map<string, string>();
   const api = started(await startNovaApi((instance) => snapshots.get(instance)));
   const identity = { userId: 'user', projectId: 'project', token: randomUUID() };
-  const inPlace = isInPlace
-    ? ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--in-place', 'true']
-    : [];
   // The host that unshelves must not get a copy in advance.
   const seeder = await startGlanceSeeder(cluster, glance.url, {
     token: identity.token,
-    flags: ['--shelved-copies=1', ...inPlace],
+    flags: ['--shelved-copies=1'],
   });
   const shelving = await startGatewayNode(cluster, 'shelving', glance.url, seeder.joining);
 

@@ -19,8 +19,6 @@ export interface ChunkFile {
   readonly positions: Float64Array;
   /** For each chunk: 1 if its bytes are in the file. */
   readonly isWritten: Uint8Array;
-  /** Set if another program can change the file. A read counts only if the file has this `fileState` after it. */
-  readonly state?: string | undefined;
 }
 
 /**

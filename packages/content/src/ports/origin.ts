@@ -1,7 +1,6 @@
 import type { BufferPool, AbortOptions } from '@quarry/runtime';
 import type { Domain, ImageRef } from '../ids.ts';
 import type { ImageHash } from '../image-key.ts';
-import type { ForeignFile } from './pack-store.ts';
 
 export interface OriginImage {
   readonly ref: ImageRef;
@@ -70,7 +69,7 @@ export interface ListOptions extends AbortOptions {
  * - An origin does not retry. Retries and the budget are wrappers.
  */
 export interface Origin {
-  /** For messages, logs and reports: `directory`, `glance` or `glance-store`. */
+  /** For messages, logs and reports: `directory` or `glance`. */
   readonly kind: string;
   describe(ref: ImageRef, abortOptions?: AbortOptions): Promise<OriginImage>;
   list(options?: ListOptions): AsyncIterable<OriginImage>;
@@ -95,7 +94,7 @@ export interface Origin {
   canRange(image: OriginImage): boolean;
   /** Large holes of the image's file, in order. They contain only zeros and need not be read. */
   holesOf?(image: OriginImage, abortOptions?: AbortOptions): Promise<readonly ZeroRun[]>;
-  /** The file of the image, if it is on this host and the description came from it. */
-  fileOf?(image: OriginImage): ForeignFile | undefined;
+  /** The path of the image's file. Missing in origins without files on this host. */
+  pathOf?(image: OriginImage): string | undefined;
   close(): Promise<void>;
 }

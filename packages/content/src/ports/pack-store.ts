@@ -12,13 +12,6 @@ export interface ChunkLocation {
   readonly chunk: number;
 }
 
-/** The state of a file of another program when Quarry read it. */
-export interface ForeignFile {
-  readonly path: string;
-  /** From `fileState` of the runtime package. */
-  readonly state: string;
-}
-
 /**
  * The packs on this host. Rules for every implementation:
  * - `addPack` is idempotent and stores no chunk. Afterwards `findChunks` finds the pack's digests.
@@ -58,24 +51,6 @@ export interface PackStore {
     },
   ): Promise<readonly (ChunkLocation | undefined)[]>;
   writePiece(piece: VerifiedPiece, abortOptions?: AbortOptions): Promise<void>;
-  /** Whether the chunks of a pack are in a file of another program, as after `referPack`. */
-  isInForeignFile?(pack: PackId): boolean;
-  /**
-   * Copies the chunks of such a pack into the store. They stay readable meanwhile, unless the file has changed. Does
-   * nothing for other packs. Durable when resolved. Missing in stores without files.
-   * With `read`, the bytes come from that function instead of the file. The store checks their digests.
-   */
-  copyFromForeignFile?(pack: PackId, options?: AbortOptions & { readonly read?: ReadChunks }): Promise<void>;
-  /**
-   * Adds a pack whose chunks are at these places in a file of another program. The store reads them from there, so they
-   * use no disk space. If the file changes or disappears, the chunks become absent. Chunks that are already stored here
-   * remain, and the others are copied. Missing in stores without files.
-   */
-  referPack?(
-    descriptor: PackDescriptor,
-    source: ForeignFile & { readonly positions: readonly number[] },
-    abortOptions?: AbortOptions,
-  ): Promise<void>;
   /**
    * Adds the packs of an image, and begins its file. From now on, absent chunks of the image are written at their places
    * in it, unless their pack already has chunks in another image file. Present chunks stay where they are. Idempotent.
@@ -166,8 +141,8 @@ export interface PackStore {
  *   thread. `write` is called once. The file remains open until the result of `write` has settled. Missing in stores
  *   without files.
  * - `finish` waits for all appends, adds the pack and marks all its chunks as present, like `writePiece`. This also
- *   works if the pack is already known, and the copy replaces chunks in a file of another program. Rejects with
- *   CACHE_STAGE_MISMATCH and discards the stage if the descriptor has another size.
+ *   works if the pack is already known. Rejects with CACHE_STAGE_MISMATCH and discards the stage if the descriptor
+ *   has another size.
  * - `discard` frees the disk space of the stage. It is idempotent, does nothing after `finish`, and never rejects. The
  *   stages of a killed process are removed at the next start.
  * - Staged bytes are not readable, and are not in `inventory` or `usage`. After CACHE_DISK_FULL the stage can only be
@@ -210,12 +185,6 @@ export interface ImageRun {
 
 /** The position of a chunk that the file does not contain. */
 export const NOWHERE = -1;
-
-/** The place of each chunk of a pack in a file. */
-export interface PackPlaces {
-  readonly descriptor: PackDescriptor;
-  readonly positions: readonly number[];
-}
 
 export interface PackInventory {
   readonly pack: PackId;
@@ -270,7 +239,7 @@ export interface StoreUsage {
   readonly packs: number;
   /** Size of the present chunks. */
   readonly presentBytes: number;
-  /** The part of `presentBytes` that `evict` counts: without files of other programs and linked image files. */
+  /** The part of `presentBytes` that `evict` counts: without linked image files. */
   readonly storedBytes: number;
   readonly pinnedPacks: number;
 }

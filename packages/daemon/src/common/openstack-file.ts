@@ -38,7 +38,7 @@ export async function refuseOpenStackFile(name: string, path: string | undefined
     if (what === undefined) continue;
     throw new DaemonError(
       'DAEMON_OPENSTACK_FILE',
-      `${file} has the name of ${what} and may be private, so Quarry does not offer it as public. To seed the images of Glance, set origin.kind = "glance-store", origin.path, origin.url and origin.credentialsFile in /etc/quarry/seeder.toml, and start the service quarry-seeder (docs/install.md, step 2). If every host may read this file, seed a copy with another name`,
+      `${file} has the name of ${what} and may be private, so Quarry does not offer it as public. To seed the images of Glance, set origin.kind = "glance", origin.url and origin.credentialsFile in /etc/quarry/seeder.toml, and start the service quarry-seeder (docs/install.md, step 2). If every host may read this file, seed a copy with another name`,
       { details: { file } },
     );
   }

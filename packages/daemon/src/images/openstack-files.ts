@@ -9,7 +9,7 @@ import { refuseOpenStackFile } from '../common/openstack-file.ts';
  * and `list` skips it. An image can only be read with its description, so no caller can publish such a file.
  */
 export function withoutOpenStackFiles(origin: Origin): Origin {
-  return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.fileOf?.(image)?.path));
+  return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image)));
 }
 
 /** Refuses in the same way a file with the name of a guest view, which would replace that view. */

@@ -40,7 +40,7 @@ export const coreMetrics = {
   ),
   quarry_cache_present_bytes: gauge('Size of the chunks in the cache.'),
   quarry_cache_stored_bytes: gauge(
-    'Size of the chunks that count for cache.maxBytes: without those in files of Glance or Nova.',
+    'Size of the chunks that count for cache.maxBytes: without those in the base files of Nova.',
   ),
   quarry_cache_max_bytes: gauge('Limit for quarry_cache_stored_bytes (cache.maxBytes).'),
   quarry_cache_packs: gauge('Packs in the cache.'),
@@ -88,7 +88,9 @@ export const coreMetrics = {
   quarry_shelved_unasked_read_bytes_total: counter(
     'Bytes of shelved snapshots that this seeder has read from the store while no download waited for them.',
   ),
-  quarry_shelved_count_is_exact: gauge('0 if this seeder may not know all shelved snapshots, or has not read all.'),
+  quarry_shelved_count_is_exact: gauge(
+    '0 if this seeder may not know all shelved snapshots, or if no host has one of their private base images.',
+  ),
   quarry_draining: gauge('1 if an operator drains this host, otherwise 0. It then takes no new images.'),
   quarry_log_lines_dropped_total: counter('Log lines that were dropped because their reader was too slow or had left.'),
   quarry_audit_failures_total: counter(

@@ -59,7 +59,6 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
   const logFailure = (error: unknown): void => parts.logger.debug('a seeder did not take a report', { error });
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
-  const { origin } = parts.config;
   let isStarted = false;
   let copies: ShelvedCopies | undefined;
   let readiness: Shelved['readiness'] = async () => undefined;
@@ -83,8 +82,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
           ...facts,
           holdings: swarm.holdings,
           nodes: nodeIds,
-          cachingSeeders: () => (origin.inPlace ? [] : [self.peer, ...otherSeeders()]),
-          hasRanges: origin.kind !== 'glance',
+          seeders: () => [self.peer, ...otherSeeders()],
           requestForms: (options) => requestForms(parts, nodeIds(), options),
           hasWholeCopy: (image) => copies?.hasWholeCopy(image) === true,
           explain: (image) => copies?.explain(image) ?? { reason: 'copies-off' },

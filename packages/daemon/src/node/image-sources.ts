@@ -12,7 +12,6 @@ import {
   authorityFileOf,
   createDirectoryOrigin,
   createGlanceOrigin,
-  createGlanceStoreOrigin,
   createKeystoneTokens,
   readCredentials,
 } from '@quarry/origin';
@@ -69,11 +68,6 @@ export function openOrigin(
     lifecycle.onClose(`the origin (${origin.kind})`, () => origin.close());
     return origin;
   };
-  const openGlance = () => {
-    const ca = authoritiesOf(config);
-    const token = tokenFrom(config, openKeystone(config, ca, lifecycle));
-    return { glance: closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, ca })), token };
-  };
   switch (kind) {
     case 'none':
       return { origin: undefined, glance: undefined };
@@ -81,14 +75,10 @@ export function openOrigin(
       const origin = closed(createDirectoryOrigin(deps, { directory: path, idleTimeoutMs }));
       return { origin, glance: undefined };
     }
-    case 'glance-store': {
-      // with a URL, metadata and status come from Glance; the data is still read from the directory
-      const { glance, token } = url === '' ? {} : openGlance();
-      const stored = createGlanceStoreOrigin({ ...deps, records: glance }, { directory: path, idleTimeoutMs });
-      return { origin: closed(stored), glance, token };
-    }
     case 'glance': {
-      const { glance, token } = openGlance();
+      const ca = authoritiesOf(config);
+      const token = tokenFrom(config, openKeystone(config, ca, lifecycle));
+      const glance = closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, ca }));
       return { origin: glance, glance, token };
     }
   }
@@ -211,7 +201,7 @@ function renamed(origin: Origin, ref: ImageRef, name: string): Origin {
     describe: async (_, abortOptions) => ({ ...(await origin.describe(ref, abortOptions)), ref: imageRef(name), name }),
     open: (image, options) => origin.open({ ...image, ref }, options),
     holesOf: async (image, abortOptions) => (await origin.holesOf?.({ ...image, ref }, abortOptions)) ?? [],
-    fileOf: (image) => origin.fileOf?.({ ...image, ref }),
+    pathOf: (image) => origin.pathOf?.({ ...image, ref }),
   };
 }
 

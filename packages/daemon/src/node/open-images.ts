@@ -74,8 +74,7 @@ export async function openImages(
   const leases = await connectLeases({ ...deps, images }, lifecycle);
   const originReads: RunningOriginReads = new Set();
   const hasPeers = createPeerCheck(deps);
-  const reading = { isInPlace: config.origin.inPlace, hasPeers };
-  const seederDeps = { ...deps, ...reading, images, labels, freeBytes, originReads };
+  const seederDeps = { ...deps, hasPeers, images, labels, freeBytes, originReads };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
   const demand = await openImageDemand(deps, lifecycle);
 
@@ -102,7 +101,7 @@ export async function openImages(
     originReads,
     glance,
     skipped,
-    ...reading,
+    hasPeers,
     storeBudget,
     stayWithinBudget,
     images,

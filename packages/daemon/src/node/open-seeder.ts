@@ -4,7 +4,6 @@ import { resolve } from 'node:path';
 import { parseAddress, peerOfAddress } from '@quarry/network';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { adoptView, createSeeding, createSigning, openRestorer, withHosts } from '@quarry/seeder/signing';
-import type { RunningOriginReads } from '@quarry/seeder/signing';
 import { openViewMaker, type ViewMaker, type ViewMakerDeps } from '@quarry/seeder/views';
 import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
 import type { ImageLifecycle } from '../images/image-lifecycle.ts';
@@ -54,7 +53,7 @@ async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMa
   const directory = resolve(config.node.dataDirectory, 'converting');
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.rawImages) return undefined;
-  const originReads: RunningOriginReads = config.origin.inPlace ? new Set() : deps.originReads; // they need no room
+  const { originReads } = deps;
   return openViewMaker(
     {
       ...deps,

@@ -3,14 +3,13 @@ import { ImageError } from '@quarry/image';
 import type { ImageRange, ImageStep, StepPart, VerifiedStep } from '@quarry/image';
 
 /**
- * Yields each step with its bytes, in memory from `allocate`. Checks the runs of zeros, but not the chunks.
+ * Yields each step with its bytes. Checks the runs of zeros, but not the chunks.
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `open`
  */
 export async function* gatheredSteps(
   steps: readonly ImageStep[],
   range: ImageRange,
   open: (range: ImageRange) => AsyncIterable<VerifiedStep>,
-  allocate = ({ length }: ImageStep): Uint8Array => new Uint8Array(length),
 ): AsyncGenerator<ImageStep & { readonly bytes: Uint8Array | undefined }, void, undefined> {
   const first = steps[0];
   const last = steps.at(-1);
@@ -27,7 +26,7 @@ export async function* gatheredSteps(
       const start = Math.max(offset, block.offset);
       const part = block.bytes?.subarray(start - block.offset, offset + length - block.offset) ?? new Uint8Array();
       if (parts.length > 0) {
-        bytes ??= allocate(step);
+        bytes ??= new Uint8Array(step.length);
         if (block.bytes) bytes.set(part, start - offset);
         else bytes.fill(0, start - offset, blockEnd - offset);
       } else if (!isZero(part)) throw differs({ offset });

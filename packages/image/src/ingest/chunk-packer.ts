@@ -42,8 +42,6 @@ export class ChunkPacker implements ChunkSink {
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
   readonly #pending: Batch[] = [];
-  /** Position of the next chunk in the image. */
-  #position = 0;
   /** Where the last chunk lies, if in a pack that the store knows, and that pack. */
   #previous: { readonly location: ChunkLocation; readonly descriptor: PackDescriptor | undefined } | undefined;
   #chunks: Uint8Array[] = [];
@@ -56,15 +54,14 @@ export class ChunkPacker implements ChunkSink {
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
       /** As in IngestOptions. */
       readonly remotePacks?: ReadonlySet<PackId> | undefined;
-      readonly needsOwnCopy?: boolean | undefined;
     },
   ) {
-    const { domain, earlierPacks, remotePacks, needsOwnCopy, signal } = options;
+    const { domain, earlierPacks, remotePacks, signal } = options;
     this.#deps = deps;
     this.#signal = signal;
     const domains = domain === publicDomain ? [publicDomain] : [domain, publicDomain];
     const isOwn = (pack: PackId): boolean => this.#ownPacks.has(pack) || earlierPacks?.has(pack) === true;
-    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, needsOwnCopy, signal });
+    this.#known = createKnownChunks(deps, { domains, isOwn, remotePacks, signal });
     this.#writer = new PackWriter(deps, {
       ...options,
       onPack: (pack) => {
@@ -158,12 +155,10 @@ export class ChunkPacker implements ChunkSink {
         this.#sums.zeroBytes += bytes.length;
         this.#log.addZeros(bytes.length);
       } else this.#placeOne(bytes, digest, found, next++);
-      this.#position += bytes.length;
     }
     if (zeroBytes > 0) {
       this.#sums.zeroBytes += zeroBytes;
       this.#log.addZeros(zeroBytes);
-      this.#position += zeroBytes;
     }
     this.#writer.whenWritten(onWritten);
     this.#writer.forget(finishedPacks);
@@ -181,7 +176,7 @@ export class ChunkPacker implements ChunkSink {
     }
     const location = this.#follow(digest) ?? found.locations[index];
     if (!location) {
-      const added = this.#writer.add(key, digest, bytes, this.#position);
+      const added = this.#writer.add(key, digest, bytes);
       this.#sums.newBytes += length;
       return this.#logOwn(added, length);
     }

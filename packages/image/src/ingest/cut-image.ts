@@ -64,7 +64,7 @@ export async function cutImage(
     }
     cut ??= begin(block);
     if (hasher?.isThreaded && block.buffer instanceof SharedArrayBuffer)
-      hashed = (await hasher.updateInPlace([{ source: block }])).damaged;
+      hashed = (await hasher.updateWithoutCopy([{ source: block }])).damaged;
     else await hasher?.update(block);
     // A source may give far more than a batch at once.
     for (let at = 0; at < block.length; at += imageDefaults.batchBytes) {

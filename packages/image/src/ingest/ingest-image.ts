@@ -95,11 +95,8 @@ export async function ingestImage(
   const seed = source.domain === publicDomain ? undefined : await saltSeed(signer, source);
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest() });
-  const file = store.referPack && source.file;
-  const packOptions = { domain: source.domain, seed, file, signal };
-  // Lazy files need the chunks of a guest view also after the origin has deleted the file of its image.
-  const needsOwnCopy = source.viewOf !== undefined;
-  const packer = new ChunkPacker({ store, compute }, { ...packOptions, earlierPacks, remotePacks, needsOwnCopy });
+  const packOptions = { domain: source.domain, seed, earlierPacks, remotePacks, signal };
+  const packer = new ChunkPacker({ store, compute }, packOptions);
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: packer.newBytes });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);

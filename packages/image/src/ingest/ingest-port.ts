@@ -1,4 +1,4 @@
-import type { CutterSpec, Domain, ForeignFile, ImageHash, ImageKey, ImageRef } from '@quarry/content';
+import type { CutterSpec, Domain, ImageHash, ImageKey, ImageRef } from '@quarry/content';
 import type { BufferPool } from '@quarry/runtime';
 import type { SkippedZeros } from './open-sparse.ts';
 
@@ -13,11 +13,6 @@ export interface ImageSource {
   readonly pool?: BufferPool | undefined;
   /** Undefined if the size is not known in advance. A different size is IMAGE_SIZE_MISMATCH. */
   readonly imageBytes?: number | undefined;
-  /**
-   * The file with these bytes, if it stays where it is. Then new chunks are not copied. Ignored by a
-   * store without files.
-   */
-  readonly file?: ForeignFile | undefined;
   /** The expected hash of the whole image. Another hash is IMAGE_HASH_MISMATCH. */
   readonly expectedHash?: ImageHash | undefined;
   /** Algorithm of the hash to compute and publish if there is no expected hash. */

@@ -39,15 +39,12 @@ export function createKnownChunks(
     /** Whether a private pack belongs to this image. */
     readonly isOwn: (pack: PackId) => boolean;
     readonly remotePacks?: ReadonlySet<PackId> | undefined;
-    /** Whether chunks in files of other programs count as unknown, because these files can be deleted at any time. */
-    readonly needsOwnCopy?: boolean | undefined;
     readonly signal?: AbortSignal | undefined;
   },
 ): KnownChunks {
   const { store } = deps;
   const { domains, isOwn, remotePacks, signal } = options;
   const where = (pack: PackId): boolean => {
-    if (options.needsOwnCopy && store.isInForeignFile?.(pack)) return false;
     const kind = store.access(pack)?.kind;
     return kind === 'open' || (kind === 'secret' && isOwn(pack));
   };

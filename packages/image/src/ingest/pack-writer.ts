@@ -1,5 +1,5 @@
 import { limits } from '@quarry/content';
-import type { Domain, ForeignFile, PackId, PackStage, PackStore } from '@quarry/content';
+import type { Domain, PackId, PackStage, PackStore } from '@quarry/content';
 import { storeFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
@@ -19,8 +19,6 @@ export interface NewPack {
   readonly chunks: Map<string, OwnLocation>;
   /** Added and not yet handed to the store. */
   readonly unsent: Uint8Array[];
-  /** Where the chunks lie in the image. */
-  readonly positions: number[];
   /** No chunk is added any more. */
   isFull: boolean;
 }
@@ -34,8 +32,6 @@ export interface PackWriterOptions {
   readonly domain: Domain;
   /** From `saltSeed`. Undefined for public packs. */
   readonly seed?: Uint8Array | undefined;
-  /** The image file, if the chunks stay in it. Then no data is written. */
-  readonly file?: ForeignFile | undefined;
   readonly signal?: AbortSignal | undefined;
   /** Called before a pack becomes evictable, so that the ingest can reference it. */
   readonly onPack: (pack: PackId) => void;
@@ -86,8 +82,8 @@ export class PackWriter {
     while (this.#packs[0] && this.#packs[0].packNumber < count) this.#packs.shift();
   }
 
-  /** `position` is that of the chunk in the image. `bytes` must not change until a later `whenWritten` calls back. */
-  add(key: string, digest: Uint8Array, bytes: Uint8Array, position: number): OwnLocation {
+  /** `bytes` must not change until a later `whenWritten` calls back. */
+  add(key: string, digest: Uint8Array, bytes: Uint8Array): OwnLocation {
     const last = this.#packs.at(-1);
     const pack = last && !last.isFull ? last : this.#start();
     const location: OwnLocation = { packNumber: pack.packNumber, chunk: pack.lengths.length };
@@ -95,10 +91,7 @@ export class PackWriter {
     pack.lengths.push(bytes.length);
     pack.chunks.set(key, location);
     this.#addedBytes += bytes.length;
-    if (this.#options.file) {
-      pack.positions.push(position);
-      this.#writtenBytes += bytes.length;
-    } else appendView(pack.unsent, bytes);
+    appendView(pack.unsent, bytes);
     pack.isFull = pack.lengths.length === limits.maxChunksPerPack;
     this.#wake?.();
     return location;
@@ -144,7 +137,6 @@ export class PackWriter {
       lengths: [],
       chunks: new Map(),
       unsent: [],
-      positions: [],
       isFull: false,
     };
     this.#packCount += 1;
@@ -175,7 +167,7 @@ export class PackWriter {
 
   async #run(): Promise<void> {
     const { store } = this.#deps;
-    const { file, signal } = this.#options;
+    const { signal } = this.#options;
     let finishing: Promise<void> = Promise.resolve();
     while (!this.#failure) {
       const pack = this.#queue.shift();
@@ -184,10 +176,9 @@ export class PackWriter {
         await this.#more();
         continue;
       }
-      const stage = file ? undefined : await store.stagePack({ signal });
-      if (stage) this.#stages.add(stage);
-      if (!stage) while (!this.#failure && !pack.isFull && !this.#isComplete) await this.#more();
-      else await this.#writeAll(pack, stage);
+      const stage = await store.stagePack({ signal });
+      this.#stages.add(stage);
+      await this.#writeAll(pack, stage);
       await finishing; // one at a time, while the next pack is being written
       if (this.#failure) break;
       finishing = this.#finishPack(pack, stage).catch(this.#fail('a pack was finished'));
@@ -220,20 +211,17 @@ export class PackWriter {
     await Promise.all(underWay);
   }
 
-  /** `stage`: undefined if the chunks stay in the file of the image. */
-  async #finishPack(pack: NewPack, stage: PackStage | undefined): Promise<void> {
+  async #finishPack(pack: NewPack, stage: PackStage): Promise<void> {
     const { store } = this.#deps;
-    const { domain, seed, file, signal, onPack } = this.#options;
+    const { domain, seed, signal, onPack } = this.#options;
     const digests = pack.digests.subarray(0, pack.lengths.length * limits.digestBytes);
     const descriptor = await describePack(store, { domain, digests, lengths: pack.lengths }, { seed, signal });
     this.#ids[pack.packNumber] = descriptor.id;
     const isNew = store.present(descriptor.id) === undefined;
     onPack(descriptor.id);
     if (isNew) this.newPacks.push(descriptor.id); // listed first, so that a failure can delete it
-    if (stage) {
-      await stage.finish(descriptor, { signal });
-      this.#stages.delete(stage);
-    } else if (file) await store.referPack?.(descriptor, { ...file, positions: pack.positions }, { signal });
+    await stage.finish(descriptor, { signal });
+    this.#stages.delete(stage);
     this.finishedPacks += 1;
   }
 }

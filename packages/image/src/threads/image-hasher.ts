@@ -19,7 +19,7 @@ export interface ImageHasher {
    * Copies nothing. The parts must stay as they are until `damaged` has settled, or `discard` has resolved. `damaged`
    * resolves as `hashParts` returns, and rejects if the thread fails.
    */
-  updateInPlace(parts: readonly HashPart[]): Promise<{ readonly damaged: Promise<readonly number[]> }>;
+  updateWithoutCopy(parts: readonly HashPart[]): Promise<{ readonly damaged: Promise<readonly number[]> }>;
   /** Whether another thread hashes. If not, a part in a file would make the calling thread wait for the disk. */
   readonly isThreaded: boolean;
   /** Hashes `count` zero bytes without sending them to the thread. */
@@ -74,7 +74,7 @@ function hashUnknownSize(algorithm: ImageHash['algorithm']): ImageHasher {
       bufferedBytes += bytes.length;
       buffered.push(new Uint8Array(bytes));
     },
-    updateInPlace: async (parts) => (await choose(Infinity)).updateInPlace(parts),
+    updateWithoutCopy: async (parts) => (await choose(Infinity)).updateWithoutCopy(parts),
     get isThreaded() {
       return chosen?.isThreaded ?? false;
     },
@@ -118,7 +118,7 @@ function hashOnThread(algorithm: ImageHash['algorithm'], imageBytes: number): Im
         });
       }
     },
-    async updateInPlace(parts) {
+    async updateWithoutCopy(parts) {
       const { hashing } = await add(() => ({ parts }));
       return { damaged: hashing as Promise<readonly number[]> };
     },
@@ -142,7 +142,7 @@ function hashHere(algorithm: ImageHash['algorithm']): ImageHasher {
   const hash = createHash(algorithm);
   return {
     update: async (bytes) => void hash.update(bytes),
-    updateInPlace: async (parts) => ({ damaged: Promise.resolve(hashParts(hash, parts)) }),
+    updateWithoutCopy: async (parts) => ({ damaged: Promise.resolve(hashParts(hash, parts)) }),
     isThreaded: false,
     updateZeros: async (zeros) => void hashParts(hash, [{ zeros }]),
     finish: async () => ({ algorithm, value: hash.digest('hex') }),

@@ -6,8 +6,6 @@ import { countChunks, isGuestView, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
 import type { FoundManifest, Trust } from '@quarry/download';
 import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
-import { createSemaphore } from '@quarry/runtime';
-import type { Abortable } from '@quarry/runtime';
 import { refusal } from '../pin-error.ts';
 import type { Pin, SavedPin } from './pin-table.ts';
 import { findListed } from './pin-work.ts';
@@ -21,13 +19,10 @@ export interface LazyDeps {
   readonly restored: () => readonly FoundManifest[];
   /** Whether the catalog may lack records. A pack without a record may then still belong to an image. */
   readonly hasLostRecords: () => boolean;
-  /** Bytes that the store can take without evicting anything. */
-  readonly freeBytes: () => Promise<number>;
 }
 
-export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
+export function createLazyWork(deps: LazyDeps): PinWork {
   const { store } = deps;
-  const copying = createSemaphore(1);
   return {
     async complete(job) {
       // A host may also join after the deletion, because it can have a new identity.
@@ -35,9 +30,6 @@ export function createLazyWork(deps: LazyDeps, closing: Abortable): PinWork {
       const bytes = bytesOf(store, packs);
       job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(store, packs)) }));
       if (!job.record) return undefined;
-      const isForeign = packs.some((pack) => store.isInForeignFile?.(pack));
-      // The copy also serves later hosts, so it goes on if this pin ends.
-      if (isForeign) await copying.run(() => copyForeignPacks(deps, packs, closing), job);
       await job.save(packs);
       if (packs.some((pack) => !store.present(pack))) throw refusal('the image was deleted');
       // The cache may have evicted chunks until the pin was saved, and their packs stay known.
@@ -69,15 +61,6 @@ async function findWholeView(
   const isProven = found && record && isGuestView(record.ref) && isOfImage(found.record)(record);
   if (isProven && isAllPresent(store, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
   throw refusal('this seeder does not have the whole raw image');
-}
-
-/** With `origin.inPlace`, a view can have its chunks in the origin's file, which goes when the image is deleted. */
-async function copyForeignPacks({ store, freeBytes }: LazyDeps, packs: readonly PackId[], options: Abortable) {
-  const foreign = packs.filter((pack) => store.isInForeignFile?.(pack));
-  if (foreign.length > 0 && bytesOf(store, foreign) > (await freeBytes()))
-    throw refusal('this seeder has no space for a copy of the raw image. Raise cache.maxBytes, or free disk space');
-  for (const pack of foreign) await store.copyFromForeignFile?.(pack, options);
-  if (foreign.some((pack) => store.isInForeignFile?.(pack))) throw refusal('this seeder cannot copy the raw image');
 }
 
 function bytesOf(store: Pick<PackStore, 'present'>, packs: readonly PackId[]): number {

@@ -1,21 +1,19 @@
 /** Asks the tracker which chunks of some snapshots no host has, and counts what the store would send for them. */
-import { addPackSets, intersect, isEmpty, minusPackSets } from '@quarry/content';
+import { intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied, type ChunksByPack, type Holdings } from '../cluster/find-uncopied.ts';
-import { totalBytesOf, unionOf } from '../host/decide-space.ts';
+import { unionOf } from '../host/decide-space.ts';
 import type { GlanceSnapshot, SnapshotStore } from './snapshots.ts';
 
 export interface GapDeps extends Pick<SnapshotStore, 'store'> {
   readonly holdings: Holdings;
   /** The connected compute hosts. */
   readonly nodes: () => readonly PeerId[];
-  /** The seeders that send from their caches, and not from the files of the store. */
-  readonly cachingSeeders: () => readonly PeerId[];
+  /** The connected seeders. */
+  readonly seeders: () => readonly PeerId[];
   /** See `ShelvedCopies.hasWholeCopy`. */
   readonly hasWholeCopy: (image: ImageRef) => boolean;
-  /** Whether the store is known to send parts of a file. Otherwise one missing chunk costs the whole file. */
-  readonly hasRanges: boolean;
 }
 
 interface NeededSnapshot {
@@ -30,15 +28,12 @@ export interface Gap {
   /** Whether compute hosts have all that an unshelve reads. */
   readonly isReady: boolean;
   readonly storeBytes: number;
-  /** The part of `storeBytes` that an earlier snapshot needs too. */
-  readonly sharedBytes: number;
 }
 
-/** `counted` has the missing public chunks of earlier snapshots, and gets those of these. Rejects like `holdings`. */
+/** Rejects like `holdings`. */
 export async function findGaps(
   deps: GapDeps,
   snapshots: readonly NeededSnapshot[],
-  counted: Map<PackId, ChunkSet>,
   options: Abortable,
 ): Promise<Gap[]> {
   const forms = snapshots.flatMap(({ file, needs }) =>
@@ -46,7 +41,7 @@ export async function findGaps(
   );
   const { chunks } = unionOf(forms.map((needs) => ({ needs })));
   const notOnHosts = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
-  const seeders = notOnHosts.size > 0 ? deps.cachingSeeders() : [];
+  const seeders = notOnHosts.size > 0 ? deps.seeders() : [];
   const onlyInStore = await findUncopied(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
   const isPublic = (pack: PackId): boolean => deps.store.access(pack)?.kind === 'open';
 
@@ -57,13 +52,8 @@ export async function findGaps(
     const missing = file && partOf(file, onlyInStore);
     // Without its guest view, a snapshot still arrives as Glance's file.
     const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
-    if (isReady || isSpared) return { snapshot, isReady, storeBytes: 0, sharedBytes: 0 };
-    if (!file || !missing || !deps.hasRanges)
-      return { snapshot, isReady, storeBytes: snapshot.imageBytes, sharedBytes: 0 };
-    const storeBytes = totalBytesOf({ ...file, chunks: missing });
-    const newBytes = totalBytesOf({ ...file, chunks: minusPackSets(missing, counted) });
-    addPackSets(counted, new Map(missing.entries().filter(([pack]) => isPublic(pack))));
-    return { snapshot, isReady, storeBytes, sharedBytes: storeBytes - newBytes };
+    // Most stores cannot send parts of a file, so one missing chunk costs the whole file.
+    return { snapshot, isReady, storeBytes: isReady || isSpared ? 0 : snapshot.imageBytes };
   });
 }
 

@@ -1,6 +1,6 @@
 /** Finds out what a mass unshelve would read from the store now. */
 import { possibleViewRef, publicDomain } from '@quarry/content';
-import type { ChunkSet, ImageRef, PackId, UsedChunks } from '@quarry/content';
+import type { ImageRef, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { sumOf, unionOf } from '../host/decide-space.ts';
@@ -13,7 +13,7 @@ export interface Readiness {
   /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
   readonly snapshots: number;
   readonly readySnapshots: number;
-  /** Bytes that would leave the store if all were unshelved now. With ranges, chunks that they share count once. */
+  /** Bytes that would leave the store if all were unshelved now. */
   readonly storeBytes: number;
   /** Sentences for operators: why these numbers may be wrong. Undefined: they are exact. */
   readonly caveat: string | undefined;
@@ -72,29 +72,22 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
     const isListed = listedAtMs !== undefined && clock.wallMs() - listedAtMs <= MAX_LIST_AGE_MS;
     const snapshots = deps.snapshots();
     const forecasts: SnapshotForecast[] = [];
-    const shared = new Map<PackId, ChunkSet>();
     let forms: ReadonlySet<SnapshotForm> | undefined;
-    let unreadSnapshots = 0;
     let storeBytes = 0;
     let workMs = 0;
     let beganMs = clock.now();
     for await (const group of readGroups(deps, snapshots, options)) {
       if (group.some(dependsOnForm)) forms ??= await deps.requestForms(options);
       const read = group.map((known) => ({ ...known, needs: needsIn(forms ?? new Set(), known) }));
-      for (const { snapshot, sharedBytes, ...gap } of await findGaps(deps, read, shared, options)) {
-        forecasts.push(forecastOf(deps, snapshot, gap));
-        storeBytes += gap.storeBytes - sharedBytes;
+      for (const gap of await findGaps(deps, read, options)) {
+        forecasts.push(forecastOf(deps, gap));
+        storeBytes += gap.storeBytes;
       }
-      unreadSnapshots += group.filter(({ file }) => !file).length;
       workMs += Math.min(WAIT_MS, clock.now() - beganMs); // a longer time is a wait for a silent host
       beganMs = clock.now();
     }
     const readySnapshots = forecasts.filter(({ unready }) => !unready).length;
-    const caveat = caveatOf(
-      isListed,
-      deps.hasRanges ? unreadSnapshots : 0,
-      await findAbsentBases(deps, snapshots, options),
-    );
+    const caveat = caveatOf(isListed, await findAbsentBases(deps, snapshots, options));
     last = {
       snapshots: snapshots.length,
       readySnapshots,
@@ -152,23 +145,20 @@ async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSn
   return absent;
 }
 
-function caveatOf(isListed: boolean, unreadSnapshots: number, bases: readonly GlanceSnapshot[]): string | undefined {
+function caveatOf(isListed: boolean, bases: readonly GlanceSnapshot[]): string | undefined {
   const sentences: string[] = [];
   const baseBytes = sumOf(bases.map(({ imageBytes }) => imageBytes));
   if (bases[0])
     sentences.push(
       `No cache has ${counted(bases.length, 'private base image')} (${formatBytes(baseBytes)}). A host without the base file reads it from the store, unless you run "quarry prefetch ${bases[0].ref} --replicas 2"`,
     );
-  if (unreadSnapshots > 0)
-    sentences.push(`This seeder has not read ${unreadSnapshots} of them, and counts these with their whole size`);
   if (!isListed) sentences.push('Glance may have more snapshots: this seeder has no recent list (watch.everyMs)');
   return sentences.length > 0 ? sentences.join('. ') : undefined;
 }
 
 function forecastOf(
   { explain, recentMs, clock }: ReadinessDeps,
-  snapshot: GlanceSnapshot,
-  { isReady, storeBytes }: Pick<Gap, 'isReady' | 'storeBytes'>,
+  { snapshot, isReady, storeBytes }: Gap,
 ): SnapshotForecast {
   const { ref: image, name } = snapshot;
   const age = ageOf(snapshot, clock.wallMs(), recentMs);

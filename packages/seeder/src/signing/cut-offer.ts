@@ -7,7 +7,6 @@ import type { Manifest, PackDescriptor, PackId, PackStore, ReadChunks } from '@q
 import { createDescriptorCache, dataBytesOf, ingestImage, readStoredImage } from '@quarry/image';
 import type { StoredImageDeps } from '@quarry/image';
 import { SeederError } from '../seeder-error.ts';
-import { createForeignReader } from './foreign-chunks.ts';
 import { createHostReader, readThrough } from './host-reads.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
 import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
@@ -57,7 +56,7 @@ function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered:
   const findPack = createDescriptorCache({ store: { findPack: requestPack } }, offered, { signal });
   const reading = { signal, slack: createSlack(offered.domain), awaitsSource: true, onBytes() {} };
   const fromHosts = createHostReader({ store: { findPack }, swarm, clock }, reading);
-  const cache = readThrough(store, { readAbsent: fromHosts, readForeign: createForeignReader(deps, job) });
+  const cache = readThrough(store, fromHosts);
   const byDigest = createDigestReader({ store, findPack, fromCache: cache.readChunks, fromHosts });
   const allChunks = fullChunkSet(limits.maxChunksPerPack);
   return {

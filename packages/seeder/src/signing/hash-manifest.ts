@@ -52,7 +52,7 @@ export async function hashManifest(deps: HashDeps, manifest: Manifest, options: 
       uses.add(use);
       const parts = batch.flatMap((step) => step.parts);
       const entries = entriesOf(batch, await locator.locate(parts, use.promise), freshPacks);
-      const { damaged } = await hasher.updateInPlace(entries.map(({ part }) => part));
+      const { damaged } = await hasher.updateWithoutCopy(entries.map(({ part }) => part));
       const giveBack = (): void => {
         use.resolve();
         uses.delete(use);

@@ -67,11 +67,8 @@ export function createHostReader(deps: HostReadDeps, options: HostReadOptions): 
   };
 }
 
-/** The cache as if it had all chunks of its packs. `readForeign` gets the chunks that are in the origin's files. */
-export function readThrough(
-  store: PackStore,
-  { readAbsent, readForeign }: { readonly readAbsent: ReadChunks; readonly readForeign?: ReadChunks },
-): StoredImageDeps['store'] {
+/** The cache as if it had all chunks of its packs. */
+export function readThrough(store: PackStore, readAbsent: ReadChunks): StoredImageDeps['store'] {
   return {
     findPack: (...args) => store.findPack(...args),
     reference: (packs) => store.reference(packs),
@@ -83,7 +80,6 @@ export function readThrough(
     },
     readChunks(pack, first, count, options) {
       if (!hasRun(store.readable(pack), first, count)) return readAbsent(pack, first, count, options);
-      if (readForeign && store.isInForeignFile?.(pack)) return readForeign(pack, first, count, options);
       return store.readChunks(pack, first, count, options);
     },
   };
@@ -96,5 +92,5 @@ export function withHosts(
   { signal }: Abortable,
 ): StoredImageDeps['store'] {
   const options = { signal, slack: createSlack(domain), awaitsSource: false, onBytes() {} };
-  return readThrough(deps.store, { readAbsent: createHostReader(deps, options) });
+  return readThrough(deps.store, createHostReader(deps, options));
 }

@@ -1,6 +1,6 @@
 /** Makes chunks readable for another thread: as ranges of the cache's files, or in shared memory. */
 import { addRun, chunkLength, chunkOffset, createChunkSet, pieceChunks } from '@quarry/content';
-import type { ChunkFile, PackDescriptor, PackId, PackStore, PackWant, PieceRun, ReadChunks } from '@quarry/content';
+import type { ChunkFile, PackDescriptor, PackId, PackStore, PackWant, PieceRun } from '@quarry/content';
 import { hasRun, storeFailure } from '@quarry/image';
 import type { DataPart, StepPart } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
@@ -22,14 +22,12 @@ export interface ChunkLocator {
 }
 
 interface LocatorDeps {
-  readonly store: Pick<PackStore, 'readable' | 'readChunks' | 'isInForeignFile'>;
+  readonly store: Pick<PackStore, 'readable' | 'readChunks'>;
   /** Undefined: all chunks of the cache are read into memory. */
   readonly chunkFiles: PackStore['chunkFiles'];
   /** Shared memory. A buffer has room for any part. */
   readonly pool: BufferPool;
   readonly fetchAbsent: FetchFromHosts;
-  /** Reads the chunks that are in the origin's files. */
-  readonly readForeign: ReadChunks;
 }
 
 export class LocatedChunks {
@@ -56,14 +54,14 @@ export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): Ch
   const { store, chunkFiles } = deps;
   const wayOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
     if (!hasRun(store.readable(id), firstChunk, count)) return 'hosts';
-    return chunkFiles && !store.isInForeignFile?.(id) ? 'file' : 'read';
+    return chunkFiles ? 'file' : 'read';
   };
   return {
     needsMemory: (part) => wayOf(part) !== 'file',
     async locate(parts, returned) {
       const use = { located: new LocatedChunks(), returned, signal };
       const { hosts = [], read = [], file = [] } = Object.groupBy(parts, wayOf);
-      // Hosts and the origin can take long. So the files come last: the cache cannot close while they are in use.
+      // Hosts can take long. So the files come last: the cache cannot close while they are in use.
       await takeFromHosts(deps, hosts, use);
       await readIntoMemory(deps, read, use);
       for (const [descriptor, ofPack] of Map.groupBy(file, (part) => part.descriptor))
@@ -93,7 +91,7 @@ async function takeFromHosts({ fetchAbsent }: LocatorDeps, parts: readonly StepP
 }
 
 async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use: Use): Promise<void> {
-  const { store, pool, readForeign } = deps;
+  const { store, pool } = deps;
   const { located, returned, signal } = use;
   let free: Uint8Array = new Uint8Array(0);
   const allocate = (length: number): Uint8Array => {
@@ -110,8 +108,7 @@ async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use
     const { descriptor, firstChunk, count, length } = part;
     const pack = descriptor.id;
     const into = allocate(length);
-    if (store.isInForeignFile?.(pack)) await readForeign(pack, firstChunk, count, { into, signal });
-    else await store.readChunks(pack, firstChunk, count, { into, signal });
+    await store.readChunks(pack, firstChunk, count, { into, signal });
     const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
     for (const chunk of chunksOfPart(part))
       located.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
@@ -121,7 +118,7 @@ async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use
     if (result.status === 'rejected') throw storeFailure('an image was read', result.reason, signal);
 }
 
-/** Resolves to false if the cache has no file of its own with all these chunks. */
+/** Resolves to false if the cache has no file with all these chunks. */
 function locateInFile(
   { chunkFiles }: LocatorDeps,
   descriptor: PackDescriptor,
@@ -131,8 +128,8 @@ function locateInFile(
   const chunks = parts.flatMap(chunksOfPart);
   const run = piecesAround(descriptor, Math.min(...chunks), Math.max(...chunks));
   const { promise, resolve } = Promise.withResolvers<boolean>();
-  const use = async ({ fds, positions, isWritten, state }: ChunkFile): Promise<void> => {
-    if (state !== undefined || chunks.some((chunk) => !isWritten[chunk - run.first])) return;
+  const use = async ({ fds, positions, isWritten }: ChunkFile): Promise<void> => {
+    if (chunks.some((chunk) => !isWritten[chunk - run.first])) return;
     for (const chunk of chunks) {
       const fd = fds[chunk - run.first] ?? -1;
       const position = positions[chunk - run.first] ?? 0;

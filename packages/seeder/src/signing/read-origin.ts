@@ -13,7 +13,7 @@ const RESUME = { maxTries: 8, pauseMs: 500 };
 
 /** @throws SeederError SEEDER_NOT_NEEDED, SEEDER_NO_ROOM; as `ingestImage` */
 export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<SignedImage> {
-  const { image, file, signal, confirm, discardOnFailure, progress } = job;
+  const { image, signal, confirm, discardOnFailure, progress } = job;
   const { ref, domain, imageBytes, hash: expectedHash } = image;
   checkDemand(job);
   let followCut: FollowCut | undefined;
@@ -26,7 +26,7 @@ export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<Signed
   const options = { signal, discardOnFailure, onProgress, ...(confirm && { confirm }) };
   const { manifest, report } = await readOrigin(deps, { ...job, pace }, async (source, pool) => {
     followCut = await reserveForCut(job, progress.leftBytes);
-    return await ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool, file }, options);
+    return await ingestImage(deps, { ...source, ref, domain, imageBytes, expectedHash, pool }, options);
   }).catch((error: unknown) => {
     // The ingest reports the errors of `pace` as failures of its source.
     throw error instanceof Error && error.cause instanceof SeederError ? error.cause : error;
@@ -36,9 +36,9 @@ export async function cutFromOrigin(deps: SigningDeps, job: Job): Promise<Signed
 
 /** @throws as `mapManifest` */
 export async function mapOntoOrigin(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
-  const { signal, file } = job;
+  const { signal } = job;
   const image = { manifest, descriptors: await getDescriptors(deps, manifest, { searchMs: 0, signal }) };
-  await readOrigin(deps, job, (source, pool) => mapManifest(deps, image, source, { signal, file, pool }));
+  await readOrigin(deps, job, (source, pool) => mapManifest(deps, image, source, { signal, pool }));
 }
 
 function checkDemand({ demand }: Pick<Job, 'demand'>): void {

@@ -40,8 +40,8 @@ export type FollowCut = (cut: { readonly readBytes: number; readonly newBytes: n
  * @throws SeederError SEEDER_NO_ROOM, and so does the result
  */
 export async function reserveForCut(job: Job, dataBytes: number): Promise<FollowCut> {
-  const { room, file, image, minRoomBytes = 0 } = job;
-  if (!room || file) return async () => {};
+  const { room, image, minRoomBytes = 0 } = job;
+  if (!room) return async () => {};
   const demand = job.demand();
   const shrink: FollowCut = async ({ readBytes, newBytes }) =>
     room.shrink(dataBytes - readBytes + (newBytes % PACK_BYTES));

@@ -35,8 +35,7 @@ interface SeedProgress {
   readonly totalBytes: number;
 }
 
-interface SeedDeps
-  extends Pick<SigningDeps, 'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'isInPlace' | 'viewMaker'> {
+interface SeedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'viewMaker'> {
   readonly signing: Signing;
   readonly labels: { note(ref: ImageRef, image: OriginImage): void };
 }
@@ -65,7 +64,7 @@ interface Seeded {
 
 /**
  * Signs the images that an operator names, one after another. A seeded image is not evicted while this process runs. One that is deleted or
- * purged is let go. An image whose chunks are lost, because a disk damaged them or the file was changed, is read again.
+ * purged is let go. An image whose chunks are lost, because a disk damaged them, is read again.
  */
 export function createSeeding(deps: SeedDeps): Seeding {
   const { store, catalog, metrics, logger, clock, signing } = deps;
@@ -85,8 +84,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, image);
-    if (!deps.isInPlace && !(await catalog.findRecords(image.ref)).length)
-      await deps.viewMaker?.giveWay(image.imageBytes, image);
+    if (!(await catalog.findRecords(image.ref)).length) await deps.viewMaker?.giveWay(image.imageBytes, image);
     const begunMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,

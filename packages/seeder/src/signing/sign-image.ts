@@ -2,7 +2,6 @@ import { publicDomain, refuseViewName } from '@quarry/content';
 import type { ImageRef, Manifest } from '@quarry/content';
 import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
-import { isPrivate } from '../watch-state.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
 import { cutFromOrigin, mapOntoOrigin } from './read-origin.ts';
 import { usingRoom } from './room.ts';
@@ -31,7 +30,6 @@ export function createSigning(deps: SigningDeps): Signing {
         ...options,
         origin,
         image: { ...image, domain },
-        file: deps.isInPlace ? origin.fileOf?.(image) : undefined,
         demand: options.demand ?? (() => 'kept'),
         slack: createSlack(domain, options.isAwaited),
         progress,
@@ -68,7 +66,7 @@ export function createSigning(deps: SigningDeps): Signing {
 
 async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   for await (const manifest of signedManifests(deps, job.image, job)) {
-    const signed = await adopt(deps, forDelivery(job), manifest);
+    const signed = await adopt(deps, job, manifest);
     if (signed) return signed;
   }
   job.progress.isQueued = true;
@@ -86,12 +84,7 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
   }
   if (lateError && job.mayRetryOffers && ['speculative', 'none'].includes(job.demand()))
     throw new SeederError('SEEDER_LATE_OFFER', messageOf(lateError));
-  return await cutFromOrigin(deps, forDelivery(job));
-}
-
-/** In place, the store would be read a second time to send a private image to the host that needs it. */
-function forDelivery(job: Job): Job {
-  return isPrivate(job.image) && (job.isAwaited?.() || job.isForCopy?.()) ? { ...job, file: undefined } : job;
+  return await cutFromOrigin(deps, job);
 }
 
 /** Undefined if the origin has other bytes. Without a hash, only the bytes show that it is the same image. */
@@ -99,7 +92,7 @@ async function adopt(deps: SigningDeps, job: Job, manifest: Manifest): Promise<S
   const needsChunks = job.demand() === 'kept' || !job.image.hash;
   const newBytes = needsChunks ? await countMissingBytes(deps, manifest, job) : 0;
   try {
-    if (needsChunks && !job.file) await job.room?.reserve(newBytes, { mayEvict: true });
+    if (needsChunks) await job.room?.reserve(newBytes, { mayEvict: true });
     if (needsChunks) await getChunks(deps, usingRoom(job, newBytes), manifest);
   } catch (error) {
     if (errorCode(error) === 'IMAGE_ORIGIN_DIFFERS') return undefined;
@@ -111,9 +104,9 @@ async function adopt(deps: SigningDeps, job: Job, manifest: Manifest): Promise<S
 }
 
 async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promise<void> {
-  const { image, file } = job;
+  const { image } = job;
   if (image.hash && isComplete(deps, manifest)) return;
-  if (image.hash && !file && (await takeFromHosts(deps, image, manifest, job))) return;
+  if (image.hash && (await takeFromHosts(deps, image, manifest, job))) return;
   await mapOntoOrigin(deps, job, manifest);
 }
 
@@ -121,6 +114,6 @@ async function getChunks(deps: SigningDeps, job: Job, manifest: Manifest): Promi
 function rejectOffer({ logger }: SigningDeps, job: Job, { peer }: Offer, error: unknown): void {
   job.signal.throwIfAborted();
   const code = errorCode(error);
-  if (code === 'SEEDER_WITHDRAWN' || (code === 'SEEDER_NO_ROOM' && !job.file)) throw error;
+  if (code === 'SEEDER_WITHDRAWN' || code === 'SEEDER_NO_ROOM') throw error;
   logger.warn('offer rejected', { image: job.image.ref, peer, code, reason: messageOf(error) });
 }

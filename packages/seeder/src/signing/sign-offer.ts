@@ -6,7 +6,6 @@ import { createImageHasher, ImageError, withoutThoseInUse } from '@quarry/image'
 import { countMissingBytes, describedParts, signManifest } from './adopt-manifest.ts';
 import { addOfferedPacks, requestOffered } from './check-offer.ts';
 import { cutOffer } from './cut-offer.ts';
-import { copyForeignPacks, createForeignReader } from './foreign-chunks.ts';
 import { hashManifest } from './hash-manifest.ts';
 import { createHostFetch } from './host-reads.ts';
 import { createChunkLocator } from './locate-chunks.ts';
@@ -82,13 +81,11 @@ async function compareHash(
   const { signal, onBytes, slack } = job;
   const { algorithm } = expected;
   const fetchAbsent = createHostFetch(deps, { signal, onBytes, slack, awaitsSource: true });
-  const readForeign = createForeignReader(deps, job);
-  await copyForeignPacks(deps, job, manifest, readForeign);
   job.room?.shrink(0);
   const hasher = createImageHasher(algorithm, manifest.imageBytes);
   const chunkFiles = hasher.isThreaded ? store.chunkFiles : undefined;
   const pool = compute.blocks.openPool();
-  const locator = createChunkLocator({ store, chunkFiles, pool, fetchAbsent, readForeign }, { signal });
+  const locator = createChunkLocator({ store, chunkFiles, pool, fetchAbsent }, { signal });
   const { value } = await hashManifest({ store, logger, locator, hasher }, manifest, { freshPacks, onBytes, signal });
   if (value === expected.value) return;
   const message = `manifest ${manifest.id} has the ${algorithm} hash ${value} instead of ${expected.value}`;

@@ -1,5 +1,5 @@
-import type { Domain, ForeignFile, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
-import type { ImageReads, PackReference, PeerId, Swarm } from '@quarry/content';
+import type { Domain, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
+import type { PackReference, PeerId, Swarm } from '@quarry/content';
 import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { Compute, IngestDeps } from '@quarry/image';
@@ -59,8 +59,6 @@ export interface Reservation {
   reserve(bytes: number, options: { readonly mayEvict: boolean }): Promise<void>;
   /** Lowers the reservation to at most this size. */
   shrink(bytes: number): void;
-  /** Whether the cache can spare this many bytes for data that is never evicted. */
-  canSpare(bytes: number): Promise<boolean>;
 }
 
 export interface SignOptions extends AbortOptions {
@@ -70,8 +68,6 @@ export interface SignOptions extends AbortOptions {
   readonly mayRetryOffers?: boolean | undefined;
   /** Whether a download waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
-  /** Whether a host will copy the image as soon as it is signed. */
-  readonly isForCopy?: (() => boolean) | undefined;
   /** The demand can change while the image is signed. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
   /** Default: there is room for any image. */
@@ -92,8 +88,6 @@ export interface SignOptions extends AbortOptions {
 export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
   readonly origin: Origin;
   readonly image: OriginImage & { readonly domain: Domain };
-  /** The file of the image, if the seeder can serve it in place. */
-  readonly file: ForeignFile | undefined;
   readonly demand: () => Demand;
   readonly slack: Slack;
   readonly progress: SignProgress;
@@ -125,15 +119,12 @@ export interface AdoptDeps extends IngestDeps {
   readonly random: Random;
   readonly trust: Trust;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest' | 'findDescriptor' | 'fetch'> &
-    ImageReads &
     Pick<SeederCalls, 'requestManifest' | 'requestDescriptor'>;
   /** Resolves to whether another host is connected. After a start it waits a moment for the other seeders. */
   readonly hasPeers: (abortOptions: Abortable) => Promise<boolean>;
 }
 
 export interface SigningDeps extends AdoptDeps {
-  /** Whether images without an offer are served from the files of the origin, without a copy. */
-  readonly isInPlace: boolean;
   readonly originReads: RunningOriginReads;
   readonly viewMaker?: ViewMaker | undefined;
   readonly metrics: IngestMetrics;

@@ -18,8 +18,6 @@ export interface ListedEntry {
 export interface ImageLister {
   /** Whether `changedSinceMs` has an effect. If not, everything is listed each time. */
   readonly knowsChanges: boolean;
-  /** Whether a listed image can be read as it is. If not, the origin that reads it must describe it first. */
-  readonly isReadHere: boolean;
   /** Throws if the list is incomplete. */
   list(options: {
     readonly signal: AbortSignal;
@@ -31,17 +29,11 @@ export function entryOf({ record, image }: GlanceListing): ListedEntry {
   return { listed: { ...record, content: image?.version, lacksHash: !record.hash, unreadable: record.problem }, image };
 }
 
-/** `isReadHere`: whether images are read from Glance, and not from its file store. */
-export function listGlance(
-  glance: Pick<GlanceOrigin, 'listRecords'>,
-  { isReadHere }: { readonly isReadHere: boolean },
-  skipped: SkippedItems,
-): ImageLister {
+export function listGlance(glance: Pick<GlanceOrigin, 'listRecords'>, skipped: SkippedItems): ImageLister {
   // A list of changes says nothing of the images that were skipped before.
   const unusable = new Map<ImageRef, SkippedItem>();
   return {
     knowsChanges: true,
-    isReadHere,
     list({ signal, changedSinceMs }) {
       return skipped.during('glance', async function* list(onSkipped): AsyncGenerator<ListedEntry, void, undefined> {
         if (changedSinceMs === undefined) unusable.clear();
@@ -57,13 +49,12 @@ export function listGlance(
   };
 }
 
-/** A directory, or a file store without Glance, only has names, sizes and times. */
+/** A directory only has names, sizes and times. */
 export function listOrigin(origin: Origin, skipped: SkippedItems): ImageLister {
   const visibility = 'public';
   const unknown = { visibility, owner: undefined, properties: {}, createdAtMs: undefined, updatedAtMs: undefined };
   return {
     knowsChanges: false,
-    isReadHere: true,
     async *list({ signal }) {
       const unreadable: SkippedItem[] = [];
       const images = skipped.during(origin.kind, (onSkipped) => {

@@ -13,8 +13,6 @@ export interface RoomDeps extends Pick<SigningDeps, 'store' | 'viewMaker'> {
 
 /** Any user can create community images, and they are not evicted. So they leave this part of the cache to snapshots. */
 const SNAPSHOT_PART = 1 / 4;
-/** Copies of chunks that are also in the origin's files leave this part. */
-const UNCOPIED_PART = 1 / 2;
 
 /** The result opens the reservation of one image. Dispose of that when the image is signed or has failed. */
 export function createReservations(
@@ -37,7 +35,6 @@ export function createReservations(
           reservation.bytes = bytes;
         }),
       shrink: (bytes) => void (reservation.bytes = Math.max(0, Math.min(reservation.bytes, bytes))),
-      canSpare: async (bytes) => (await measure(deps, bytes, UNCOPIED_PART)).missingBytes <= 0,
       [Symbol.dispose]: () => void reservations.delete(reservation),
     };
   };

@@ -97,7 +97,7 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
     const earlier = { minRoomBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
-    const reading = { onRead, isAwaited, isForCopy, demand };
+    const reading = { onRead, isAwaited, demand };
     const way = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
     // The holes of a file are not read, so a whole read can have fewer bytes than the image.
     if (attempt.hasReadUnasked()) table.readUnasked(ref, imageBytes);

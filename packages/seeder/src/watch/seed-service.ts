@@ -1,17 +1,17 @@
 /** Signs images for the watcher, finds those that are here already, and drops those that are gone. */
 import { imageKeyOf, isOfImage, publicDomain } from '@quarry/content';
-import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage, PackId } from '@quarry/content';
+import type { ImageKey, ImageRecord, ImageRef, Origin, OriginImage } from '@quarry/content';
 import type { GlanceOrigin } from '@quarry/origin';
 import { errorCode } from '@quarry/runtime';
 import type { Abortable, RateLimit } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
-import type { Demand, Offer, SignedImage, SigningDeps, SignOptions } from '../signing/signing-port.ts';
+import type { Demand, Offer, SignedImage, SignOptions } from '../signing/signing-port.ts';
 import type { WatchedImage } from '../watch-state.ts';
 import { createDeliveries, type DeliveriesDeps } from './deliveries.ts';
 import { createReservations, type RoomDeps } from './reservations.ts';
 import { createServedImages, type Need, type ServedDeps, type ServedImages } from './served-images.ts';
 
-export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps, Pick<SigningDeps, 'isInPlace'> {
+export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps {
   readonly origin: Origin;
   readonly glance?: Pick<GlanceOrigin, 'presenceOf'> | undefined;
   readonly images: {
@@ -24,7 +24,7 @@ export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps, P
   readonly rate: RateLimit;
 }
 
-export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers' | 'isForCopy'> {
+export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers'> {
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;
@@ -56,7 +56,7 @@ export interface SeedService extends Pick<ServedImages, 'keep' | 'letGo' | 'clos
 }
 
 export function createSeedService(deps: SeedServiceDeps): SeedService {
-  const { store, catalog, origin, images, rate, signing } = deps;
+  const { origin, images, rate, signing } = deps;
   const deliveries = createDeliveries(deps);
   const served = createServedImages(deps, deliveries);
   const { keep, letGo, close } = served;
@@ -78,14 +78,6 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
     // With the same content the key is the same, and its tombstone would delete the new image, too.
     if (value !== image.hash?.value || record.imageBytes !== image.imageBytes) await images.publishTombstone(record);
     await images.forget(image.ref, 'swept', isOfImage(record));
-  };
-  /**
-   * Reads one chunk of each pack. Other images may share packs that were in the deleted file. The store then notices
-   * the loss, and these images are read again.
-   */
-  const lookAt = async (packs: readonly PackId[]): Promise<void> => {
-    // The read may fail: that is how the store notices the loss.
-    for (const pack of packs) if (store.isInForeignFile?.(pack)) await store.readChunks(pack, 0, 1).catch(() => {});
   };
 
   return {
@@ -123,10 +115,8 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
       const record = await served.ownRecord(ref);
       // other nodes may have what this seeder never read
       if (!record) return await images.publishTombstone({ ...image, hash: image.hash });
-      const manifest = await catalog.findManifest(record.manifest);
       await images.publishTombstone(record);
       await images.forget(ref, 'swept', isOfImage(record));
-      if (deps.isInPlace) await lookAt(manifest?.packs ?? []);
     },
   };
 }

@@ -69,7 +69,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const listed = new Map<ImageRef, OriginImage>();
   const running = new Set<Promise<void>>();
   const retained = Promise.withResolvers<void>();
-  const findListed = (ref: ImageRef): OriginImage | undefined => (deps.lister.isReadHere ? listed.get(ref) : undefined);
+  const findListed = (ref: ImageRef): OriginImage | undefined => listed.get(ref);
   const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
     (await deps.hasPeers(abortOptions)) && isSignedEarlier(deps, key, abortOptions);
   const handOver = async (key: ImageKey): Promise<void> => {

@@ -11,7 +11,7 @@ test.for([
   { domain: publicDomain, hasData: false },
 ])('an image of $domain is signed without the origin and its packs. The host has the base: $hasData', async (given) => {
   const { domain, hasData } = given;
-  const seeder = await openDiskSeeder({ isInPlace: false });
+  const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   const host = seeder.addHost();
   const base = diskChunks(4, 1);

@@ -74,8 +74,8 @@ type Kind = keyof typeof offerKinds;
 const kinds = Object.keys(offerKinds) as Kind[];
 
 /** Signs an image with these offers, and checks all promises. */
-async function signWith(isInPlace: boolean, offered: readonly Kind[], chunkCount: number, at: number): Promise<void> {
-  const seeder = await openDiskSeeder({ isInPlace });
+async function signWith(offered: readonly Kind[], chunkCount: number, at: number): Promise<void> {
+  const seeder = await openDiskSeeder({});
   try {
     const chunks = diskChunks(chunkCount, 1);
     const bytes = Buffer.concat(chunks);
@@ -97,7 +97,6 @@ async function signWith(isInPlace: boolean, offered: readonly Kind[], chunkCount
     expect(seeder.logged('offer rejected')).toHaveLength(offers.length);
     expect(await strayPacks(seeder)).toEqual([]);
     expect([...manifest.secrets.keys()]).toEqual(manifest.packs);
-    if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
     expect(seeder.originUse.readBytes).toBe(bytes.length);
     expect(seeder.traffic.receivedBytes).toBeLessThanOrEqual(offers.length * bytes.length);
     expect(seeder.clock.now()).toBeLessThanOrEqual(MAX_SLACK_MS + 2000);
@@ -106,21 +105,19 @@ async function signWith(isInPlace: boolean, offered: readonly Kind[], chunkCount
   }
 }
 
-describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace = $isInPlace', ({ isInPlace }) => {
-  test.for(kinds)('signs the true image after an offer with %s', (kind) => signWith(isInPlace, [kind], 5, 2));
+describe('a seeder', () => {
+  test.for(kinds)('signs the true image after an offer with %s', (kind) => signWith([kind], 5, 2));
 
   test('signs the true image after any three offers', async () => {
     const anyKinds = fc.array(fc.constantFrom(...kinds), { minLength: 3, maxLength: 3 });
     await fc.assert(
-      fc.asyncProperty(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (...drawn) =>
-        signWith(isInPlace, ...drawn),
-      ),
+      fc.asyncProperty(anyKinds, fc.integer({ min: 3, max: 20 }), fc.nat(), (...drawn) => signWith(...drawn)),
       { numRuns: 20 },
     );
   });
 
   test('signs a true offer that comes after a false one', async () => {
-    const seeder = await openDiskSeeder({ isInPlace });
+    const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
     const chunks = diskChunks(5, 1);
     const image = await putImage(seeder, 'snapshot', Buffer.concat(chunks));
@@ -153,7 +150,7 @@ test.for(kinds)(
 
 // A host that knows only digests must not get their chunks, nor learn whether the seeder has them.
 test.for([BLUE, RED])('offered chunks are never taken from another private image of %s', async (owner) => {
-  const seeder = await openDiskSeeder({ isInPlace: false });
+  const seeder = await openDiskSeeder({});
   onTestFinished(seeder.close);
   const chunks = diskChunks(5, 1);
   const bytes = Buffer.concat(chunks);

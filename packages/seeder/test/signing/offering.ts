@@ -21,7 +21,6 @@ export const FULL: SignOptions = {
   room: {
     reserve: () => Promise.reject(new SeederError('SEEDER_NO_ROOM', 'the cache is full')),
     shrink() {},
-    canSpare: async () => false,
   },
 };
 

@@ -15,7 +15,7 @@ function seeder() {
   const { clock, store, catalog } = deps;
   const origin = createMemoryOrigin();
   const seeding = createSeeding({ ...deps, labels: { note() {} } });
-  /** A bad disk, or a file that was changed in place. */
+  /** As a bad disk does. */
   const loseChunk = async (): Promise<void> => {
     const [record] = await catalog.findRecords(a);
     const manifest = record && (await catalog.findManifest(record.manifest));

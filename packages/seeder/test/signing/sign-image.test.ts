@@ -28,9 +28,9 @@ function addSeeder(seeder: DiskSeeder): Host {
   return other;
 }
 
-describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace = $isInPlace', ({ isInPlace }) => {
+describe('a seeder', () => {
   const start = async (): Promise<DiskSeeder> => {
-    const seeder = await openDiskSeeder({ isInPlace });
+    const seeder = await openDiskSeeder({});
     onTestFinished(seeder.close);
     return seeder;
   };
@@ -54,26 +54,23 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
     { hasRoom: true, isBaseOnHost: true },
     { hasRoom: true, isBaseOnHost: false },
     { hasRoom: false, isBaseOnHost: true },
-  ])("reads a base image's file only if no host has it, and then once: %o", async ({ hasRoom, isBaseOnHost }) => {
+  ])('signs snapshots without another read of their base image: %o', async ({ hasRoom, isBaseOnHost }) => {
     const seeder = await start();
     const host = seeder.addHost();
     const base = await putImage(seeder, 'base', disk, publicDomain);
     const { packs } = (await seeder.signing.signImage(seeder.origin, base, {})).manifest;
-    let storeBytes = 0;
-    const pace = async (count: number): Promise<void> => void (storeBytes += count);
     for (const seed of [2, 3]) {
       await trueOffer(host, base, disk);
       const bytes = Buffer.concat([disk, ...diskChunks(2, seed)]);
       const image = await putImage(seeder, `snapshot-${seed}`, bytes);
       const offers = [await trueOffer(host, image, bytes)];
       if (!isBaseOnHost) await host.store.discard(packs);
-      const signed = await seeder.signing.signImage(seeder.origin, image, { offers, pace, ...(!hasRoom && FULL) });
+      const signed = await seeder.signing.signImage(seeder.origin, image, { offers, ...(!hasRoom && FULL) });
       expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
       if (hasRoom) expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
     }
-    const baseBytes = isInPlace ? (hasRoom ? 1 : 2) * disk.length : 0;
-    expect(storeBytes).toBe(isBaseOnHost ? 0 : baseBytes);
-    expect(storeBytes + seeder.traffic.receivedBytes).toBe(4 * CHUNK_BYTES + baseBytes);
+    expect(seeder.originUse.readBytes).toBe(disk.length);
+    expect(seeder.traffic.receivedBytes).toBe(4 * CHUNK_BYTES);
   });
 
   test('signs any true offer without room, and keeps only its descriptors', async () => {
@@ -145,8 +142,7 @@ describe.for([{ isInPlace: false }, { isInPlace: true }])('a seeder with inPlace
     expect((await seeder.read(image.ref)).equals(disk)).toBe(true);
     expect(seeder.logged('image ingested')).toEqual([]);
     expect(await strayPacks(seeder)).toEqual([]);
-    expect(seeder.originUse.readBytes).toBe(isInPlace || 'stallsAt' in traits ? disk.length : 0);
-    if (isInPlace) expect(seeder.store.usage().storedBytes).toBe(0);
+    expect(seeder.originUse.readBytes).toBe('stallsAt' in traits ? disk.length : 0);
   });
 
   test('adopts nothing that only a node has signed', async () => {

@@ -21,7 +21,6 @@ test('a record that cannot be used is listed with the reason, and counted until 
         yield* records;
       },
     },
-    { isReadHere: true },
     skipped,
   );
   const list = async (changedSinceMs?: number): Promise<(string | undefined)[]> => {

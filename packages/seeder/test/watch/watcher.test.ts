@@ -28,7 +28,6 @@ function seeder(
   const { seedService, tombstoned } = seedServiceOf(deps, origin, roomForImages * IMAGE_BYTES);
   const lister: ImageLister = {
     knowsChanges: false,
-    isReadHere: true,
     async *list({ signal }) {
       if (failure) throw failure;
       for await (const image of origin.list({ signal })) {

@@ -174,7 +174,7 @@ export async function startGlanceSeeder(
     settings.storeMaxBytes ?? Infinity,
     glance.api,
   );
-  const lister = listGlance(glance.api, { isReadHere: true }, { during: (_, list) => list(() => {}) });
+  const lister = listGlance(glance.api, { during: (_, list) => list(() => {}) });
   const foundHidden: ImageRef[] = [];
   const onHidden = (ref: ImageRef): void => void foundHidden.push(ref);
   const watcher = watcherOf({ ...seeder, lister, seedService, glance: glance.api, onHidden }, settings);

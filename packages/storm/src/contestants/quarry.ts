@@ -10,7 +10,6 @@ import { awaitLogged } from '../quarry/await-logged.ts';
 import { bringHoldings, shelveImage } from '../quarry/bring-holdings.ts';
 import { watchDaemonCost } from '../quarry/daemon-cost.ts';
 import { runFetch } from '../quarry/fetch-command.ts';
-import { fileReadBytesOf } from '../quarry/file-store-seeder.ts';
 import { gatewayUrl, stallSecondsFor } from '../quarry/node-flags.ts';
 import { planHoldings } from '../quarry/plan-holdings.ts';
 import type { HoldingsPlan } from '../quarry/plan-holdings.ts';
@@ -27,7 +26,7 @@ export function createQuarry(bundle?: string, via: Via = 'gateway'): Contestant 
   const client = via === 'file' ? 'and "quarry fetch"' : 'with a gateway';
   return {
     name: 'quarry',
-    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that serve Glance’s files in place`,
+    about: `a node ${client} on every host, run as deploy/systemd does, and seeders that read Glance through its API`,
     needs: ['curl'],
     prepare: (stage) => prepare(stage, bundle, via),
   };
@@ -39,7 +38,6 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
   const clients = via === 'gateway' ? startClients(stage) : undefined;
   const fetchRssMiB = new Map<number | undefined, number>();
   const savedBefore = await savedBytesOf(cluster, stage);
-  const readBefore = await fileReadBytesOf(cluster.seeders, stage);
   const describeCost = await watchDaemonCost(() => cluster.processes());
   let startMs = Infinity;
   return {
@@ -61,14 +59,13 @@ async function prepare(stage: Stage, bundle: string | undefined, via: Via): Prom
     account: (abortOptions) =>
       within(ACCOUNT_MS, 'a daemon did not report its downloads', abortOptions, async (late) => {
         const originSavedBytes = Math.max(0, (await savedBytesOf(cluster, late)) - savedBefore);
-        const fileReadBytes = Math.max(0, (await fileReadBytesOf(cluster.seeders, late)) - readBefore);
-        const otherStoreBytes = cluster.eveningBytes + fileReadBytes;
+        const dayStoreBytes = (await glance.sentBytes(late)) - cluster.sentBeforeBytes;
         const cost = [...(await describeCost()), ...describeSharing(stage.storm)];
         const account = await accountOf(stage, cluster, startMs, late, via);
         return {
           ...account,
           originSavedBytes,
-          otherStoreBytes,
+          dayStoreBytes,
           explanation: [...(account.explanation ?? []), ...cost],
         };
       }),
@@ -88,12 +85,15 @@ async function savedBytesOf({ seeders }: StormCluster, abortOptions: Abortable):
   return samples.reduce((sum, [, isPlain, bytes]) => sum + (isPlain ? 1 : -1) * Number(bytes), 0);
 }
 
-/** Starts the daemons, warms them up, and gives hosts the data that they have at the start. */
+/**
+ * Starts the daemons, warms them up, and gives hosts the data that they have at the start. `sentBeforeBytes` is what
+ * Glance had sent when the day began.
+ */
 export async function prepareCluster(
   stage: Stage,
   bundle: string | undefined,
   via: Via,
-): Promise<StormCluster & { readonly eveningBytes: number }> {
+): Promise<StormCluster & { readonly sentBeforeBytes: number }> {
   const { storm, glance, clock, note } = stage;
   const startedMs = clock.now();
   const seconds = (): string => `${((clock.now() - startedMs) / 1000).toFixed(0)} s`;
@@ -116,9 +116,10 @@ export async function prepareCluster(
     await warmUp(stage, cluster, warmUpImages, via);
     note(`all hosts are warm after ${seconds()}`);
   }
-  const eveningBytes = await bringHoldings(stage, cluster, plan);
+  const sentBeforeBytes = await glance.sentBytes(stage);
+  await bringHoldings(stage, cluster, plan);
   if (isSeederTemporary) await Promise.all(cluster.seeders.splice(0).map((seeder) => seeder.kill()));
-  return { ...cluster, eveningBytes };
+  return { ...cluster, sentBeforeBytes };
 }
 
 async function deleteImage({ network, glance, signal }: Stage, image: number): Promise<void> {

@@ -7,7 +7,7 @@ import { showStatus } from '@quarry/daemon';
 import { systemClock as clock } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../glance/embedded-glance.ts';
-import { fileReadBytesOf, fileStoreWords } from '../quarry/file-store-seeder.ts';
+import { glanceSeederWords } from '../quarry/glance-seeder.ts';
 import { findFreePort } from '../toolkit/free-port.ts';
 import type { MadeImage } from '../toolkit/images.ts';
 import { nodeCommand, runToEnd } from '../toolkit/processes.ts';
@@ -25,8 +25,8 @@ export interface DemoCloud {
   readonly hosts: readonly DemoHost[];
   /** The public image in Glance. */
   readonly originalId: string;
-  /** All bytes that Glance and the seeder have sent so far, with messages, and the seeder's reads of Glance's files. */
-  readonly storeBytes: () => Promise<number>;
+  /** Bytes of images that Glance has sent so far, to hosts and to the seeder. */
+  readonly storeBytes: () => number;
 }
 
 export interface DemoHost {
@@ -60,8 +60,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   await writeFile(tokenFile, token, { mode: 0o600 });
   const keyFile = join(directory, 'cluster.key');
   await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
-  const storeDirectory = join(directory, 'glance');
-  const glancePort = await startGlance(storeDirectory, token, lifecycle);
+  const { port: glancePort, storeBytes } = await startGlance(join(directory, 'glance'), token, lifecycle);
   const originalId = await createImageClient(urlOf(glancePort), token).publish(plan.original, { signal });
 
   const controlPort = await findFreePort();
@@ -81,7 +80,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   };
   const seeder = await start('seeder', [
     'seed',
-    ...fileStoreWords({ glanceUrl: urlOf(glancePort), storeDirectory, tokenFile }),
+    ...glanceSeederWords(urlOf(glancePort), tokenFile),
     // With so few hosts, the second copy would often be on the host that unshelves.
     '--shelved-copies=1',
     `--link-rate=${linkBytesPerSecond * 8}bit/s`,
@@ -107,16 +106,16 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     return statuses.every(({ members }) => members > hosts.length) ? undefined : 'The nodes did not find each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  const storeBytes = async (): Promise<number> =>
-    link.stats().downstreamBytes + (await fileReadBytesOf([seeder], { signal }));
   return { glance, seeder, hosts, originalId, storeBytes };
 }
 
-/** Resolves to the port of an empty Glance. */
-async function startGlance(storeDirectory: string, token: string, lifecycle: Lifecycle): Promise<number> {
+/** Starts an empty Glance. */
+async function startGlance(storeDirectory: string, token: string, lifecycle: Lifecycle) {
   await mkdir(storeDirectory);
-  const { server } = createEmbeddedGlance({ clock }, { token, storeDirectory, readDelayMs: 0, images: [] });
+  let sentBytes = 0;
+  const onRead = (_id: string, bytes: number): void => void (sentBytes += bytes);
+  const { server } = createEmbeddedGlance({ clock }, { token, storeDirectory, readDelayMs: 0, onRead, images: [] });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   lifecycle.onClose('Glance', () => server.close().closeAllConnections());
-  return (server.address() as AddressInfo).port;
+  return { port: (server.address() as AddressInfo).port, storeBytes: () => sentBytes };
 }

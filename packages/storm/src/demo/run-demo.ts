@@ -65,9 +65,9 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
 
     note(`Each host starts ${INSTANCES_PER_HOST} instances of one public image, and shelves them …`);
     await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.originalId, '/dev/null', { signal })));
-    const bytesBefore = await stage.storeBytes();
+    const bytesBefore = stage.storeBytes();
     const snapshots = await shelveAll(stage, disks);
-    const eveningBytes = (await stage.storeBytes()) - bytesBefore;
+    const eveningBytes = stage.storeBytes() - bytesBefore;
     note(`Now all ${count} instances are unshelved, each on another host.`);
     const withoutQuarry = await unshelveAll(stage, snapshots, 'Without Quarry', directDownload(stage));
     const withQuarry = await unshelveAll(stage, snapshots, 'With Quarry', quarryDownload(stage));
@@ -112,7 +112,7 @@ async function unshelveAll(
   const copyOf = ({ path }: Snapshot): string => `${path}.unshelved`;
   const byHost = hosts.map((host) => snapshots.filter(({ target }) => target === host));
   const received = new Map<Snapshot, HostSummary>();
-  const bytesBefore = await storeBytes();
+  const bytesBefore = storeBytes();
   const startMs = clock.now();
   let isComplete = false;
   const summary = (): StormSummary => ({
@@ -134,7 +134,7 @@ async function unshelveAll(
   show(last);
   const result = {
     seconds: last.seconds,
-    storeBytes: (await storeBytes()) - bytesBefore,
+    storeBytes: storeBytes() - bytesBefore,
     hosts: last.hosts,
     wrongBytes: 0,
   };

@@ -227,18 +227,23 @@ export interface GlancePlan extends EmbeddedGlanceOptions {
   readonly images: readonly (EmbeddedImage & { readonly path: string })[];
 }
 
+/** A line on the program's input. It answers each with one line: the bytes of images that it has sent so far. */
+export type GlanceCommand = GlanceFailure | 'count';
+
 async function serve(planFile: string): Promise<void> {
   const plan = JSON.parse(await readFile(planFile, 'utf8')) as GlancePlan;
   for (const { id, path } of plan.images) {
     const stored = join(plan.storeDirectory, id);
     await link(path, stored).catch(() => symlink(path, stored)); // the store may be on another file system
   }
-  const glance = createEmbeddedGlance({ clock: systemClock }, plan);
+  let sentBytes = 0;
+  const onRead = (_id: string, bytes: number): void => void (sentBytes += bytes);
+  const glance = createEmbeddedGlance({ clock: systemClock }, { ...plan, onRead });
   glance.server.listen(plan.port, plan.address, 1024, () => console.log('ready'));
   const commands = createInterface({ input: process.stdin });
   commands.on('line', (line) => {
-    glance.failing = line as GlanceFailure;
-    console.log(line);
+    if (line !== 'count') glance.failing = line as GlanceFailure;
+    console.log(String(sentBytes));
   });
   commands.on('close', () => process.exit(0));
 }

@@ -8,7 +8,7 @@ import type { Site } from '../site.ts';
 import { StormError } from '../storm-error.ts';
 import { nodeCommand, startProcess } from '../toolkit/processes.ts';
 import { within } from '../toolkit/timeouts.ts';
-import type { GlanceFailure, GlancePlan } from './embedded-glance.ts';
+import type { GlanceCommand, GlanceFailure, GlancePlan } from './embedded-glance.ts';
 import { snapshotProperties } from './nova-requests.ts';
 
 /** Glance, on the host of the origin. */
@@ -17,10 +17,10 @@ export interface StormGlance {
   readonly url: string;
   /** For the header X-Auth-Token. */
   readonly token: string;
-  /** The file store of Glance: the name of each file is the id of its image. */
-  readonly storeDirectory: string;
   /** Makes reads of image data fail, or work again. */
   setFailing(how: GlanceFailure, options: Abortable): Promise<void>;
+  /** Bytes of images that Glance has sent since its start, to hosts and to seeders. */
+  sentBytes(options: Abortable): Promise<number>;
   /** Id of an image of the storm; undefined if Glance does not have it yet. */
   id(image: number): string | undefined;
   /** Like `id`. @throws StormError STORM_PART_FAILED if Glance does not have the image yet */
@@ -70,16 +70,18 @@ export async function startStormGlance(stage: Site): Promise<StormGlance> {
   await within(READY_WITHIN_MS, 'Glance was not ready', stage, (late) =>
     glance.findLine((line) => line === 'ready', late),
   );
-  let orders = 0;
+  let commands = 0;
+  const run = (command: GlanceCommand, abortOptions: Abortable): Promise<string> => {
+    commands += 1;
+    const number = commands;
+    glance.write(command);
+    return glance.findLine((_, index) => index === number, abortOptions);
+  };
   return {
     url: `http://${address}:${PORT}`,
     token: plan.token,
-    storeDirectory,
-    async setFailing(how, abortOptions) {
-      const order = (orders += 1);
-      glance.write(how);
-      await glance.findLine((_, index) => index === order, abortOptions);
-    },
+    setFailing: async (how, abortOptions) => void (await run(how, abortOptions)),
+    sentBytes: async (abortOptions) => Number(await run('count', abortOptions)),
     id: (image) => ids.get(image),
     requireId(image) {
       const id = ids.get(image);

@@ -10,7 +10,6 @@ import { chunksOf } from '../source-images.ts';
 import { StormError } from '../storm-error.ts';
 import { pollUntilSolved } from '../toolkit/timeouts.ts';
 import { awaitLogged } from './await-logged.ts';
-import { fileReadBytesOf } from './file-store-seeder.ts';
 import { gatewayUrl } from './node-flags.ts';
 import type { HoldingsPlan, PlannedRead } from './plan-holdings.ts';
 import type { StormCluster, ClusterDaemon } from './start-cluster.ts';
@@ -25,11 +24,10 @@ const COPIES_POLL_MS = 2000;
 const COPIES_WITHIN_MS = 600_000;
 
 /**
- * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result. Resolves
- * to the bytes that left the store in the evening: from the first shelve until each snapshot is signed and copied.
+ * Gives hosts the data that they have when the storm begins, over links without limits, and checks the result.
  * @throws StormError STORM_PART_FAILED if a host does not have it
  */
-export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: HoldingsPlan): Promise<number> {
+export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: HoldingsPlan): Promise<void> {
   const { storm, glance, note, signal } = stage;
   const slots = createSemaphore(HOSTS_AT_ONCE);
   if (plan.prefetches.length > 0) note(`copying ${plan.prefetches.length} images to all hosts`);
@@ -37,9 +35,6 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
     const images = plan.prefetches.slice(from, from + IMAGES_PER_PREFETCH).map((image) => glance.requireId(image));
     await prefetch(seederOf(cluster), images, { signal });
   }
-  const storeBytes = async (): Promise<number> =>
-    (await stage.network.originOutBytes({ signal })) + (await fileReadBytesOf(cluster.seeders, { signal }));
-  const bytesBefore = await storeBytes();
   if (plan.shelves.length > 0) note(`shelving ${plan.shelves.length} images`);
   const shelving = plan.shelves.map((shelve) => slots.run(() => shelveImage(stage, shelve, { signal }), { signal }));
   const shelved = await Promise.all(shelving);
@@ -49,17 +44,15 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
   if (shelved.length > 0) note(`the seeders have signed all ${shelved.length} snapshots`);
   const shelvers = new Map(plan.shelves.map(({ host }, index) => [shelved[index] ?? '', nodeOf(cluster, host).nodeId]));
   const copiedBytes = await awaitCopies(stage, cluster, shelvers);
-  const eveningBytes = shelved.length > 0 ? (await storeBytes()) - bytesBefore : 0;
   if (plan.reads.length > 0) note('reading parts of images on hosts');
   const reads = Map.groupBy(plan.reads, ({ host }) => host);
   await Promise.all([...reads.values()].map((ofHost) => slots.run(() => readAll(stage, ofHost), { signal })));
-  if (storm.holdings.length === 0) return eveningBytes;
+  if (storm.holdings.length === 0) return;
   await Promise.all(
     storm.hosts.map((_, host) =>
       slots.run(() => checkStored(stage, nodeOf(cluster, host), host, copiedBytes), { signal }),
     ),
   );
-  return eveningBytes;
 }
 
 /**

@@ -1,6 +1,6 @@
 import type { Storm } from '@quarry/scenario';
 import { MAX_PROMPT_HOSTS } from '../network/storm-network.ts';
-import { fileStoreWords } from './file-store-seeder.ts';
+import { glanceSeederWords } from './glance-seeder.ts';
 
 /** Address of the gateway on each host: Nova's `[glance] endpoint_override`. */
 const gatewayAddress = '127.0.0.1:9292';
@@ -13,7 +13,6 @@ export const defaultReads = 8;
 export interface ClusterPlan {
   readonly storm: Storm;
   readonly glanceUrl: string;
-  readonly storeDirectory: string;
   readonly keyFile: string;
   readonly tokenFile: string;
   /** Rules of the seeders. Undefined: the default rules. */
@@ -65,7 +64,7 @@ export function nodeWords(
   ].flat();
 }
 
-/** Arguments of a seeder, which reads `images` (ids) from the file store of Glance. */
+/** Arguments of a seeder, which reads `images` (ids) from Glance. */
 export function seederWords(
   cluster: ClusterPlan,
   { index, images, ...plan }: DaemonPlan & { readonly index: number; readonly images: readonly string[] },
@@ -74,7 +73,7 @@ export function seederWords(
   return [
     ['seed', ...images],
     commonWords(cluster, plan, PORT + index * PORTS_PER_SEEDER),
-    fileStoreWords(cluster),
+    glanceSeederWords(cluster.glanceUrl, cluster.tokenFile),
     policyFile === undefined ? [] : ['--watch-policy', policyFile],
     ['--link-rate', rateText(storm.origin.bytesPerSecond), '--drain', DRAIN],
     storm.zones.length > 1 ? ['--zone', 'store'] : [],

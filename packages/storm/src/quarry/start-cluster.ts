@@ -64,7 +64,6 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
   const plan: ClusterPlan = {
     storm,
     glanceUrl: glance.url,
-    storeDirectory: glance.storeDirectory,
     keyFile: join(directory, 'cluster.key'),
     tokenFile: join(directory, 'token'),
     policyFile: await writePolicy(stage),

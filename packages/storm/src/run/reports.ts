@@ -98,7 +98,7 @@ function summary(contestant: ContestantResult, { boundSeconds, shelved }: StormR
   const plain = formatBytes(originPlainBytes);
   return [
     `${right} of ${Math.max(finished, expectedToFinish)} unshelves are right`,
-    `${formatBytes(dayStoreBytes)} came from the store in the whole day, with the shelves and all reads of its files`,
+    `${formatBytes(dayStoreBytes)} came from the store in the whole day, with the shelves`,
     ...(shelved && contestant.name === 'quarry' ? [describeShelved(shelved, originPlainBytes)] : []),
     ...(wire === plain
       ? []

@@ -145,7 +145,7 @@ async function runContestant(contestant: Contestant, site: Site, logs: string | 
       p50Seconds: quantile(seconds, 0.5),
       p99Seconds: quantile(seconds, 0.99),
       originBytes,
-      dayStoreBytes: originBytes + (account.otherStoreBytes ?? 0),
+      dayStoreBytes: account.dayStoreBytes ?? originBytes,
       originPlainBytes,
       originAmplification: bound.uniqueBytes > 0 ? originPlainBytes / bound.uniqueBytes : 0,
       wrongBytes: wrong.reduce((sum, bytes) => sum + bytes, 0),

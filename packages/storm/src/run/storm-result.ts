@@ -51,7 +51,7 @@ export interface ContestantResult extends StormFigures {
   readonly boundSeconds: number;
   /** Makespan divided by T*. Infinity (in JSON: null) if an unshelve that T* includes did not finish. */
   readonly ratio: number;
-  /** Bytes from the store in the whole day: `originBytes`, the evening's shelves, and the seeders' reads of files. */
+  /** Bytes from the store in the whole day, with the evening's shelves. A seeder's cache does not count. */
   readonly dayStoreBytes: number;
   /** `originBytes` as it would be without compression. */
   readonly originPlainBytes: number;

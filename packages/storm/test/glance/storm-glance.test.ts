@@ -54,11 +54,11 @@ describeWithNetwork('the Glance of a storm', () => {
     return new Uint8Array(await readFile(file));
   };
 
-  test('sends an image to a host', async () => {
+  test('sends an image to a host, and counts its bytes', async () => {
     expect(glance.url).toBe(`http://${stage.network.origin.address}:9292`);
     expect(await read()).toEqual(bytes[0]);
     expect(await stage.network.originOutBytes(options)).toBeGreaterThan(100_000);
-    expect(new Uint8Array(await readFile(join(glance.storeDirectory, glance.id(0) ?? '')))).toEqual(bytes[0]);
+    expect(await glance.sentBytes(options)).toBe(100_000);
   });
 
   test('does not have images that are shelved during the storm', () => {
@@ -77,8 +77,10 @@ describeWithNetwork('the Glance of a storm', () => {
   });
 
   test('deletes an image, but not its source file', async () => {
+    const stored = join(directory, 'glance', 'images', glance.requireId(0));
+    expect(new Uint8Array(await readFile(stored))).toEqual(bytes[0]);
     await read(deleteRequest(glance.id(0) ?? ''));
-    await expect(readFile(join(glance.storeDirectory, glance.id(0) ?? ''))).rejects.toThrow('ENOENT');
+    await expect(readFile(stored)).rejects.toThrow('ENOENT');
     expect(new Uint8Array(await readFile(stage.images.files[0]?.path ?? ''))).toEqual(bytes[0]);
   });
 

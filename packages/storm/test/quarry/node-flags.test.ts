@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { nodeWords, seederWords, defaultReads } from '../../src/quarry/node-flags.ts';
 
 const root = join(import.meta.dirname, '../../../..');
-const of = { glanceUrl: 'http://10.0.0.1:9292', storeDirectory: '/store', keyFile: '/r/key', tokenFile: '/r/token' };
+const of = { glanceUrl: 'http://10.0.0.1:9292', keyFile: '/r/key', tokenFile: '/r/token' };
 const at = { directory: '/r/n3', address: '10.0.1.4', bootstrap: ['/ip4/10.0.0.1/tcp/4747/p2p/A'] };
 
 /** `--flag value` pairs, in order. */
@@ -22,7 +22,7 @@ test('a seeder has the settings of the README', () => {
   const settings = readFileSync(join(root, 'deploy/seeder.toml'), 'utf8');
   const storm = expandScenario(loadScenario('budget'), { seed: 1, nodes: 4, link: 2.5e6 });
   const flags = pairs(seederWords({ ...of, storm }, { ...at, index: 0, images: [] }));
-  for (const [key, flag] of Object.entries({ kind: '--origin', inPlace: '--in-place', everyMs: '--watch' }))
+  for (const [key, flag] of Object.entries({ kind: '--origin', everyMs: '--watch' }))
     expect(flags).toContain(`${flag} ${new RegExp(`^# ${key} = "?([\\w-]+)`, 'm').exec(settings)?.[1]}`);
 });
 
@@ -53,7 +53,7 @@ test('passes the zone if there are several, and the usual limit of reads if the 
   const seeder = seederWords({ ...of, storm }, { ...at, index: 1, images: ['a', 'b'] });
   expect(seeder.slice(0, 3)).toEqual(['seed', 'a', 'b']);
   expect(pairs(seeder)).toEqual(
-    expect.arrayContaining(['--zone store', '--listen /ip4/10.0.1.4/tcp/4757', '--origin-path /store']),
+    expect.arrayContaining(['--zone store', '--listen /ip4/10.0.1.4/tcp/4757', '--origin-url http://10.0.0.1:9292']),
   );
   expect(seeder).not.toContain('--origin-rate');
   expect(pairs(seeder)).toContain(`--origin-reads ${defaultReads}`);

@@ -117,10 +117,7 @@ export class StreamTable {
       if (index >= MAX_SEGMENTS_PER_PACK) continue;
       const mask = host.holdings.get(pack) ?? 0n;
       const urgentPosition = urgent.find((each) => each.segment === index)?.position;
-      // A seeder also asks hosts for chunks that it has in Glance's files. It remains their source.
-      const staysSource = host.isRoot && urgentPosition !== undefined;
-      if (holds(host, pack, index) && !staysSource)
-        this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
+      if (holds(host, pack, index)) this.setHolding(host, pack, mask & ~(bitOf(WHOLE, index) | bitOf(SEEN, index)));
       const segment = this.#segment(pack, index);
       this.idleSegments.delete(segment);
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);

@@ -267,15 +267,6 @@ it.each(['seeder', 'holder'])(
   },
 );
 
-it('keeps a seeder as a source while it asks hosts for chunks that it has in a file of Glance', () => {
-  const { send, decide, hold } = setUp();
-  hold('seeder', [0]);
-  send('seeder', { needs: [needOf([0], { shares: [16], urgent: [{ segment: 0, position: 0 }] })] });
-  expect(decide()).toEqual(['seeder cannot get 0']);
-  send('a', { needs: [needOf([0], { hasOrigin: true })] });
-  expect(decide()).toContain('a reads 0 from seeder');
-});
-
 describe('any sequence of updates', () => {
   function expectConsistent({ hosts, packs, roots, idleSegments }: StreamTable): void {
     const problems: string[] = [];

@@ -1,6 +1,5 @@
-import { fstatSync, readSync } from 'node:fs';
+import { readSync } from 'node:fs';
 import type { ChunkFile } from '@quarry/content';
-import { fileState } from '@quarry/runtime';
 import { ABSENT, HEAD_BYTES, headOf, PLAIN } from '../records.ts';
 import { bytesOf, matchesDigest } from '../segment-layout.ts';
 import type { GrantedSegment } from '../thread-protocol.ts';
@@ -62,15 +61,15 @@ export function readRecord(
   return recordIn(buffer, PLAIN, good, bytesOf(layout, first, good));
 }
 
-/** Returns the number of bytes that it has read. Data that another program has written into the file never counts. */
-function readBody({ fds, positions, state }: ChunkFile, buffer: Buffer, length: number, firstChunk: number): number {
+/** Returns the number of bytes that it has read. */
+function readBody({ fds, positions }: ChunkFile, buffer: Buffer, length: number, firstChunk: number): number {
   const fd = fds[firstChunk] ?? -1;
   const position = positions[firstChunk] ?? 0;
   let done = 0;
   try {
     for (let bytes = -1; done < length && bytes !== 0; done += bytes)
       bytes = readSync(fd, buffer, HEAD_BYTES + done, length - done, position + done);
-    return state === undefined || fileState(fstatSync(fd, { bigint: true })) === state ? done : 0;
+    return done;
   } catch {
     return 0; // a bad sector
   }

@@ -35,9 +35,9 @@ export async function openReports(
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
 
-  // A seeder that reads files runs beside the store, so an image leaves the store only when the seeder sends it.
+  // An image of a directory leaves its host only when the seeder sends it.
   const isSeeder = self.role === 'seeder';
-  const isBesideOrigin = isSeeder && ['directory', 'glance-store'].includes(config.origin.kind);
+  const isBesideOrigin = isSeeder && config.origin.kind === 'directory';
   const meter = createDownloadMeter({
     clock,
     downloads,

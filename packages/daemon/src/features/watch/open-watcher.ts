@@ -46,12 +46,8 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
-  // An image that is served in place takes no room.
-  if (!deps.isInPlace)
-    deps.viewMaker?.onNoRoom((bytes) => displaceImages({ store: deps.store, table, seedService }, bytes));
-  const lister = glance
-    ? listGlance(glance, { isReadHere: kind === 'glance' }, deps.skipped)
-    : listOrigin(origin, deps.skipped);
+  deps.viewMaker?.onNoRoom((bytes) => displaceImages({ store: deps.store, table, seedService }, bytes));
+  const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
   const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;
   const watcher = createWatcher(

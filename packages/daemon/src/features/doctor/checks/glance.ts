@@ -118,7 +118,7 @@ async function list(
 ): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenTrouble' | 'seesOthers'>> {
   const none = { listStatus: undefined, tokenTrouble: undefined };
   const readToken = tokenFrom(origin);
-  if (!readToken || (origin.kind !== 'glance' && origin.kind !== 'glance-store') || origin.url === '') return none;
+  if (!readToken || origin.kind !== 'glance') return none;
   let token: string;
   try {
     token = await readToken();
@@ -151,12 +151,12 @@ async function query(
 /** Shorter than the time for which `quarry status` waits for all checks. */
 const DIRECTORY_TIMEOUT_MS = 2000;
 
-/** Checks origins that are directories. The check `glance` covers Glance. */
+/** Checks an origin that is a directory. The check `glance` covers Glance. */
 export async function checkOrigin({ config, clock }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, error } = findingsOf('origin');
   const { kind, path } = config.origin;
   if (kind === 'none') return [ok('this host has no origin of its own. It downloads images that other hosts have')];
-  if (kind !== 'directory' && kind !== 'glance-store') return [];
+  if (kind !== 'directory') return [];
   const readNames = async (): Promise<readonly string[]> => {
     const names = await readdir(path);
     const [first] = names;
@@ -177,7 +177,7 @@ export async function checkOrigin({ config, clock }: ExaminedHost): Promise<read
     const advice =
       code === 'ENOENT'
         ? 'Check origin.path, and that the file system is mounted.'
-        : `Add the user of Quarry to the group that owns the directory. For the files of Glance: usermod -aG glance quarry`;
+        : 'Add the user of Quarry to the group that owns the directory.';
     return [error(`cannot read the image directory ${path}: ${code}`, advice)];
   }
 }

@@ -78,9 +78,7 @@ export function checkAccount(seesOthers: boolean | undefined): readonly Finding[
 }
 
 export async function checkDeletions({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
-  const { kind, url } = config.origin;
-  const hasGlance = (kind === 'glance' || kind === 'glance-store') && url !== '';
-  if (role !== 'seeder' || !hasGlance || config.watch.everyMs > 0) return [];
+  if (role !== 'seeder' || config.origin.kind !== 'glance' || config.watch.everyMs > 0) return [];
   return [
     findingsOf('deletions').warning(
       'this seeder does not list Glance, because watch.everyMs is 0. Deleted images stay on the hosts, unless they were deleted through a gateway',

@@ -1,6 +1,5 @@
-// A seeder on the host of a real Glance's file store, which gives images from Glance's own files.
-import { hash } from 'node:crypto';
-import { readFile, writeFile } from 'node:fs/promises';
+// A seeder of a real Glance serves public images from its cache, also when their base image is deleted.
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemClock } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test } from 'vitest';
@@ -12,23 +11,11 @@ import type { MadeImage } from '../../packages/storm/src/toolkit/images.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
 import { createCluster } from './support/cluster.ts';
 import type { Cluster, Member } from './support/cluster.ts';
 
-const CHUNK_BYTES = 65_536;
-
-/** The digests of the chunks of uncompressed qcow2 files. */
-async function chunksOf(images: readonly MadeImage[]): Promise<Set<string>> {
-  const digests = new Set<string>();
-  for (const { path } of images) {
-    const bytes = await readFile(path);
-    for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
-      digests.add(hash('sha256', bytes.subarray(at, at + CHUNK_BYTES)));
-  }
-  return digests;
-}
-
-describeWithGlance('a seeder without a second copy', () => {
+describeWithGlance('a seeder with images that share chunks', () => {
   let cluster: Cluster;
   let glance: Glance;
   let seeder: Member;
@@ -47,8 +34,7 @@ describeWithGlance('a seeder without a second copy', () => {
       const { id } = await glance.createImage({ name, path, diskFormat: 'qcow2', more: { visibility: 'public' } });
       ids.push(id);
     }
-    const store = ['--origin', 'glance-store', '--origin-path', glance.imagesDir, '--origin-url', glance.url];
-    seeder = await cluster.startSeeder([], [...store, '--in-place', 'true', '--watch', '1h']);
+    seeder = await cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', '1h']);
   });
   afterAll(async () => {
     await glance.stop();
@@ -72,26 +58,20 @@ describeWithGlance('a seeder without a second copy', () => {
     await node.process.stop();
   };
 
-  test('gives Glance’s own bytes, and goes on with a snapshot when its base is deleted', async () => {
+  test('reads a snapshot once, and goes on with it when its base is deleted', async () => {
     await seeded(images.length);
-    const { store } = await seeder.client.call(showStatus);
-    expect(store.presentBytes).toBeGreaterThan(6 * 2 ** 20);
-    expect(store.storedBytes).toBe(0);
     await fetchNew('first', 1);
 
     await glance.delete(ids[0] ?? '');
     await seeder.client.call(listNow);
     await seeded(images.length - 1);
-    // The other images keep their manifests, so the seeder copies the chunks that they had in the deleted file.
-    const shared = (await chunksOf(images.slice(0, 1))).intersection(await chunksOf(images.slice(1)));
-    const { storedBytes } = (await seeder.client.call(showStatus)).store;
-    expect(storedBytes).toBeLessThanOrEqual(shared.size * CHUNK_BYTES);
+    // The other images keep their manifests, and the cache keeps the chunks that they share with the deleted one.
     await fetchNew('second', 1);
+    expect(readsOfImageData(await readAccessLog(glance), ids[1] ?? '')).toHaveLength(1);
   });
 
-  test('lets go of purged images at once, and leaves Glance’s files alone', async () => {
+  test('lets go of purged images at once', async () => {
     await seeder.client.call(purgeImages, { what: 'all', isClusterWide: false });
     expect((await seeder.client.call(showStatus)).store).toMatchObject({ packs: 0, presentBytes: 0 });
-    expect(await countWrongBytes(images[1]?.path ?? '', join(glance.imagesDir, ids[1] ?? ''))).toBe(0);
   });
 });

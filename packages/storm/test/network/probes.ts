@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream';
 import type { Place } from '../../src/network/storm-network.ts';
 
 /** Runs a line of JavaScript in a place. Its arguments start at `process.argv[1]`. */
-export function startInPlace(
+export function startScript(
   place: Place,
   script: string,
   ...args: readonly string[]
@@ -29,14 +29,14 @@ export async function canReach(from: Place, to: Place): Promise<boolean> {
     socket.on('error', (error) => { console.log(error.code); process.exit(); });
     // On a busy machine the timer may be due before Node.js has read the answer: setImmediate runs after that.
     setTimeout(() => setImmediate(() => { console.log('silence'); process.exit(); }), 1500);`;
-  const word = await wordsOf(startInPlace(from, script, to.address));
+  const word = await wordsOf(startScript(from, script, to.address));
   if (word !== 'ECONNREFUSED' && word !== 'silence') throw new Error(`${from.name} → ${to.name}: ${word}`);
   return word === 'ECONNREFUSED';
 }
 
 /** Sends `bytes` over one connection, and resolves with the number of received bytes. */
 export async function transfer(from: Place, to: Place, bytes: number): Promise<number> {
-  const receiver = startInPlace(
+  const receiver = startScript(
     to,
     `let came = 0;
      require('node:net').createServer((socket) => {
@@ -46,7 +46,7 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
   );
   const words = wordsOf(receiver);
   await once(receiver.stdout, 'data');
-  const sender = startInPlace(
+  const sender = startScript(
     from,
     `require('node:net').connect(4712, process.argv[1]).end(Buffer.alloc(Number(process.argv[2])));`,
     to.address,
@@ -59,7 +59,7 @@ export async function transfer(from: Place, to: Place, bytes: number): Promise<n
 /** Sends over four connections to each place until it is stopped. Resolves when each has received something. */
 export async function sendWithoutEnd(from: Place, to: readonly Place[]): Promise<() => Promise<void>> {
   const receivers = to.map((place) =>
-    startInPlace(
+    startScript(
       place,
       `require('node:net').createServer((socket) => {
          socket.on('error', () => {});
@@ -69,7 +69,7 @@ export async function sendWithoutEnd(from: Place, to: readonly Place[]): Promise
     ),
   );
   await Promise.all(receivers.map(({ stdout }) => once(stdout, 'data')));
-  const sender = startInPlace(
+  const sender = startScript(
     from,
     `const block = Buffer.alloc(65536);
      for (const address of process.argv.slice(1))
