@@ -30,12 +30,12 @@ async function createCores() {
     const role = name === 'seeder' ? 'seeder' : 'node';
     const system = { clock: systemClock, random: systemRandom, logger, warnings: createWarnings({ logger }) };
     const base = { ...system, config, role } as const;
-    const opened = { ...base, ...(await openDisk(base, {}, lifecycle)) };
-    const disk = { ...opened, operator: await openOperatorState(opened, lifecycle) };
-    const cluster = { ...disk, ...(await openCluster({ ...disk, metricSpecs: metricCatalogue }, lifecycle)) };
-    const core = { ...cluster, ...(await openImages(cluster, lifecycle)), close: () => lifecycle.close() };
-    await core.swarm.start();
-    return core;
+    const disk = await openDisk(base, {}, lifecycle);
+    const operator = await openOperatorState({ ...base, ...disk.credentials, self: disk.self }, lifecycle);
+    const cluster = await openCluster({ base, disk, operator, metricSpecs: metricCatalogue }, lifecycle);
+    const images = await openImages({ base, disk, operator, cluster }, lifecycle);
+    await cluster.swarm.start();
+    return { ...base, ...disk, ...cluster, ...images, close: () => lifecycle.close() };
   };
   return { root, open };
 }
@@ -57,7 +57,7 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   const first = host.pinLazyView(view.record);
   await until(() => first.isKept());
 
-  await seeder.images.publishTombstone(image);
+  await seeder.imageLifecycle.publishTombstone(image);
   await until(async () => (await Array.fromAsync(seeder.catalog.listRecords())).length === 0);
   await Promise.all([host.close(), seeder.close()]);
   seeder = await open('seeder');

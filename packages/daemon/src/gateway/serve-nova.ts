@@ -16,40 +16,48 @@ import type { StartingGateway } from './open-gateway.ts';
 
 /** Returns a function that connects the gateway. Call it last: until then the gateway outlives a failed start. */
 export function serveNova(
-  core: Core & { readonly preparedDisks: PreparedDisks | undefined },
-  gateway: StartingGateway | undefined,
+  { base, disk, cluster, images }: Core,
+  {
+    gateway,
+    preparedDisks,
+  }: { readonly gateway: StartingGateway | undefined; readonly preparedDisks: PreparedDisks | undefined },
   lifecycle: Lifecycle,
 ): () => Promise<void> {
-  // Nova reads Glance with its caller's tokens. The token of this node could show images that the caller may not read.
-  const deps = { ...core, ...unlessCutOff(core.swarm), origin: undefined, glance: undefined };
-  const { config, swarm, images, labels, noteRequested } = deps;
+  const { metrics, downloads } = cluster;
+  const { swarm, reads } = unlessCutOff(cluster.swarm);
   const connected = createLifecycle();
   lifecycle.onClose('the gateway', () => connected.close());
   return async () => {
     if (!gateway) return;
+    // Nova reads Glance with its caller's tokens. The origin of this node could show images that the caller may not read.
     const service = createGatewayImages(
       {
-        ...deps,
+        ...images.downloadDeps,
+        swarm,
+        reads,
+        signer: disk.signer,
+        growHeap: cluster.growHeap,
+        stayWithinBudget: images.stayWithinBudget,
         reportUpload(ref) {
-          core.storeBudget.noteUpload();
+          images.storeBudget.noteUpload();
           swarm.reportUpload(ref);
         },
-        noteCaller: core.swarm.noteCaller,
+        noteCaller: cluster.swarm.noteCaller,
         onRequested(image) {
-          labels.note(image.ref, image);
-          noteRequested(image.ref);
+          images.labels.note(image.ref, image);
+          images.noteRequested(image.ref);
         },
-        isLonely: () => deps.expectsPeers && deps.peers() === 0,
+        isLonely: () => images.expectsPeers && images.peers() === 0,
         hasSeeder: () => swarm.members().some(({ role }) => role === 'seeder'),
         async forget({ ref, imageBytes, hash }) {
           const key = { ref, imageBytes, hash };
-          reportDeleted(deps, key);
-          await images.forget(ref, 'deleted', isOfImage(key));
+          reportDeleted({ swarm, logger: base.logger }, key);
+          await images.imageLifecycle.forget(ref, 'deleted', isOfImage(key));
         },
       },
-      config.gateway,
+      base.config.gateway,
     );
     const findShare = (): number => swarm.originLimit() / (1 + swarm.members().length + swarm.absentMembers().length);
-    await gateway.begin({ ...deps, images: service, findShare }, connected);
+    await gateway.begin({ metrics, downloads, preparedDisks, images: service, findShare }, connected);
   };
 }

@@ -1,7 +1,6 @@
 /** Gives the package `files` the settings, images and metrics of this daemon. */
 import { writeFile } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
-import type { ImageFileDeps } from '@quarry/download';
 import { openLazyFiles } from '@quarry/files';
 import type { LazyFilesHost, LazyImages, LazyObserver, OpenLazyFiles } from '@quarry/files';
 import { lazySocketPath, novaLazyDirectory } from '@quarry/files/protocol';
@@ -13,12 +12,16 @@ import { findSignedView } from '../images/find-signed-view.ts';
 import { readDiskRoom } from '../images/store-budget.ts';
 import type { Core } from './node.ts';
 
-type Parts = Omit<Core, 'lazyFiles'> & ImageFileDeps;
+type Parts = Omit<Core, 'lazyFiles'>;
 
 export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Promise<OpenLazyFiles> {
+  const { disk, cluster } = parts;
   const ports = { host: await hostOf(parts), images: imagesOf(parts), observer: observerOf(parts) };
-  const lazyFiles = await openLazyFiles({ ...parts, ...ports }, lifecycle);
-  const { metrics } = parts;
+  const lazyFiles = await openLazyFiles(
+    { ...cluster.fileDeps, fileNames: disk.fileNames, downloads: cluster.downloads, ...ports },
+    lifecycle,
+  );
+  const { metrics } = cluster;
   metrics.onScrape(async () => {
     metrics.set('quarry_lazy_incomplete_files', lazyFiles.countIncomplete());
     const { failed, unserved } = await lazyFiles.findReaders();
@@ -32,7 +35,7 @@ export async function connectLazyFiles(parts: Parts, lifecycle: Lifecycle): Prom
  * The daemon that has made Nova's lazy files completes them, also after the operator has removed `[nova]`. Another
  * daemon on the same machine leaves them alone.
  */
-async function findDirectories({ config, logger }: Parts): Promise<string[]> {
+async function findDirectories({ config, logger }: Core['base']): Promise<string[]> {
   const { dataDirectory } = config.node;
   const nova = novaSectionOf(config);
   const mark = join(dataDirectory, 'writes-base-files');
@@ -43,9 +46,10 @@ async function findDirectories({ config, logger }: Parts): Promise<string[]> {
 }
 
 async function hostOf(parts: Parts): Promise<LazyFilesHost> {
-  const { config, operator } = parts;
+  const { base, operator } = parts;
+  const { config } = base;
   return {
-    directories: await findDirectories(parts),
+    directories: await findDirectories(base),
     async listen(answer, { maxConnections }) {
       const path = lazySocketPath(config.control.socket);
       const server = http.createServer({ keepAliveTimeout: 0 }, answer);
@@ -63,17 +67,22 @@ async function hostOf(parts: Parts): Promise<LazyFilesHost> {
 }
 
 function imagesOf(parts: Parts): LazyImages {
-  const { pinLazyView, swarm, images, labels } = parts;
+  const { cluster, images } = parts;
+  const { swarm } = cluster;
+  const { pinLazyView, imageLifecycle, labels } = images;
   return {
     keep: ({ record }) => pinLazyView(record),
-    findSigned: (record, options) => findSignedView(parts, record, options),
+    findSigned: (record, options) => findSignedView(images.offersDeps, record, options),
     hasTombstone: (record) => swarm.hasTombstone(record),
-    forget: ({ record, manifest }) => images.forget(record.ref, 'deleted', (other) => other.manifest === manifest.id),
+    forget: ({ record, manifest }) =>
+      imageLifecycle.forget(record.ref, 'deleted', (other) => other.manifest === manifest.id),
     nameOf: (image) => labels.of(image).name,
   };
 }
 
-function observerOf({ metrics, warnings }: Parts): LazyObserver {
+function observerOf({ base, cluster }: Parts): LazyObserver {
+  const { warnings } = base;
+  const { metrics } = cluster;
   return {
     readWaited: (durationMs) => metrics.count('quarry_lazy_read_wait_seconds_total', durationMs / 1000),
     resumeFailed: (error) =>

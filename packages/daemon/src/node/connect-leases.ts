@@ -9,19 +9,32 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
-type LeaseParts = Base & Disk & Cluster & Pick<LeasesDeps, 'images'>;
+interface LeaseParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly cluster: Cluster;
+  readonly imageLifecycle: LeasesDeps['images'];
+}
 
 /** Background downloads can wait for ever for a source, so they must not keep an image. */
 const BACKGROUND_VIAS: readonly string[] = ['prefetch', 'lazy', 'seed'];
 
 export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Promise<Leases> {
-  const { config, self, swarm, downloads, logger } = parts;
+  const { base, disk, cluster } = parts;
+  const { config, logger } = base;
+  const { self } = disk;
+  const { swarm, downloads } = cluster;
   const path = join(config.node.dataDirectory, 'leases.json');
   const saved = await readSaved(path, fromJson(leaseStateSchema), (details) =>
     logger.warn('the saved leases of private images were damaged. They begin again', details),
   );
   const deps: LeasesDeps = {
-    ...parts,
+    ...base,
+    catalog: disk.catalog,
+    isStoreFailing: disk.isStoreFailing,
+    trust: cluster.trust,
+    network: cluster.network,
+    images: parts.imageLifecycle,
     seeders() {
       const others = moveToFront(swarm.services.knownSeeders(), ({ peer }) => peer === swarm.tracker()?.peer);
       return self.role === 'seeder' ? [{ peer: self.peer, addresses: [] }, ...others] : others;

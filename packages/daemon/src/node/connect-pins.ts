@@ -14,8 +14,11 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
-interface PinParts extends Base, Disk, Cluster {
+interface PinParts {
+  readonly base: Base;
+  readonly disk: Disk;
   readonly operator: OperatorState;
+  readonly cluster: Cluster;
   /** Deletes an image on this host. */
   readonly forget: (image: ImageRef) => Promise<unknown>;
   readonly recordKey: RecordKey;
@@ -26,31 +29,40 @@ interface PinParts extends Base, Disk, Cluster {
 const MAX_NAMES = 5;
 
 export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
-  const { self, store, swarm, operator, metrics, warnings } = parts;
+  const { base, disk, operator, cluster } = parts;
+  const { warnings } = base;
+  const { self, store } = disk;
+  const { swarm, metrics } = cluster;
   const isSeeder = self.role === 'seeder';
   /** A reload of the configuration changes them. */
-  const pinLimits = { ...pinLimitsOf(parts.config) };
+  const pinLimits = { ...pinLimitsOf(base.config) };
   const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
   const { pins, requestPins } = await openPins(
     {
-      ...parts,
+      ...cluster.fileDeps,
+      hasLostRecords: disk.hasLostRecords,
+      downloads: cluster.downloads,
+      network: cluster.network,
+      hostList: cluster.hostList,
+      restored: parts.restored,
+      recordKey: parts.recordKey,
       isSeeder,
       isDraining: () => operator.summary().isDraining,
-      trustsPeer: (peer) => peer === self.peer || parts.trustsPeer(peer),
+      trustsPeer: (peer) => peer === self.peer || cluster.trustsPeer(peer),
       isExpelled: operator.isExpelled,
       findMember: (peer) => swarm.services.client.members().get(peer),
-      isSigned: (record) => isTrusted(parts.trust, record) && hasValidSignature(record),
+      isSigned: (record) => isTrusted(cluster.trust, record) && hasValidSignature(record),
       hasTombstone: (record) => swarm.hasTombstone(record),
       async readSpace() {
         const allowedBytes = store.usage().storedBytes + (await parts.freeBytes());
         const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
-      openBaseFile: (image) => openBaseFile(novaSectionOf(parts.config).instancesPath, image),
+      openBaseFile: (image) => openBaseFile(novaSectionOf(base.config).instancesPath, image),
       async deleteCopy(image) {
-        if (!parts.downloads.running().some((download) => download.image === image)) await parts.forget(image);
+        if (!cluster.downloads.running().some((download) => download.image === image)) await parts.forget(image);
       },
-      onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, parts.hostNames())),
+      onOutlived: (outlived) => warnings.set('lazy-pins', describeOutlived(outlived, cluster.hostNames())),
     },
     lifecycle,
   );
@@ -69,7 +81,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
     /** A seeder on a compute host asks itself, too. */
     pinLazyView: createLazyPins(
       {
-        ...parts,
+        ...base,
         requestPins,
         seeders: () => (isSeeder ? [self.peer, ...otherSeeders()] : otherSeeders()),
         reportNoSource: (record) => swarm.reportNoSource(record),

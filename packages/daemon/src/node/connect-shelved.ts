@@ -17,7 +17,10 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
-interface ShelvedParts extends Base, Disk, Cluster {
+interface ShelvedParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly cluster: Cluster;
   readonly operator: Pick<OperatorState, 'isExpelled'>;
   readonly requestPins: RequestPins;
   readonly pinLimits: PinLimits;
@@ -52,11 +55,13 @@ const refusalSchema = v.object({
 });
 
 export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelved {
-  const { self, swarm, glance, hostList, metrics } = parts;
+  const { base, disk, operator, cluster, glance } = parts;
+  const { self } = disk;
+  const { swarm, hostList, metrics } = cluster;
   const nodes = () => swarm.members().filter(({ role }) => role === 'node');
   const nodeIds = (): PeerId[] => nodes().map(({ peer }) => peer);
   const otherSeeders = (): PeerId[] => swarm.members().flatMap(({ role, peer }) => (role === 'seeder' ? peer : []));
-  const logFailure = (error: unknown): void => parts.logger.debug('a seeder did not take a report', { error });
+  const logFailure = (error: unknown): void => base.logger.debug('a seeder did not take a report', { error });
   const report = (seeder: PeerId, name: string, content: object): void =>
     void swarm.requestReport(seeder, name, content, lifecycle).catch(logFailure);
   let isStarted = false;
@@ -70,7 +75,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       const { table: watched } = watcher;
       isStarted = true;
       const facts = {
-        ...parts,
+        ...cluster.fileDeps,
         // Nova's snapshots of disks in Ceph have no hash, and no host downloads them.
         snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
         describe: (image: ImageRef) => watched.find(image),
@@ -83,7 +88,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
           holdings: swarm.holdings,
           nodes: nodeIds,
           seeders: () => [self.peer, ...otherSeeders()],
-          requestForms: (options) => requestForms(parts, nodeIds(), options),
+          requestForms: (options) => requestForms({ clock: base.clock, swarm }, nodeIds(), options),
           hasWholeCopy: (image) => copies?.hasWholeCopy(image) === true,
           explain: (image) => copies?.explain(image) ?? { reason: 'copies-off' },
           unaskedReads: watcher.unaskedReads,
@@ -97,6 +102,8 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       if (!glance) return;
       copies = new ShelvedCopies({
         ...facts,
+        hostList,
+        requestPins: parts.requestPins,
         hosts: () => nodes().map(({ peer, zone }) => ({ peer, zone, group: hostList.groupOf(peer) })),
         listedHosts: () =>
           hostList
@@ -104,7 +111,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
             .flatMap(({ role, state, peer }) =>
               role === 'node' && ['approved', 'waiting'].includes(state) ? peer : [],
             ),
-        isExpelled: parts.operator.isExpelled,
+        isExpelled: operator.isExpelled,
         noteShelvedOn: (image, shelvedOn) => watched.noteShelvedOn(image, shelvedOn),
         adopt: (key) => void swarm.askSeeder(self.peer, { kind: 'adopt', key }, lifecycle).catch(logFailure),
         isDeciding: () => swarm.tracker()?.peer === self.peer,
@@ -117,16 +124,16 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         wantedCopies: () => parts.pinLimits.shelvedCopies,
         pinnedPart: MAX_PINNED_PART,
       });
-      parts.memberReports.provide('offer', (offer) => {
+      cluster.memberReports.provide('offer', (offer) => {
         copies?.noteOffer(v.parse(offerSchema, offer));
         return true;
       });
-      parts.memberReports.provide('refusal', (refusal) => {
+      cluster.memberReports.provide('refusal', (refusal) => {
         copies?.noteRefusal(v.parse(refusalSchema, refusal));
         return true;
       });
       // The answer names only snapshots that the asking host has reported or uploaded.
-      parts.memberReports.provide('moves', (_, { peer }) => copies?.movesFrom(peer), { isForAll: true });
+      cluster.memberReports.provide('moves', (_, { peer }) => copies?.movesFrom(peer), { isForAll: true });
       const running = copies.run(lifecycle);
       lifecycle.onClose('the copies of shelved snapshots', () => running);
     },
@@ -136,14 +143,19 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
       if (self.role !== 'seeder') return 'only a seeder can request such a pin. Run the command on a seeder';
       return findGroupObstacle(chosen, copies?.holdersOf(record) ?? [], hostList);
     },
-    isOnHosts: (ref, options) => isOnHosts({ ...parts, holdings: swarm.holdings, nodes: nodeIds }, ref, options),
+    isOnHosts: (ref, options) =>
+      isOnHosts(
+        { store: disk.store, catalog: disk.catalog, trust: cluster.trust, holdings: swarm.holdings, nodes: nodeIds },
+        ref,
+        options,
+      ),
     readiness: () => readiness(),
   };
 }
 
 /** A host that does not answer may read either form. */
 async function requestForms(
-  { swarm, clock }: Pick<ShelvedParts, 'swarm' | 'clock'>,
+  { swarm, clock }: Pick<Cluster, 'swarm'> & Pick<Base, 'clock'>,
   hosts: readonly PeerId[],
   { signal }: Abortable,
 ): Promise<ReadonlySet<SnapshotForm>> {

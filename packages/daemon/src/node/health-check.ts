@@ -5,11 +5,12 @@ import type { Core } from './node.ts';
 /**
  * Answers `GET /healthz` for load balancers and monitoring: 200 if this node can do its work, else 503 with the reason.
  */
-export function createHealthCheck({ operator, expectsPeers, swarm, warnings }: Core): HealthCheck {
+export function createHealthCheck({ base, operator, cluster, images }: Core): HealthCheck {
+  const { swarm } = cluster;
   const findProblem = (): string | undefined => {
     if (operator.summary().isDraining) return 'this host is being drained';
-    if (passingReasonOf(warnings)) return "this host only passes Nova's requests on to Glance";
-    if (expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
+    if (passingReasonOf(base.warnings)) return "this host only passes Nova's requests on to Glance";
+    if (images.expectsPeers && swarm.members().length === 0) return 'no other host of the cluster is connected';
     if (swarm.dataFinding()?.problem === 'receives-nothing') return 'this host gets no data from other hosts';
     return undefined;
   };

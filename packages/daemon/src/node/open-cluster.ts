@@ -18,18 +18,24 @@ import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 import { openDownloads } from './open-downloads.ts';
 
-type OpenClusterDeps = Base & Disk & { readonly operator: OperatorState; readonly metricSpecs: MetricTable };
+interface ClusterParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly operator: OperatorState;
+  readonly metricSpecs: MetricTable;
+}
 
 const RATE_SECONDS = 5;
 
 /** The network, the swarm that works over it, and everything that records these transfers. */
 export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
-export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
-  const { config, self, operator, clock } = deps;
+export async function openCluster({ base, disk, operator, metricSpecs }: ClusterParts, lifecycle: Lifecycle) {
+  const { config, clock, random, logger } = base;
+  const { self, credentials, store, catalog } = disk;
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
-  const { metrics, observe } = openMetrics({ ...deps, directory: deps.storeDirectory }, lifecycle);
+  const { metrics, observe } = openMetrics({ logger, metricSpecs, directory: disk.storeDirectory }, lifecycle);
   const trouble = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
@@ -38,8 +44,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const readThreads = createThreadReader();
   const pressure = createPressureLog(clock, () => ({ threads: readThreads(), budgetMs: swarm.originWaitMs() }));
   const host = { linkBytesPerSecond, trouble, pressure, runningStreams: () => swarm.runningStreams() };
-  const { downloads, dailyTotals } = await openDownloads({ ...deps, metrics }, host, lifecycle);
-  const trust = { keys: [deps.cluster] };
+  const { downloads, dailyTotals } = await openDownloads({ ...base, self, metrics }, host, lifecycle);
+  const trust = { keys: [credentials.cluster] };
   const trustsPeer = (peer: string): boolean => swarm.services.client.isSeeder(peer as PeerId);
   const isBanned = (peer: string): boolean => operator.banned.has(peer) || operator.hosts.removed.has(peer);
   let hasLeft = false;
@@ -48,13 +54,23 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
     hasLeft = true;
     for (const peer of network.peers()) network.hangUp(peer);
   };
-  const onClone = handleClones(deps, leaveCluster);
-  const network = await openNetwork(config, { ...deps, onClone, banned: operator.banned.all, admits }, lifecycle);
+  const onClone = handleClones({ ...base, self }, leaveCluster);
+  const network = await openNetwork(
+    config,
+    { ...base, ...credentials, clusterKey: disk.clusterKey, onClone, banned: operator.banned.all, admits },
+    lifecycle,
+  );
   const { uploadBytesPerSecond, downloadBytesPerSecond, originBytesPerSecond, originReads } = operator.limits;
   const growHeap = createHeapGrowth({ clock }, process);
   const swarm: QuarrySwarm = await openSwarm(
     {
-      ...deps,
+      ...base,
+      ...credentials,
+      self,
+      signer: disk.signer,
+      clusterKey: disk.clusterKey,
+      store,
+      catalog,
       linkBytesPerSecond,
       network,
       isBusy: () => pressure.wasBusy(),
@@ -84,7 +100,8 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
   const namesNow = known.hostNames;
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
   const ownFigures = createMemberFigures({
-    ...deps,
+    clock,
+    store,
     storeMaxBytes: config.cache.maxBytes,
     swarm,
     rates,
@@ -97,7 +114,10 @@ export async function openCluster(deps: OpenClusterDeps, lifecycle: Lifecycle) {
       if (!operator.hosts.removed.has(peer)) operator.banned.add(peer, reason, namesNow().get(peer));
     },
   });
+  const { compute, storeLoss, maxDescriptors } = disk;
   return {
+    /** What `openImageFile` and `findManifest` need. Everything that fills or reads an image passes it on. */
+    fileDeps: { clock, random, logger, store, catalog, compute, storeLoss, maxDescriptors, swarm, trust },
     /** Configured, or reported by the system. Undefined: unknown. */
     linkBytesPerSecond,
     swarm,

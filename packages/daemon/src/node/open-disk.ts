@@ -69,7 +69,7 @@ export async function openDisk(base: Base, { isStoreOptional = false }, lifecycl
   const compute = createCompute({ clock });
   lifecycle.onClose('compute threads', () => compute.close());
   return {
-    ...credentials,
+    credentials,
     self: { peer: identity.peerId, zone: certificate.zone, role, host: certificate.name },
     signer: { ...identity, authority: clusterKey },
     /** Undefined on a node. */

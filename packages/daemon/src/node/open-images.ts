@@ -40,71 +40,98 @@ import { connectShelved } from './connect-shelved.ts';
  */
 export type Images = Awaited<ReturnType<typeof openImages>>;
 
-export async function openImages(
-  deps: Base & Disk & Cluster & { readonly operator: OperatorState },
-  lifecycle: Lifecycle,
-) {
-  const { config, self, swarm, logger } = deps;
-  const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
-  /** Every origin of the daemon passes here. Without Glance, all its images are public. */
-  const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
-  const origin = opened && limitedOrigin(guard(opened), swarm);
-  const skipped = createSkippedItems((item, place) =>
-    logger.warn('skipped a file or image that cannot be used', { ...item, place }),
-  );
-  const readRoom = (): Promise<DiskRoom> => readDiskRoom(deps.storeDirectory);
+interface ImageParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly operator: OperatorState;
+  readonly cluster: Cluster;
+}
+
+export async function openImages({ base, disk, operator, cluster }: ImageParts, lifecycle: Lifecycle) {
+  const { config, clock, logger } = base;
+  const { self } = disk;
+  const { swarm, hostList } = cluster;
+  const { token, ...sources } = openSources(base, cluster, lifecycle);
+  const { glance } = sources;
+  const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.storeDirectory);
   const giveWay = (allowedBytes: number): Promise<void> => pinning.pins.giveWay(allowedBytes);
-  const storeBudget = createStoreBudget({ ...deps, readRoom, giveWay }, config.cache);
+  const storeBudget = createStoreBudget(
+    { ...base, store: disk.store, storeLoss: disk.storeLoss, metrics: cluster.metrics, readRoom, giveWay },
+    config.cache,
+  );
   lifecycle.onClose('the cache budget', () => storeBudget.close());
   /** Evicts images after a download. Never rejects. */
   const stayWithinBudget = (): Promise<void> =>
     storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
   const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
-  const labels = await openImageLabels(deps, lifecycle);
+  const labels = await openImageLabels(base, lifecycle);
   const nameOf = (image: ImageRef): string => labels.of(image).name;
-  const recordKey = createKeyRecorder({ ...deps, self: self.peer, audit: deps.operator.audit, nameOf });
-  const forget = (image: ImageRef): Promise<unknown> => images.forget(image, 'purged');
-  const pinning = await connectPins({ ...deps, freeBytes, restored, recordKey, forget }, lifecycle);
-  const { pins } = pinning;
+  const recordKey = createKeyRecorder({ clock, hostList, self: self.peer, audit: operator.audit, nameOf });
+  const forget = (image: ImageRef): Promise<unknown> => imageLifecycle.forget(image, 'purged');
+  const pinning = await connectPins(
+    { base, disk, operator, cluster, freeBytes, restored, recordKey, forget },
+    lifecycle,
+  );
+  const { pins, requestPins, pinLimits } = pinning;
   const isSeeder = self.role === 'seeder';
-  const findObsolete = isSeeder ? createRetiredPacks(deps) : undefined;
-  const images = createImageLifecycle({ ...deps, pins, glance: isSeeder ? glance : undefined, findObsolete });
-  lifecycle.onClose('the regular check of images', () => images.close());
-  const leases = await connectLeases({ ...deps, images }, lifecycle);
+  const findObsolete = isSeeder ? createRetiredPacks({ clock, swarm }) : undefined;
+  const imageLifecycle = createImageLifecycle({
+    ...base,
+    store: disk.store,
+    catalog: disk.catalog,
+    hasLostRecords: disk.hasLostRecords,
+    swarm,
+    trust: cluster.trust,
+    metrics: cluster.metrics,
+    pins,
+    glance: isSeeder ? glance : undefined,
+    findObsolete,
+  });
+  lifecycle.onClose('the regular check of images', () => imageLifecycle.close());
+  const leases = await connectLeases({ base, disk, cluster, imageLifecycle }, lifecycle);
   const originReads: RunningOriginReads = new Set();
-  const hasPeers = createPeerCheck(deps);
-  const seederDeps = { ...deps, hasPeers, images, labels, freeBytes, originReads };
+  const hasPeers = createPeerCheck({ base, disk, cluster });
+  const seederDeps = { base, disk, cluster, hasPeers, imageLifecycle, labels, freeBytes, originReads };
   const seeder = isSeeder ? await openSeeder(seederDeps, lifecycle) : undefined;
-  const demand = await openImageDemand(deps, lifecycle);
+  const demand = await openImageDemand({ ...base, self, swarm, memberReports: cluster.memberReports }, lifecycle);
 
   swarm.handle({
-    ...(isSeeder && glance && { mayDownload: createTokenCheck(deps, lifecycle) }),
+    ...(isSeeder && glance && { mayDownload: createTokenCheck(base, lifecycle) }),
     onSecret: recordKey,
     async findOwnTokens() {
       // The origin needs the same token, and reports why there is none.
       return glance && { authToken: await token?.().catch(() => undefined) };
     },
     onTombstoned(ref, key, publishers, { isPurge }) {
-      const isMeant = (record: ImageRecord): boolean =>
-        isOfImage(key)(record) && publishers.some((other) => Buffer.compare(other, record.publisher) === 0);
-      images
-        .forget(ref, isPurge ? 'purged' : 'deleted', isMeant)
+      imageLifecycle
+        .forget(
+          ref,
+          isPurge ? 'purged' : 'deleted',
+          (record) => isOfImage(key)(record) && isFromOneOf(publishers, record),
+        )
         .catch((error: unknown) => logger.error('could not delete an image', { image: ref, error }));
     },
   });
 
+  const downloadDeps = {
+    ...cluster.fileDeps,
+    reads: swarm,
+    originLimit: () => swarm.originLimit(),
+    hasRoom: async (imageBytes: number) => !disk.isStoreFailing() && storeBudget.hasRoom(imageBytes),
+  };
   return {
     ...pinning,
-    shelved: connectShelved({ ...deps, ...pinning, glance, viewMaker: seeder?.viewMaker }, lifecycle),
-    origin,
+    shelved: connectShelved(
+      { base, disk, operator, cluster, requestPins, pinLimits, glance, viewMaker: seeder?.viewMaker },
+      lifecycle,
+    ),
+    ...sources,
     originReads,
-    glance,
-    skipped,
     hasPeers,
     storeBudget,
     stayWithinBudget,
-    images,
+    imageLifecycle,
     leases,
     labels,
     // The parts of a seeder are undefined on a node.
@@ -112,22 +139,51 @@ export async function openImages(
     seeding: seeder?.seeding,
     viewMaker: seeder?.viewMaker,
     demand,
-    names: createImageNames({ ...deps, labels }),
+    names: createImageNames({
+      ...base,
+      catalog: disk.catalog,
+      swarm,
+      memberReports: cluster.memberReports,
+      trustsPeer: cluster.trustsPeer,
+      labels,
+    }),
     /** Called when an image is requested on this host. */
     noteRequested: (ref: ImageRef): void => demand.note(ref),
-    seedSources: (what: readonly string[], { signal }: AbortOptions) =>
-      seedSources(what, origin, { lifecycle, signal, skipped, guard }),
     expectsPeers: config.network.bootstrap.length > 0,
-    ...explainIsolation(deps),
-    reads: swarm,
-    originLimit: () => swarm.originLimit(),
-    hasRoom: async (imageBytes: number) => !deps.isStoreFailing() && storeBudget.hasRoom(imageBytes),
+    ...explainIsolation(cluster, base),
+    /** What `createDownload` needs: the parts of an image file, and the limits on reads from the origin. */
+    downloadDeps,
+    /** What a host needs to offer an image to the seeders, and to wait for its signature. */
+    offersDeps: { ...downloadDeps, signer: disk.signer, leases, storeBudget },
     peers: () => swarm.members().length,
   };
 }
 
+/** The origin within the limit, and the files that `quarry seed` names. */
+function openSources({ config, logger }: Base, { swarm }: Cluster, lifecycle: Lifecycle) {
+  const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
+  /** Every origin of the daemon passes here. Without Glance, all its images are public. */
+  const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
+  const origin = opened && limitedOrigin(guard(opened), swarm);
+  const skipped = createSkippedItems((item, place) =>
+    logger.warn('skipped a file or image that cannot be used', { ...item, place }),
+  );
+  return {
+    origin,
+    glance,
+    token,
+    skipped,
+    seedSources: (what: readonly string[], { signal }: AbortOptions) =>
+      seedSources(what, origin, { lifecycle, signal, skipped, guard }),
+  };
+}
+
+function isFromOneOf(publishers: readonly Uint8Array[], { publisher }: ImageRecord): boolean {
+  return publishers.some((other) => Buffer.compare(other, publisher) === 0);
+}
+
 /** Why this host has no peers. */
-function explainIsolation({ network, config }: Base & Cluster) {
+function explainIsolation({ network }: Cluster, { config }: Base) {
   return {
     whyAlone(): string | undefined {
       const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));

@@ -13,26 +13,56 @@ import type { Cluster } from './open-cluster.ts';
 import type { Base } from './base.ts';
 import type { Disk } from './open-disk.ts';
 
-type SeederDeps = Base &
-  Disk &
-  Cluster &
-  Parameters<typeof createSigning>[0] &
-  Pick<ViewMakerDeps, 'freeBytes'> & { readonly images: ImageLifecycle; readonly labels: ImageLabels };
+interface SeederDeps extends Pick<Parameters<typeof createSigning>[0], 'originReads' | 'hasPeers'> {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly cluster: Cluster;
+  readonly imageLifecycle: ImageLifecycle;
+  readonly labels: ImageLabels;
+  readonly freeBytes: ViewMakerDeps['freeBytes'];
+}
 
 /** Time after its start for which a seeder waits for the other seeders, so that it can adopt their manifests. */
 const MEET_MS = 5000;
 const POLL_MS = 50;
 
 export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
-  const restorer = openRestorer(deps, lifecycle);
-  deps.swarm.handle({ onNoSource: restorer.onNoSource });
+  const { base, disk, cluster } = deps;
+  const restorer = openRestorer(adoptDepsOf(deps), lifecycle);
+  cluster.swarm.handle({ onNoSource: restorer.onNoSource });
   const viewMaker = await openViews(deps, lifecycle);
-  const signing = createSigning({ ...deps, viewMaker });
-  return { restorer, viewMaker, signing, seeding: createSeeding({ ...deps, viewMaker, signing }) };
+  const signing = createSigning({
+    ...adoptDepsOf(deps),
+    metrics: cluster.metrics,
+    originReads: deps.originReads,
+    viewMaker,
+  });
+  return {
+    restorer,
+    viewMaker,
+    signing,
+    seeding: createSeeding({
+      ...base,
+      store: disk.store,
+      catalog: disk.catalog,
+      metrics: cluster.metrics,
+      labels: deps.labels,
+      viewMaker,
+      signing,
+    }),
+  };
+}
+
+/** What a seeder needs to take the manifest of another one. */
+function adoptDepsOf({ disk, cluster, hasPeers }: SeederDeps) {
+  return { ...cluster.fileDeps, signer: disk.signer, downloads: cluster.downloads, hasPeers };
 }
 
 /** See `AdoptDeps.hasPeers`. */
-export function createPeerCheck({ config, self, swarm, clock }: Base & Disk & Cluster) {
+export function createPeerCheck({ base, disk, cluster }: Pick<SeederDeps, 'base' | 'disk' | 'cluster'>) {
+  const { config, clock } = base;
+  const { self } = disk;
+  const { swarm } = cluster;
   const isMember = (other: string): boolean => swarm.members().some(({ peer }) => peer === other);
   const named = config.network.bootstrap.flatMap((address) => peerOfAddress(parseAddress(address)) ?? []);
   const hasMetAll = (): boolean => {
@@ -49,20 +79,27 @@ export function createPeerCheck({ config, self, swarm, clock }: Base & Disk & Cl
 
 /** Undefined on a seeder that makes no guest views. */
 async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMaker | undefined> {
-  const { config } = deps;
+  const { base, disk, cluster } = deps;
+  const { config } = base;
   const directory = resolve(config.node.dataDirectory, 'converting');
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.rawImages) return undefined;
   const { originReads } = deps;
   return openViewMaker(
     {
-      ...deps,
+      ...base,
+      compute: disk.compute,
+      store: disk.store,
+      catalog: disk.catalog,
+      signer: disk.signer,
+      freeBytes: deps.freeBytes,
       directory,
       openDirectory,
-      forget: (view, which) => deps.images.forget(view, 'swept', which),
-      adoptView: (view, options) => adoptView(deps, view, options),
-      withHosts: (domain, options) => withHosts(deps, domain, options),
-      warnOfQemuImg: (message) => deps.warnings.set(QEMU_IMG_TOPIC, message),
+      forget: (view, which) => deps.imageLifecycle.forget(view, 'swept', which),
+      adoptView: (view, options) => adoptView(adoptDepsOf(deps), view, options),
+      withHosts: (domain, options) =>
+        withHosts({ clock: base.clock, store: disk.store, swarm: cluster.swarm }, domain, options),
+      warnOfQemuImg: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),
       arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
     },
     lifecycle,

@@ -5,7 +5,7 @@ import { anyTable } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
 import { createRouteTable, failureOf, parseBody } from '../control/answer-control.ts';
-import { actionOf } from '../control/audit-log.ts';
+import { actionOf, audited } from '../control/audit-log.ts';
 import type { AuditLog } from '../control/audit-log.ts';
 import type { ControlFailure } from '../control/control-api.ts';
 import { textOf } from '../control/control-call.ts';
@@ -75,18 +75,19 @@ export async function callMember(
   }
 }
 
-/** Answers requests of seeders, and refuses others. `routes` must record what they do in the audit log. */
+/** Answers requests of seeders, and refuses others. The audit log records what they change. */
 export function createMemberAnswerer(deps: {
   readonly routes: readonly ControlRoute[];
   readonly trusts: (peer: string) => boolean;
-  readonly audit: Pick<AuditLog, 'refused'>;
+  readonly audit: AuditLog;
   readonly logger: Logger;
 }): (request: {
   readonly peer: string;
   readonly bytes: Uint8Array;
   readonly signal: AbortSignal;
 }) => Promise<Uint8Array> {
-  const routes = createRouteTable(deps.routes.filter(({ isForMembers }) => isForMembers === true));
+  const forMembers = deps.routes.filter(({ isForMembers }) => isForMembers === true);
+  const routes = createRouteTable(forMembers.map((route) => audited(route, deps.audit)));
   const answer = async (peer: string, bytes: Uint8Array, signal: AbortSignal): Promise<unknown> => {
     const { path, body, onBehalfOf } = parsed(bytes);
     const found = routes.find('POST', path);

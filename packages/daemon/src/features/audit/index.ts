@@ -26,9 +26,11 @@ const KEY_REASONS: Readonly<Record<string, string>> = {
 export const audit: Feature = { name: 'audit', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  node.serve(searchAudit, ({ args, signal }) => searchSeeders(node, parseAuditQuery(args), { signal }));
-  if (node.self.role === 'seeder')
-    node.memberReports.provide('audit', (query) => node.operator.audit.read(parseAuditQuery(query)));
+  const { base, disk, operator, cluster } = node;
+  const deps = { logger: base.logger, self: disk.self, operator, hostList: cluster.hostList, swarm: cluster.swarm };
+  node.serve(searchAudit, ({ args, signal }) => searchSeeders(deps, parseAuditQuery(args), { signal }));
+  if (disk.self.role === 'seeder')
+    cluster.memberReports.provide('audit', (query) => operator.audit.read(parseAuditQuery(query)));
 }
 
 function addCommands(cli: Cli): void {

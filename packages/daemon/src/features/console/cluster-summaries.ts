@@ -14,6 +14,13 @@ import { mayShowCluster } from './open-reports.ts';
 import type { KnownHost, ReportTable } from './report-table.ts';
 import type { ReportedHosts } from './summaries.ts';
 
+interface SummaryParts {
+  readonly base: Base;
+  readonly disk: Disk;
+  readonly operator: OperatorState;
+  readonly cluster: Cluster;
+}
+
 interface ClusterSummaries {
   readonly overview: Overview;
   readonly hosts: ReportedHosts;
@@ -32,11 +39,13 @@ const MAX_FETCHES = 600;
 const REQUEST_TIMEOUT_MS = 3000;
 
 export function createClusterSummaries(
-  node: Base & Disk & Omit<Cluster, 'metrics'> & { readonly operator: OperatorState },
+  { base, disk, operator, cluster }: SummaryParts,
   table: ReportTable,
 ): ShowSummary {
-  const { clock, self, swarm, operator } = node;
-  const isTracker = (): boolean => swarm.tracker()?.peer === self.peer && mayShowCluster(node);
+  const { clock } = base;
+  const { self } = disk;
+  const { swarm } = cluster;
+  const isTracker = (): boolean => swarm.tracker()?.peer === self.peer && mayShowCluster(base);
   const isAdmitted = (peer: string): boolean => !operator.banned.has(peer) && !operator.hosts.removed.has(peer);
   const facts = () => ({
     wallMs: clock.wallMs(),
@@ -50,11 +59,11 @@ export function createClusterSummaries(
     );
   const summaries: { readonly [Name in keyof ClusterSummaries]: () => ClusterSummaries[Name] } = {
     overview() {
-      const more = { nowMs: clock.now(), self: self.peer, names: node.hostNames(), traffic: table.traffic() };
-      const outages = isTracker() ? node.outages() : [];
+      const more = { nowMs: clock.now(), self: self.peer, names: cluster.hostNames(), traffic: table.traffic() };
+      const outages = isTracker() ? cluster.outages() : [];
       const overview = makeOverview({ ...facts(), ...more, outages, limitBytesPerSecond: swarm.originLimit() });
       if (isTracker()) return overview;
-      const tracker = node.trackerSummary();
+      const tracker = cluster.trackerSummary();
       const where = `For the cluster, run "quarry console" on ${tracker && !tracker.isFallback ? tracker.host : 'a seeder'}.`;
       return { ...overview, onlyThisHost: `These are the figures of this host only. ${where}` };
     },
@@ -66,18 +75,18 @@ export function createClusterSummaries(
       );
       const absent = self.role === 'seeder' || isTracker() ? swarm.absentMembers() : [];
       const silent = absent.map(({ peer, host, zone, role }) => ({ peer, host, zone, role }));
-      return { figures: { ...Object.fromEntries(figures), [self.peer]: node.ownFigures() }, silent };
+      return { figures: { ...Object.fromEntries(figures), [self.peer]: cluster.ownFigures() }, silent };
     },
     transfers() {
       const others = ofOthers(({ report }) => report?.transfers).map((one) => ({
         ...one,
         fetch: `${one.node}/${one.fetch}`,
       }));
-      return [...node.downloads.running(), ...others].slice(0, MAX_TRANSFERS);
+      return [...cluster.downloads.running(), ...others].slice(0, MAX_TRANSFERS);
     },
-    fetches: () => notableDownloads([...node.downloads.recent(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
+    fetches: () => notableDownloads([...cluster.downloads.recent(), ...ofOthers(({ ended }) => ended)], MAX_FETCHES),
   };
-  node.memberReports.provide('console', (query) => {
+  cluster.memberReports.provide('console', (query) => {
     const name = tryParse(v.object({ name: v.string() }), query)?.name ?? '';
     return isTracker() && Object.hasOwn(summaries, name) ? summaries[name as keyof ClusterSummaries]() : undefined;
   });
@@ -88,7 +97,7 @@ export function createClusterSummaries(
     const answer = mayRequest
       ? await within(clock, REQUEST_TIMEOUT_MS, signal, (options) =>
           swarm.requestReport(tracker.peer, 'console', { name }, options),
-        ).catch((error: unknown) => node.logger.debug('the tracker sent no summary for the console', { error }))
+        ).catch((error: unknown) => base.logger.debug('the tracker sent no summary for the console', { error }))
       : undefined;
     return (answer as ClusterSummaries[typeof name] | undefined) ?? summaries[name]();
   };

@@ -18,7 +18,10 @@ import { version } from '../../version.ts';
 export const webConsole: Feature = { name: 'console', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { clock, self, swarm, operator } = node;
+  const { base, disk, operator, cluster, images } = node;
+  const { clock } = base;
+  const { self } = disk;
+  const { swarm } = cluster;
   const { summaryWithHosts } = await import('@quarry/download/records');
   const { openReports } = await import('./open-reports.ts');
   const { createClusterSummaries } = await import('./cluster-summaries.ts');
@@ -27,19 +30,20 @@ async function open(node: Node): Promise<void> {
   const startedAtMs = clock.wallMs();
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
-  const show = createClusterSummaries(node, await openReports(node, lifecycle));
-  const cluster = createClusterSummary({
+  const reports = await openReports({ base, disk, cluster }, lifecycle);
+  const show = createClusterSummaries({ base, disk, operator, cluster }, reports);
+  const summarizeCluster = createClusterSummary({
     clock,
     self,
-    addresses: () => node.network.addresses(),
-    selfFigures: node.ownFigures,
+    addresses: () => cluster.network.addresses(),
+    selfFigures: cluster.ownFigures,
     members: () => swarm.members(),
-    tracker: () => node.trackerSummary()?.peer ?? null,
+    tracker: () => cluster.trackerSummary()?.peer ?? null,
     banned: () => operator.banned.all,
     removed: operator.hosts.removed,
   });
   const withHosts = <T extends { readonly node: string }>(summaries: readonly T[]): readonly WithHost<T>[] => {
-    const hosts = node.hostNames();
+    const hosts = cluster.hostNames();
     return summaries.map((summary) => ({ ...summary, host: hosts.get(summary.node) ?? '' }));
   };
   if (self.role === 'seeder')
@@ -61,13 +65,13 @@ async function open(node: Node): Promise<void> {
   }));
   node.serve(query(summaryPaths.overview), async (request) => {
     const overview = await show('overview', request);
-    const readiness = await node.shelved.readiness();
+    const readiness = await images.shelved.readiness();
     return { ...overview, shelved: readiness && summarizeReadiness(readiness) };
   });
-  node.serve(query(summaryPaths.cluster), async (request) => cluster(await show('hosts', request)));
+  node.serve(query(summaryPaths.cluster), async (request) => summarizeCluster(await show('hosts', request)));
   node.serve(query(summaryPaths.transfers), async (request) => withHosts(await show('transfers', request)));
   node.serve(query(summaryPaths.clusterFetches), async (request) => {
-    const hosts = node.hostNames();
+    const hosts = cluster.hostNames();
     return withHosts(await show('fetches', request)).map((fetch) => summaryWithHosts(fetch, hosts));
   });
 }

@@ -20,18 +20,20 @@ export function mayShowCluster({ role, config }: Base): boolean {
 }
 
 export async function openReports(
-  node: Base & Disk & Omit<Cluster, 'metrics'>,
+  { base, disk, cluster }: { readonly base: Base; readonly disk: Disk; readonly cluster: Cluster },
   lifecycle: Lifecycle,
 ): Promise<ReportTable> {
-  const { clock, logger, self, swarm, downloads, dailyTotals, config } = node;
+  const { clock, logger, config } = base;
+  const { self } = disk;
+  const { swarm, downloads, dailyTotals } = cluster;
   const path = join(config.node.dataDirectory, 'cluster-totals.json');
   const saved = await readSaved(path, parseSavedHosts, (details) =>
     logger.warn('the totals of absent hosts are lost', details),
   );
   const table = createReportTable(clock, saved ?? []);
-  const save = createSaver(node, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
+  const save = createSaver(base, lifecycle, { path, what: 'the totals of the cluster', content: () => table.saved() });
   const { days } = dailyTotals;
-  const reportTotals = mayShowCluster(node)
+  const reportTotals = mayShowCluster(base)
     ? serveReports(swarm.services.tracker, { table, ownDays: days, onChange: save })
     : undefined;
 
@@ -64,9 +66,9 @@ export async function openReports(
       save();
     },
     state() {
-      const { version: _, atMs: __, ...figures } = node.ownFigures();
-      const linkBytesPerSecond = node.linkBytesPerSecond ?? 0;
-      return { figures, linkBytesPerSecond, warnings: node.warnings.all, transfers: node.downloads.running() };
+      const { version: _, atMs: __, ...figures } = cluster.ownFigures();
+      const linkBytesPerSecond = cluster.linkBytesPerSecond ?? 0;
+      return { figures, linkBytesPerSecond, warnings: base.warnings.all, transfers: cluster.downloads.running() };
     },
     ended: () => notableDownloads(downloads.recent(), MAX_ENDED),
     onReport(report) {

@@ -30,7 +30,9 @@ export const doctor: Feature = {
   name: 'doctor',
   addCommands,
   async open(node) {
-    const { config, self, clock, random } = node;
+    const { base, disk, operator, cluster, images, lazyFiles } = node;
+    const { config, clock, random } = base;
+    const { self } = disk;
     const startedMs = clock.now();
     const examine = async (isThorough: boolean, signal?: AbortSignal): Promise<HealthSummary> => {
       const checks = await import('./examine.ts');
@@ -42,23 +44,28 @@ export const doctor: Feature = {
     };
     let last: { readonly atMs: number; readonly state: string; readonly health: Promise<HealthSummary> } | undefined;
 
-    node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(node.warnings));
+    node.addCheck('warnings', async () => (await import('./checks/signing.ts')).checkWarnings(base.warnings));
     node.addCheck('lazy files', async (options) =>
-      lazyFindings(await node.lazyFiles.list(options), await node.lazyFiles.findReaders()),
+      lazyFindings(await lazyFiles.list(options), await lazyFiles.findReaders()),
     );
     node.serve(examineHost, ({ args, signal }) => examine(args.isThorough === true, signal));
     node.serve(verifyBases, async (request) =>
-      (await import('./compare-base-files.ts')).compareBaseFiles(node, request),
+      (await import('./compare-base-files.ts')).compareBaseFiles(
+        { ...images.offersDeps, config, labels: images.labels },
+        request,
+      ),
     );
     node.serve(showHealth, () => {
       // The status and the console show the current state beside the findings, so they must not be about an earlier one.
-      const unshelve = node.downloads.records().findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
+      const unshelve = cluster.downloads
+        .records()
+        .findLast(({ via, slowUnshelve }) => via === 'unshelve' || slowUnshelve);
       const state = JSON.stringify([
         unshelve?.slowUnshelve?.cause,
-        node.trackerSummary()?.peer,
-        node.network.unreachable().size,
-        node.operator.banned.all.length,
-        self.role === 'seeder' ? node.outages() : passingReasonOf(node.warnings),
+        cluster.trackerSummary()?.peer,
+        cluster.network.unreachable().size,
+        operator.banned.all.length,
+        self.role === 'seeder' ? cluster.outages() : passingReasonOf(base.warnings),
       ]);
       if (last?.state !== state || clock.now() - last.atMs > MAX_AGE_MS)
         last = { atMs: clock.now(), state, health: examine(false) };
@@ -67,9 +74,10 @@ export const doctor: Feature = {
   },
 };
 
-function factsOf({ config, store, swarm, network, operator, trackerSummary, hostNames, outages }: Core) {
+function factsOf({ base, disk, operator, cluster }: Core) {
+  const { swarm, network, trackerSummary, hostNames, outages } = cluster;
   const { scheduler, quota } = swarm.figures();
-  const { storedBytes, pinnedPacks } = store.usage();
+  const { storedBytes, pinnedPacks } = disk.store.usage();
   const ownAheadMs = swarm.clockAheadMs();
   const names = hostNames();
   return {
@@ -90,7 +98,7 @@ function factsOf({ config, store, swarm, network, operator, trackerSummary, host
     limits: limitsOf(swarm.rates()),
     originBudget: originBudgetOf(quota),
     storedBytes,
-    maxBytes: config.cache.maxBytes,
+    maxBytes: base.config.cache.maxBytes,
     pinnedPacks,
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
 }

@@ -22,7 +22,10 @@ export const explain: Feature = { name: 'explain', addCommands, open };
 
 /** Serves the downloads of this node, and those of other nodes that trust it. */
 async function open(node: Node): Promise<void> {
-  const { downloads, labels, memberReports, self, swarm, network, hostNames } = node;
+  const { disk, cluster, images } = node;
+  const { self } = disk;
+  const { downloads, memberReports, swarm, network, hostNames } = cluster;
+  const { labels } = images;
   const { imageRef } = await import('@quarry/content');
   const { explanationWithHosts, notableDownloads, summaryWithHosts } = await import('@quarry/download/records');
   const { parseRemoteDownload, parseRemoteDownloads } = await import('./remote-downloads.ts');

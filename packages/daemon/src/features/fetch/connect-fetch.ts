@@ -5,12 +5,27 @@ import type { Node } from '../../node/node.ts';
 import { fetchRoutes } from './fetch-routes.ts';
 
 export function connectFetch(node: Node): void {
+  const { operator, cluster, images } = node;
   const findImage = async (text: string, options: AbortOptions): Promise<ImageRef> => {
-    const named = await node.names.find(text, options);
-    const image = imageRef(named === text ? await nameInOrigin(node.origin, text, options) : named);
-    node.noteRequested(image);
+    const named = await images.names.find(text, options);
+    const image = imageRef(named === text ? await nameInOrigin(images.origin, text, options) : named);
+    images.noteRequested(image);
     return image;
   };
-  const nameOf = (image: string): string => node.labels.of(imageRef(image)).name;
-  node.addRoutes(fetchRoutes({ ...node, findImage, nameOf, isDraining: () => node.operator.summary().isDraining }));
+  const nameOf = (image: string): string => images.labels.of(imageRef(image)).name;
+  node.addRoutes(
+    fetchRoutes({
+      ...images.downloadDeps,
+      downloads: cluster.downloads,
+      stayWithinBudget: images.stayWithinBudget,
+      origin: images.origin,
+      peers: images.peers,
+      expectsPeers: images.expectsPeers,
+      whyAlone: images.whyAlone,
+      isRefused: images.isRefused,
+      findImage,
+      nameOf,
+      isDraining: () => operator.summary().isDraining,
+    }),
+  );
 }

@@ -16,10 +16,15 @@ import { planApproval } from './plan-approval.ts';
 import { planRemoval, removeHost } from './remove-host.ts';
 
 export async function connectHosts(node: Node): Promise<void> {
-  const { hostList, swarm, operator, clock } = node;
+  const { base, disk, operator, cluster, images } = node;
+  const { clock } = base;
+  const { hostList, swarm } = cluster;
   const lifecycle = createLifecycle();
   node.onClose(() => lifecycle.close());
-  const contacts = await openContacts(node, lifecycle);
+  const contacts = await openContacts(
+    { ...base, self: disk.self, operator, swarm, network: cluster.network },
+    lifecycle,
+  );
   node.onStart(() => contacts.start());
   const sorted = () =>
     hostList
@@ -60,9 +65,10 @@ export async function connectHosts(node: Node): Promise<void> {
     }),
   );
 
-  node.serve(api.previewRemoval, ({ args }) => textsOf(args, 'hosts').map((host) => planRemoval(node, host)));
+  const removalDeps = { ...base, self: disk.self, operator, swarm, hostList, pins: images.pins };
+  node.serve(api.previewRemoval, ({ args }) => textsOf(args, 'hosts').map((host) => planRemoval(removalDeps, host)));
   node.serve(api.removeHost, ({ args, caller, signal }) =>
-    removeHost(node, planRemoval(node, textOf(args, 'host')).host, { caller, signal }),
+    removeHost(removalDeps, planRemoval(removalDeps, textOf(args, 'host')).host, { caller, signal }),
   );
 }
 
@@ -83,15 +89,16 @@ function digestOfPlan({ approvals }: api.ApprovalPlan): string {
 
 /** By peer id, for the hosts that answer. */
 async function requestKeptBytes(
-  { self, swarm, requestPins, clock, logger }: Pick<Node, 'self' | 'swarm' | 'requestPins' | 'clock' | 'logger'>,
+  { base, disk, cluster, images }: Node,
   { signal }: Abortable,
 ): Promise<ReadonlyMap<PeerId, number>> {
+  const { clock, logger } = base;
   const keptBytes = new Map<PeerId, number>();
   const request = async (host: PeerId, options: Abortable): Promise<void> => {
-    const { pins } = await requestPins(host, { isListing: true }, options);
+    const { pins } = await images.requestPins(host, { isListing: true }, options);
     keptBytes.set(host, countKeptBytes(host, pins));
   };
-  const hosts = [self, ...swarm.members()].map(({ peer }) => peer);
+  const hosts = [disk.self, ...cluster.swarm.members()].map(({ peer }) => peer);
   await requestFromEach(hosts, { clock, signal }, request, (peer, error) =>
     logger.debug('a host did not list its pins', { peer, error }),
   );

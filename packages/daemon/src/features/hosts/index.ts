@@ -14,12 +14,23 @@ import { approvalText, hostsText, plannedRemovalText, removalText } from './host
 export const hosts: Feature = { name: 'hosts', addCommands, open };
 
 async function open(node: Node): Promise<void> {
+  const { base, disk, operator, cluster, images, lazyFiles } = node;
   const { openLeaving } = await import('./leaving.ts');
-  const leaving = await openLeaving(node);
+  const leaving = await openLeaving({
+    clock: base.clock,
+    self: disk.self,
+    store: disk.store,
+    catalog: disk.catalog,
+    operator,
+    hostNames: cluster.hostNames,
+    images: images.imageLifecycle,
+    pins: images.pins,
+    lazyFiles,
+  });
   node.onClose(() => leaving.close());
   node.addCheck('removed', async () => leaving.findings());
   node.serve(api.leaveCluster, ({ signal }) => leaving.leave({ signal }));
-  if (node.self.role === 'seeder') {
+  if (disk.self.role === 'seeder') {
     const { connectHosts } = await import('./connect-hosts.ts');
     return await connectHosts(node);
   }

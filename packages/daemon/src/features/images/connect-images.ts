@@ -6,11 +6,25 @@ import { affectedImages, isGroup, previewPurge, purgeImages } from '../../images
 import type { Node } from '../../node/node.ts';
 
 export function connectImages(node: Node): void {
+  const { disk, cluster, images } = node;
   node.serve(api.listImages, async ({ args, signal }) => {
-    await node.names.learn({ signal });
+    await images.names.learn({ signal });
     const byDemand = args.byDemand === 'true';
-    if (byDemand) await node.demand.refresh({ signal });
-    const listed = await listImages({ ...node, listRecords: (options) => node.swarm.listRecords(options) }, { signal });
+    if (byDemand) await images.demand.refresh({ signal });
+    const listed = await listImages(
+      {
+        store: disk.store,
+        catalog: disk.catalog,
+        signer: disk.signer,
+        trust: cluster.trust,
+        peerOfKey: cluster.peerOfKey,
+        pins: images.pins,
+        labels: images.labels,
+        demand: images.demand,
+        listRecords: (options) => cluster.swarm.listRecords(options),
+      },
+      { signal },
+    );
     return byDemand ? listed.toSorted((a, b) => b.perDay - a.perDay) : listed;
   });
   servePurge(node);
@@ -18,34 +32,40 @@ export function connectImages(node: Node): void {
 }
 
 function servePurge(node: Node): void {
-  const { images } = node;
+  const { disk, images } = node;
+  const { store, catalog } = disk;
+  const { imageLifecycle, labels } = images;
   const findPurged = async (args: { readonly what?: unknown }): Promise<string> => {
     const what = textOf(args, 'what');
-    return isGroup(what) ? what : await node.names.find(what, { isLocal: true });
+    return isGroup(what) ? what : await images.names.find(what, { isLocal: true });
   };
   node.serve(api.purgeImages, async ({ args, signal }) => {
-    if (args.isClusterWide === true && node.self.role !== 'seeder')
+    if (args.isClusterWide === true && disk.self.role !== 'seeder')
       throw new DaemonError(
         'DAEMON_BAD_REQUEST',
         'only a seeder deletes images in the whole cluster. Run the command there',
       );
     return await purgeImages(
       {
-        ...node,
-        forget: (ref) => images.forget(ref, 'purged'),
-        publishTombstone: (record) => images.publishTombstone(record, { isPurge: true }),
+        store,
+        catalog,
+        forget: (ref) => imageLifecycle.forget(ref, 'purged'),
+        publishTombstone: (record) => imageLifecycle.publishTombstone(record, { isPurge: true }),
       },
       { what: await findPurged(args), isClusterWide: args.isClusterWide === true },
       { signal },
     );
   });
-  node.serve(api.previewPurge, async ({ args, signal }) => previewPurge(node, await findPurged(args), { signal }));
+  node.serve(api.previewPurge, async ({ args, signal }) =>
+    previewPurge({ store, catalog, labels }, await findPurged(args), { signal }),
+  );
 }
 
 function serveCache(node: Node): void {
-  const { store, metrics } = node;
+  const { base, disk, images, metrics } = node;
+  const { store } = disk;
   const maxBytesOf = (args: { readonly maxBytes?: unknown }): number =>
-    sizeOf(args, 'maxBytes') ?? node.config.cache.maxBytes;
+    sizeOf(args, 'maxBytes') ?? base.config.cache.maxBytes;
   node.serve(api.verifyStore, ({ signal, onProgress }) =>
     store.verify({
       signal,
@@ -55,12 +75,13 @@ function serveCache(node: Node): void {
   );
   node.serve(api.evictPacks, async ({ args, signal }) => {
     const maxBytes = maxBytesOf(args);
-    if (store.usage().storedBytes > maxBytes) await node.pins.giveWay(maxBytes);
+    if (store.usage().storedBytes > maxBytes) await images.pins.giveWay(maxBytes);
     const report = await store.evict(maxBytes, { signal });
     metrics.count('quarry_cache_evicted_bytes_total', report.evictedBytes);
     return report;
   });
+  const affectedDeps = { store, catalog: disk.catalog, labels: images.labels };
   node.serve(api.previewEviction, ({ args, signal }) =>
-    affectedImages(node, store.evictable(maxBytesOf(args)), { signal }),
+    affectedImages(affectedDeps, store.evictable(maxBytesOf(args)), { signal }),
   );
 }

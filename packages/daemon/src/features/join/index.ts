@@ -21,7 +21,10 @@ const MAX_LIFE_MS = 365 * 86_400_000;
 export const join: Feature = { name: 'join', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { config, clusterKey, network, operator, clock, random } = node;
+  const { base, disk, operator, cluster } = node;
+  const { config, clock, random } = base;
+  const { clusterKey } = disk;
+  const { network } = cluster;
   if (!clusterKey) {
     const refuse = (): never => {
       throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
@@ -35,7 +38,8 @@ async function open(node: Node): Promise<void> {
   const bans = (): Uint8Array[] =>
     operator.settings.all.flatMap((one) => ('peer' in one.change ? [one.signature] : []));
   const tickets = createJoinTickets({ clusterKey, bans, clock, random }, keyFile);
-  node.onStart(() => network.handleJoins(admitHosts(node, tickets.redeem)));
+  const admitDeps = { ...base, self: disk.self, operator, swarm: cluster.swarm, hostList: cluster.hostList };
+  node.onStart(() => network.handleJoins(admitHosts(admitDeps, tickets.redeem)));
   node.serve(showJoinToken, async ({ args: { expires = DEFAULT_LIFE, role: wanted } }) => {
     const role: Role = wanted === 'seeder' ? 'seeder' : 'node';
     const lifeMs = parseDuration(String(expires)) ?? 0;

@@ -21,19 +21,20 @@ import { warnOfLastingCauses } from './warn-of-lasting-causes.ts';
 type NovaNode = Node<typeof settings, typeof novaMetrics>;
 
 export async function connectNova(node: NovaNode): Promise<void> {
+  const { base, disk, cluster, lazyFiles } = node;
   const { url } = node.settings;
   const instancesPath = resolve(node.settings.instancesPath);
-  const { placer } = node;
-  node.memberReports.provide('prepares-disks', () => url !== '');
+  const { placer } = disk;
+  cluster.memberReports.provide('prepares-disks', () => url !== '');
   // The lazy files of an earlier run need this, whatever the settings are now.
-  node.lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, node.logger));
-  const use = watchNovaUse(node.clock, instancesPath);
-  const notes = createUnshelveNotes(node.clock);
-  const unplanned = reportSlowUnshelves(node, notes);
+  lazyFiles.onComplete(novaLazyDirectory(instancesPath), createLinkService(placer, base.logger));
+  const use = watchNovaUse(base.clock, instancesPath);
+  const notes = createUnshelveNotes(base.clock);
+  const unplanned = reportSlowUnshelves({ ...base, downloads: cluster.downloads, metrics: node.metrics }, notes);
   const disks: PreparedDisks = writesNovaFiles(node.settings)
     ? await openPreparer(node, instancesPath, use, notes)
-    : createDiskGuard(node.clock, { instancesPath, novaUrl: url });
-  if (node.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
+    : createDiskGuard(base.clock, { instancesPath, novaUrl: url });
+  if (base.config.gateway.glance !== '') node.addCheck('nova', () => use.check());
   node.prepareDisks({
     noteDownload(image) {
       use.noteDownload(image);
@@ -54,8 +55,9 @@ async function openPreparer(
   use: NovaUse,
   notes: UnshelveNotes,
 ): Promise<PreparedDisks> {
+  const { base, disk, cluster, images, lazyFiles } = node;
   const { url, baseFiles, readTimeoutMs } = node.settings;
-  const { placer } = node;
+  const { placer } = disk;
   const baseDirectory = join(instancesPath, '_base');
   // This succeeds if the daemon has Nova's user. Otherwise its unit has done it, or the doctor reports it.
   await createBaseDirectory(baseDirectory, process.getuid?.() ?? -1).catch(() => {});
@@ -64,40 +66,53 @@ async function openPreparer(
   const isLazy = baseFiles === 'lazy';
   const host = { isLazy, preparesDisks: url !== '', baseDirectory };
   node.addCheck('base files', (options) => checkBaseFiles(placer, host, options));
-  const nova = url === '' ? undefined : createNovaApi({ url, caFile: node.config.origin.caFile });
+  const nova = url === '' ? undefined : createNovaApi({ url, caFile: base.config.origin.caFile });
   if (nova) node.addCheck('unshelve', (options) => checkDisks({ placer, nova }, options));
-  const findCauses = () => findLastingCauses(node.downloads.records(), node.clock.wallMs());
+  const findCauses = () => findLastingCauses(cluster.downloads.records(), base.clock.wallMs());
   if (nova) {
-    const warning = warnOfLastingCauses(node, (options) => checkLastingCauses({ placer, nova }, findCauses(), options));
+    const warning = warnOfLastingCauses({ ...base, downloads: cluster.downloads }, (options) =>
+      checkLastingCauses({ placer, nova }, findCauses(), options),
+    );
     node.addCheck('slow unshelves', warning.check);
     node.onStart(warning.refresh);
     node.onClose(warning.close);
   }
   const deps = {
-    ...node,
-    ...unlessCutOff(node.swarm),
+    ...cluster.fileDeps,
+    ...unlessCutOff(cluster.swarm),
+    placer,
+    fileNames: disk.fileNames,
+    downloads: cluster.downloads,
+    lazyFiles,
     nova,
-    hasSeeder: (image: ImageRef) => node.swarm.seedersFor(image).length > 0,
-    room: createPreparerRoom(node, { instancesPath, minFree: node.config.cache.minFree }),
+    hasSeeder: (image: ImageRef) => cluster.swarm.seedersFor(image).length > 0,
+    room: createPreparerRoom(
+      { store: disk.store, storeBudget: images.storeBudget },
+      { instancesPath, minFree: base.config.cache.minFree },
+    ),
     isBroughtWithoutView: (image: ImageRef, view: Manifest) => isBroughtWithoutView(node, image, view),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
-    originLimit: () => node.swarm.originLimit(),
-    planMs: planMsFor(node.config.gateway),
+    originLimit: () => cluster.swarm.originLimit(),
+    planMs: planMsFor(base.config.gateway),
   };
   return createPreparer(deps, notes);
 }
 
 /** An operator brings an image to a host so that its first boot needs no network. */
 async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifest): Promise<boolean> {
-  const { store, catalog, pins } = node;
+  const { disk, images } = node;
+  const { store, catalog } = disk;
+  const { pins } = images;
   const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
   const manifest = await findLocalManifest(catalog, ref);
   if (!manifest || !isHere(manifest) || isHere(view)) return false;
   return pins.imagesOf('operator', 'prefetch').has(ref);
 }
 
-function observerOf({ labels, noteRequested, metrics, logger }: NovaNode, use: NovaUse): PreparerObserver {
+function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): PreparerObserver {
+  const { logger } = base;
+  const { labels, noteRequested } = images;
   return {
     placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;

@@ -21,6 +21,10 @@ export const operator: Feature = {
     addDrain(cli);
     addBan(cli);
   },
+  async open(node) {
+    const { connectOperator } = await import('./connect-operator.ts');
+    connectOperator(node);
+  },
 };
 
 /** The text of `--help` for each limit. */

@@ -22,18 +22,30 @@ export const prefetch: Feature<{}, typeof metrics> = {
   name: 'prefetch',
   metrics,
   addCommands,
-  async open({ images, names, ...node }) {
+  async open(node) {
+    const { base, disk, cluster, images } = node;
+    const { swarm, hostList } = cluster;
+    const { glance, shelved, requestPins } = images;
     const { createPrefetch } = await import('./serve-prefetch.ts');
     const find = async (image: string, options: Abortable) =>
-      await images.find(await names.find(image, options), options);
-    const prefetching = createPrefetch({ ...node, findObstacle: node.shelved.findObstacle, find });
+      await images.imageLifecycle.find(await images.names.find(image, options), options);
+    const prefetching = createPrefetch({
+      ...base,
+      store: disk.store,
+      swarm,
+      hostList,
+      requestPins,
+      findObstacle: shelved.findObstacle,
+      find,
+    });
     const { signMissing } = await import('./sign-missing.ts');
     const signDeps = {
-      ...node,
+      swarm,
+      hostList,
       find,
       prefetching,
-      glance: node.signing && node.glance,
-      stallMs: node.config.gateway.stallMs,
+      glance: images.signing && glance,
+      stallMs: base.config.gateway.stallMs,
     };
     node.serve(startPrefetch, async ({ args, ...options }) => {
       const request = requestOf(args);
@@ -45,9 +57,11 @@ export const prefetch: Feature<{}, typeof metrics> = {
       return report;
     });
     const { findShelved } = await import('./find-shelved.ts');
-    node.serve(listShelved, ({ signal }) => findShelved(node, { signal }));
+    const shelvedDeps = { catalog: disk.catalog, glance, labels: images.labels, shelved };
+    node.serve(listShelved, ({ signal }) => findShelved(shelvedDeps, { signal }));
     const { findPopular } = await import('./find-popular.ts');
-    node.serve(listPopular, ({ args, signal }) => findPopular(node, countOf(args), { signal }));
+    const popularDeps = { ...cluster.fileDeps, self: disk.self, origin: images.origin, demand: images.demand };
+    node.serve(listPopular, ({ args, signal }) => findPopular(popularDeps, countOf(args), { signal }));
     node.serve(removePrefetch, ({ args, signal }) => prefetching.remove(requestOf(args), { signal }));
     node.serve(showCopies, ({ args, signal }) => prefetching.copiesOf(textOf(args, 'rest'), { signal }));
   },

@@ -20,12 +20,13 @@ import type { Feature, Node } from '../../node/node.ts';
 export const seed: Feature = { name: 'seed', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { seeding } = node;
+  const { images } = node;
+  const { seeding } = images;
   node.serve(seedImages, async ({ args, ...options }) => {
     if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
-    const report = await seeding.seed(await node.seedSources(textsOf(args, 'what'), options), options);
-    await node.storeBudget.keep();
-    node.storeBudget.start();
+    const report = await seeding.seed(await images.seedSources(textsOf(args, 'what'), options), options);
+    await images.storeBudget.keep();
+    images.storeBudget.start();
     return report;
   });
 }

@@ -14,9 +14,10 @@ import { shelvedText } from './shelved-text.ts';
 export const shelved: Feature = { name: 'shelved', addCommands, open };
 
 async function open(node: Node): Promise<void> {
-  const { clock, logger, config } = node;
-  const isSeeder = node.self.role === 'seeder';
-  const readiness = () => node.shelved.readiness();
+  const { base, disk, images } = node;
+  const { clock, logger, config } = base;
+  const isSeeder = disk.self.role === 'seeder';
+  const readiness = () => images.shelved.readiness();
   node.serve(showShelved, async () => {
     if (!isSeeder) throw new ControlError('CONTROL_BAD_REQUEST', 'this host is a node: run this command on a seeder');
     const counted = await readiness();

@@ -12,7 +12,8 @@ import type { Node } from '../../node/node.ts';
 import { version } from '../../version.ts';
 
 export function connectStatus(node: Node): void {
-  const { clock, metrics } = node;
+  const { base, cluster, images, metrics } = node;
+  const { clock } = base;
   const startedMs = clock.now();
   metrics.onScrape(() => setMetrics(node));
   node.serve(api.showStatus, ({ signal }) => readStatus(node, clock.now() - startedMs, { signal }));
@@ -27,17 +28,20 @@ export function connectStatus(node: Node): void {
     },
   ]);
   node.serve(api.showNames, () => ({
-    images: Object.fromEntries(node.labels.all().filter(([image, name]) => image !== name)),
-    hosts: Object.fromEntries(node.hostNames()),
+    images: Object.fromEntries(images.labels.all().filter(([image, name]) => image !== name)),
+    hosts: Object.fromEntries(cluster.hostNames()),
   }));
 }
 
 function outagesOf(node: Node): readonly HostOutage[] {
-  return node.self.role === 'seeder' ? node.outages() : [];
+  const { disk, cluster } = node;
+  return disk.self.role === 'seeder' ? cluster.outages() : [];
 }
 
 function setMetrics(node: Node): void {
-  const { self, store, swarm, operator, metrics } = node;
+  const { base, disk, operator, cluster, metrics } = node;
+  const { self, store } = disk;
+  const { swarm } = cluster;
   const { isPaused, isDraining } = operator.summary();
   metrics.set('quarry_paused', Number(isPaused));
   metrics.set('quarry_draining', Number(isDraining));
@@ -50,23 +54,25 @@ function setMetrics(node: Node): void {
     members: [self, ...swarm.members()],
     bannedPeers: operator.banned.all.length,
     usage: store.usage(),
-    storeMaxBytes: node.config.cache.maxBytes,
+    storeMaxBytes: base.config.cache.maxBytes,
     swarm: swarm.figures(),
     rates: swarm.rates(),
   });
 }
 
 async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): Promise<DaemonStatus> {
-  const { self, store, swarm, network, operator } = node;
-  const lazyFiles = await node.lazyFiles.list({ signal });
-  const lazyReaders = await node.lazyFiles.findReaders();
-  const lazyPins = node.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
-  const readiness = await node.shelved.readiness();
+  const { base, disk, operator, cluster, images, lazyFiles } = node;
+  const { self, store } = disk;
+  const { swarm, network } = cluster;
+  const incomplete = await lazyFiles.list({ signal });
+  const lazyReaders = await lazyFiles.findReaders();
+  const lazyPins = images.pins.list().filter(({ owner, state }) => owner === 'lazy' && state === 'complete');
+  const readiness = await images.shelved.readiness();
   const figures = swarm.figures();
   const { transfer } = figures;
   const hosts = swarm.members();
   const peers = figures.tracker ? hosts : [];
-  const names = node.hostNames();
+  const names = cluster.hostNames();
   const offender = (peer: string, isBanned: boolean, problem: string): DaemonStatus['offenders'][number] => ({
     peer,
     host: names.get(peer) || null,
@@ -88,18 +94,18 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     zone: self.zone,
     uptimeMs,
     activity: activitySummary(node),
-    lazyFiles,
+    lazyFiles: incomplete,
     lazyReaders,
     lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
     readiness: readiness && summarizeReadiness(readiness),
-    today: node.dailyTotals.today(),
-    warnings: [node.warnings.all, incompatible, (hosts.length === 0 && node.whyAlone()) || []].flat(),
+    today: cluster.dailyTotals.today(),
+    warnings: [base.warnings.all, incompatible, (hosts.length === 0 && images.whyAlone()) || []].flat(),
     outages: outagesOf(node),
     addresses: network.addresses(),
     digest: `${digestBackend.kind}, ${digestBackend.name}`,
-    origin: node.origin?.kind ?? 'none',
-    skipped: node.skipped.all(),
-    store: { directory: node.storeDirectory, maxBytes: node.config.cache.maxBytes, ...store.usage() },
+    origin: images.origin?.kind ?? 'none',
+    skipped: images.skipped.all(),
+    store: { directory: disk.storeDirectory, maxBytes: base.config.cache.maxBytes, ...store.usage() },
     memory: { rssBytes: process.memoryUsage.rss() },
     members: hosts.length + 1,
     peers: peers.length,
@@ -108,7 +114,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
       peers: peers.map(({ peer }) => ({ peer, sentBytes: 0, receivedBytes: 0, ...transfer.peers.get(peer) })),
       banned: operator.banned.all.map(({ peer, reason }) => ({ peer, reason })),
     },
-    tracker: node.trackerSummary(),
+    tracker: cluster.trackerSummary(),
     originBudget: originBudgetOf(figures.quota),
     offenders: [
       ...operator.banned.all.map(({ peer, reason }) => offender(peer, true, reason)),
@@ -129,7 +135,9 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
   };
 }
 
-function activitySummary({ rates, downloads, originReads, labels }: Node): ActivitySummary {
+function activitySummary({ cluster, images }: Node): ActivitySummary {
+  const { rates, downloads } = cluster;
+  const { originReads, labels } = images;
   const named = <T extends { readonly image: string }>(item: T): T & { readonly name: string } => ({
     ...item,
     name: labels.of(imageRef(item.image)).name,

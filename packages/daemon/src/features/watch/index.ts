@@ -44,27 +44,51 @@ export const watch: Feature<{}, typeof metrics> = {
   name: 'watch',
   metrics,
   addCommands,
-  async open({ config, origin, operator, signing, ...node }) {
+  async open(node) {
+    const { base, disk, operator, cluster, images } = node;
+    const { config } = base;
+    const { origin, signing } = images;
     let opened: Watcher | undefined;
     const isListing = config.watch.everyMs > 0;
     // Without lists, a seeder still reads the images of Glance that hosts need.
-    if (signing && origin && (isListing || node.glance)) {
+    if (signing && origin && (isListing || images.glance)) {
       const { openWatcher } = await import('./open-watcher.ts');
       const isPaused = (): boolean => operator.summary().isPaused;
       const onHidden = (ref: string): void =>
-        node.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
-      const room = { freeBytes: () => node.storeBudget.freeBytes(), isOnHosts: node.shelved.isOnHosts };
-      const watcher = await openWatcher({ ...node, ...room, origin, signing, isPaused, onHidden }, config);
+        base.warnings.set(HIDDEN_TOPIC, describeHidden(ref), { forMs: HIDDEN_WARNING_MS });
+      const watcher = await openWatcher(
+        {
+          ...cluster.fileDeps,
+          self: disk.self,
+          signer: disk.signer,
+          network: cluster.network,
+          metrics: node.metrics,
+          origin,
+          signing,
+          glance: images.glance,
+          images: images.imageLifecycle,
+          viewMaker: images.viewMaker,
+          labels: images.labels,
+          skipped: images.skipped,
+          pinLimits: images.pinLimits,
+          hasPeers: images.hasPeers,
+          freeBytes: () => images.storeBudget.freeBytes(),
+          isOnHosts: images.shelved.isOnHosts,
+          isPaused,
+          onHidden,
+        },
+        config,
+      );
       opened = watcher;
       const { answer } = watcher;
       if (answer)
-        node.swarm.handle({
+        cluster.swarm.handle({
           async onSignRequest(request, from) {
             const answered = await answer(request, from);
             const isSignedOffer = request.kind === 'offer' && answered.state === 'signed';
             // The pin contains the record, and with it the secret of the image.
             if (isSignedOffer && (await from.hasSignedContent()))
-              await node.shelved.pinOffered(from.peer, request.key, from);
+              await images.shelved.pinOffered(from.peer, request.key, from);
             return answered;
           },
           onUpload: watcher.noteUpload,
@@ -73,10 +97,10 @@ export const watch: Feature<{}, typeof metrics> = {
       let isClosing = false;
       const onChecked = (): void => {
         if (!isListing || isClosing) return; // `quarry seed` is still reading its images
-        node.storeBudget.start();
+        images.storeBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
-      node.shelved.start(watcher);
+      images.shelved.start(watcher);
       node.onClose(() => {
         isClosing = true;
         return watcher.close();

@@ -3,97 +3,18 @@
  * is saved first and then applied, so it survives a restart.
  */
 import type { Limits } from '@quarry/summaries';
-import type { PeerId } from '@quarry/content';
 import { parsePeerId, peerOfPublicKey } from '@quarry/network';
-import type { Network } from '@quarry/network';
-import type { Clock, Logger } from '@quarry/runtime';
+import type { Logger } from '@quarry/runtime';
 import { isHostChange } from '@quarry/tracker';
 import type { ClusterSetting, OriginLimit } from '@quarry/tracker';
-import type { HostList } from '../cluster/host-list.ts';
-import { findMember, rankOfHost } from '../cluster/member-names.ts';
-import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import { limitsOf } from '../common/call-types.ts';
-import type { LimitsChange } from '../common/call-types.ts';
-import { audited } from '../control/audit-log.ts';
-import type { AuditLog } from '../control/audit-log.ts';
-import type { ControlRoute } from '../control/control-call.ts';
-import { ControlError } from '../control/control-error.ts';
-import { findSoleImages, readDrainProgress, type DrainDeps } from './drain-progress.ts';
-import { eventOfSetting } from './host-events.ts';
-import type { HostFile } from './host-file.ts';
-import { liveRoutes } from './live-routes.ts';
-import { createMemberAnswerer, forwarding } from './member-routes.ts';
-import type { BannedPeers, OperatorState, SettingFile } from './operator-state.ts';
-
-interface OpenLiveControlDeps extends DrainDeps {
-  readonly operator: OperatorState;
-  readonly self: { readonly peer: PeerId; readonly zone: string; readonly host: string; readonly role: string };
-  readonly hostNames: () => ReadonlyMap<string, string>;
-  readonly hostList: HostList;
-  readonly swarm: QuarrySwarm;
-  readonly network: Pick<Network, 'addresses'>;
-  readonly trustsPeer: (peer: string) => boolean;
-  readonly clock: Clock;
-  readonly logger: Logger;
-}
-
-/**
- * Creates the routes for changes by operators. Serves them to seeders too, with those `featureRoutes` that are for
- * members. Call it before the swarm starts.
- */
-export function openLiveControl(
-  deps: OpenLiveControlDeps,
-  featureRoutes: readonly ControlRoute[],
-): readonly ControlRoute[] {
-  const { operator, self, swarm, logger } = deps;
-  const { audit, state } = operator;
-  const isSeeder = deps.trustsPeer(self.peer);
-  const live = createLiveControl({ ...operator, self: self.peer, isSeeder, swarm, logger });
-  const findPeer = (host: string, purpose?: 'ban' | 'unban'): PeerId => {
-    const members = [{ ...self, addresses: deps.network.addresses() }, ...swarm.members()];
-    // A banned host is no member any more.
-    const names = deps.hostNames();
-    const banned = operator.banned.all.map(({ peer, host: name = '' }) => ({
-      peer: parsePeerId(peer),
-      name: names.get(peer) ?? name,
-    }));
-    const listed = deps.hostList.all().filter((one) => one.state !== 'removed');
-    const others = [...listed, ...banned].map(({ peer, name }) => ({ peer, host: name, zone: '', addresses: [] }));
-    const rankOf = (peer: PeerId): number => {
-      if (purpose === 'unban') return Number(!operator.banned.has(peer));
-      // After a reinstallation, a ban may be meant for the old certificate or the new one. So it needs the peer id.
-      if (purpose === 'ban') return Number(operator.banned.has(peer));
-      return rankOfHost(deps.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
-    };
-    const known = new Map([...others, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
-    return findMember(
-      host,
-      Array.from(known.values(), (one) => ({ ...one, rank: rankOf(one.peer) })),
-    );
-  };
-  const routes = liveRoutes({
-    ...operator,
-    live,
-    swarm,
-    previewDrain: (options) => findSoleImages(deps, options),
-    drain: (options) => readDrainProgress(deps, options),
-    findPeer,
-    isSeeder,
-    logger,
-  });
-  swarm.setPaused(state.value.isPaused);
-  if (operator.settings.seederBudget) swarm.setSignedLimit(operator.settings.seederBudget);
-  swarm.handle({
-    onSetting: (setting) => live.follow(setting),
-    onMemberRequest: createMemberAnswerer({
-      routes: [...routes, ...featureRoutes].map((route) => audited(route, audit)),
-      trusts: deps.trustsPeer,
-      audit,
-      logger,
-    }),
-  });
-  return routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, clock: deps.clock }));
-}
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import { limitsOf } from '../../common/call-types.ts';
+import type { LimitsChange } from '../../common/call-types.ts';
+import type { AuditLog } from '../../control/audit-log.ts';
+import { ControlError } from '../../control/control-error.ts';
+import { eventOfSetting } from '../../operator/host-events.ts';
+import type { HostFile } from '../../operator/host-file.ts';
+import type { BannedPeers, SettingFile } from '../../operator/operator-state.ts';
 
 interface LiveControlDeps {
   readonly self: string;
@@ -108,7 +29,7 @@ interface LiveControlDeps {
   readonly logger: Logger;
 }
 
-function createLiveControl(deps: LiveControlDeps) {
+export function createLiveControl(deps: LiveControlDeps) {
   const { self, swarm, settings, banned, audit, logger } = deps;
   const limits = (): Limits => limitsOf(swarm.rates());
   const setLimits = (change: LimitsChange): Limits => {

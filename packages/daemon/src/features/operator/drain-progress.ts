@@ -7,10 +7,10 @@ import { findUncopied, type Moves, type PinService } from '@quarry/pins';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import * as v from 'valibot';
-import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
-import type { AffectedImages, DrainSummary } from '../common/call-types.ts';
-import type { ImageLabels } from '../images/image-names.ts';
-import { affectedImages } from '../images/purge-images.ts';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
+import type { AffectedImages, DrainSummary } from '../../common/call-types.ts';
+import type { ImageLabels } from '../../images/image-names.ts';
+import { affectedImages } from '../../images/purge-images.ts';
 
 export interface DrainDeps {
   readonly self: { readonly role: string };

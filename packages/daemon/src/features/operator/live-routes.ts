@@ -2,21 +2,21 @@ import type { Limits } from '@quarry/summaries';
 import { parsePeerId } from '@quarry/network';
 import type { Abortable, AbortOptions, Logger } from '@quarry/runtime';
 import type { SettingChange } from '@quarry/tracker';
-import type { QuarrySwarm } from '../cluster/quarry-swarm.ts';
+import type { QuarrySwarm } from '../../cluster/quarry-swarm.ts';
 import type {
   AffectedImages,
   ClusterReport,
   ControlSummary,
   DrainSummary,
   LimitsChange,
-} from '../common/call-types.ts';
-import * as api from '../control/control-api.ts';
-import type { StateFile } from '../common/state-file.ts';
-import { limitOf, routeOf, textOf } from '../control/control-call.ts';
-import type { ControlRoute, WorkOptions } from '../control/control-call.ts';
-import { ControlError } from '../control/control-error.ts';
-import { summaryOf } from './operator-state.ts';
-import type { BannedPeers, SavedState, SettingFile } from './operator-state.ts';
+} from '../../common/call-types.ts';
+import * as api from '../../control/control-api.ts';
+import type { StateFile } from '../../common/state-file.ts';
+import { limitOf, routeOf, textOf } from '../../control/control-call.ts';
+import type { ControlRoute, WorkOptions } from '../../control/control-call.ts';
+import { ControlError } from '../../control/control-error.ts';
+import { summaryOf } from '../../operator/operator-state.ts';
+import type { BannedPeers, SavedState, SettingFile } from '../../operator/operator-state.ts';
 
 const MAX_REASON_BYTES = 255;
 const PEER_ID = /^[1-9A-HJ-NP-Za-km-z]{30,128}$/;

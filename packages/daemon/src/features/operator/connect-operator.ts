@@ -1,0 +1,70 @@
+/** The daemon's side of `limits`, `pause`, `drain` and `ban`. With `--node`, a seeder passes them on to another host. */
+import type { PeerId } from '@quarry/content';
+import { parsePeerId } from '@quarry/network';
+import { findMember, rankOfHost } from '../../cluster/member-names.ts';
+import type { Node } from '../../node/node.ts';
+import { forwarding } from '../../operator/member-routes.ts';
+import { findSoleImages, readDrainProgress, type DrainDeps } from './drain-progress.ts';
+import { createLiveControl } from './live-control.ts';
+import { liveRoutes } from './live-routes.ts';
+
+type Purpose = 'ban' | 'unban';
+
+export function connectOperator(node: Node): void {
+  const { base, disk, operator, cluster, images, lazyFiles } = node;
+  const { clock, logger } = base;
+  const { self } = disk;
+  const { swarm } = cluster;
+  const isSeeder = cluster.trustsPeer(self.peer);
+  const live = createLiveControl({ ...operator, self: self.peer, isSeeder, swarm, logger });
+  const findPeer = (host: string, purpose?: Purpose): PeerId => findHost(node, host, purpose);
+  const drainDeps: DrainDeps = {
+    ...cluster.fileDeps,
+    self,
+    signer: disk.signer,
+    hostNames: cluster.hostNames,
+    labels: images.labels,
+    pins: images.pins,
+    lazyFiles,
+  };
+  const routes = liveRoutes({
+    ...operator,
+    live,
+    swarm,
+    previewDrain: (options) => findSoleImages(drainDeps, options),
+    drain: (options) => readDrainProgress(drainDeps, options),
+    findPeer,
+    isSeeder,
+    logger,
+  });
+  node.addRoutes(routes.map((route) => forwarding(route, { self: self.peer, findPeer, swarm, clock })));
+  swarm.setPaused(operator.state.value.isPaused);
+  if (operator.settings.seederBudget) swarm.setSignedLimit(operator.settings.seederBudget);
+  swarm.handle({ onSetting: (setting) => live.follow(setting) });
+}
+
+/** The peer id of the host that an operator has named, also of an absent or banned one. */
+function findHost({ disk, operator, cluster }: Node, host: string, purpose: Purpose | undefined): PeerId {
+  const { self } = disk;
+  const { swarm } = cluster;
+  const members = [{ ...self, addresses: cluster.network.addresses() }, ...swarm.members()];
+  // A banned host is no member any more.
+  const names = cluster.hostNames();
+  const banned = operator.banned.all.map(({ peer, host: name = '' }) => ({
+    peer: parsePeerId(peer),
+    name: names.get(peer) ?? name,
+  }));
+  const listed = cluster.hostList.all().filter((one) => one.state !== 'removed');
+  const others = [...listed, ...banned].map(({ peer, name }) => ({ peer, host: name, zone: '', addresses: [] }));
+  const rankOf = (peer: PeerId): number => {
+    if (purpose === 'unban') return Number(!operator.banned.has(peer));
+    // After a reinstallation, a ban may be meant for the old certificate or the new one. So it needs the peer id.
+    if (purpose === 'ban') return Number(operator.banned.has(peer));
+    return rankOfHost(cluster.hostList.find(peer) ?? { isConnected: false, state: 'banned' });
+  };
+  const known = new Map([...others, ...swarm.absentMembers(), ...members].map((one) => [one.peer, one]));
+  return findMember(
+    host,
+    Array.from(known.values(), (one) => ({ ...one, rank: rankOf(one.peer) })),
+  );
+}
