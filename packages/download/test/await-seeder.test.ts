@@ -129,7 +129,7 @@ test('leaves a seeder that has an hour of other work, and asks no second one', a
 });
 
 test('does not take a seeder that waits for an offer for a slow one', async () => {
-  const seeder: Seeder = (atMs) => (atMs < 90_000 ? { ...working(atMs), aheadBytes: 1e9 } : SIGNED);
+  const seeder: Seeder = (atMs) => (atMs < 90_000 ? { ...working(0), isQueued: true, aheadBytes: 1e9 } : SIGNED);
   expect(await download([seeder])).toMatchObject({ originAtMs: undefined, left: [] });
 });
 
@@ -157,4 +157,9 @@ test('reads the origin after the stall time if the seeder reports a signature th
 test('reads the origin at once if there is no seeder, or no room in the store', async () => {
   expect(await download([])).toMatchObject({ originAtMs: 0 });
   expect(await download([working], { hasRoom: false })).toMatchObject({ originAtMs: 0, asked: 0 });
+});
+
+test.for([true, false])('a host waits for a seeder without progress only if that is queued (%s)', async (isQueued) => {
+  const { originAtMs } = await download([(atMs) => (atMs < LONG_MS ? { ...working(0), isQueued } : SIGNED)]);
+  expect(originAtMs === undefined).toBe(isQueued);
 });

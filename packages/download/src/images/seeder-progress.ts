@@ -13,8 +13,6 @@ export interface SeederProgress {
   readonly bytesPerSecond: number;
 }
 
-/** A seeder that waits for the limit or for an offer adds single bytes to `workedBytes`. They show no speed. */
-const MIN_WORK_BYTES = 16 * 1024;
 /** `workedBytes` grows in steps, so a shorter time than this would show too high a speed. */
 const MIN_SAMPLE_MS = 1000;
 
@@ -34,7 +32,7 @@ export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: 
   const minAheadBytes = answer.awaitsStore ? Math.min(before.minAheadBytes, answer.aheadBytes ?? Infinity) : Infinity;
   const next = { ...before, answer, answeredAtMs: nowMs, movedAtMs, minAheadBytes };
   const bytes = answer.workedBytes - (before.answer ?? answer).workedBytes;
-  if (bytes < MIN_WORK_BYTES || answer.aheadBytes === undefined) return next;
+  if (bytes <= 0 || answer.aheadBytes === undefined) return next;
   const elapsedMs = nowMs - before.answeredAtMs;
   const bytesPerSecond = Math.max(before.bytesPerSecond, (1000 * bytes) / Math.max(MIN_SAMPLE_MS, elapsedMs));
   return { ...next, workedMs: before.workedMs + elapsedMs, bytesPerSecond };
@@ -43,7 +41,7 @@ export function nextProgress(before: SeederProgress, answer: SignAnswer, nowMs: 
 /** While the seeder waits for the store, its work on other images does not bring this one nearer. */
 function hasMoved({ answer: before, minAheadBytes }: SeederProgress, answer: SignAnswer): boolean {
   if (!before) return true;
-  if (!answer.awaitsStore) return answer.workedBytes !== before.workedBytes;
+  if (!answer.awaitsStore) return answer.isQueued === true || answer.workedBytes !== before.workedBytes;
   const isNearer = answer.aheadBytes !== undefined && answer.aheadBytes < minAheadBytes;
   return isNearer || (answer.storeBytes ?? 0) > (before.storeBytes ?? 0);
 }

@@ -38,8 +38,10 @@ export interface SignAnswer {
   readonly reason: string;
   /** The `SeederObstacle` behind the reason. It is a text, so that a later version can add others. */
   readonly obstacle?: string | undefined;
-  /** Bytes that the seeder has read or hashed since its start, of all images. Also grows while a read must wait. */
+  /** Bytes that the seeder has read or hashed since its start, of all images. */
   readonly workedBytes: number;
+  /** With `working`: the seeder waits for a limit, an offer, a raw image or another seeder. That is no stall. */
+  readonly isQueued?: boolean | undefined;
   /** With `working`: by how much `workedBytes` will grow until this image is signed. It is an estimate. */
   readonly aheadBytes?: number | undefined;
   /** The bytes of this image that the seeder has read from the store. With `working`, they are wasted if hosts leave. */
@@ -88,6 +90,7 @@ export const signAnswer: Message<SignAnswer> = pb.message<SignAnswer>('SignAnswe
   awaitsStore: [7, pb.optional(pb.bool)],
   waitingDownloads: [8, pb.optional(pb.uint())],
   obstacle: [9, pb.optional(pb.text(32))],
+  isQueued: [10, pb.optional(pb.bool)],
 });
 
 /** The call `images/seeder`. Only `sign` and `secret` have an answer, and a request has at most one of them. */

@@ -57,10 +57,7 @@ export function createSigning(deps: SigningDeps): Signing {
         },
       };
     },
-    workedBytes() {
-      if (running.values().some(({ isQueued }) => isQueued)) workedBytes += 1;
-      return workedBytes;
-    },
+    workedBytes: () => workedBytes,
   };
 }
 

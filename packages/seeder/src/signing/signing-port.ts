@@ -22,10 +22,7 @@ export interface Signing {
   signImage(origin: Origin, image: OriginImage, options: SignOptions): Promise<SignedImage>;
   /** Keeps a signed image and its guest view from eviction. A missing view is made only with `image`. */
   retain(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
-  /**
-   * Bytes that were read, received or hashed since the start. Hosts wait while this number grows. So each call adds one
-   * while an image waits for the origin's limit, for the end of a pause, or for the guest view of its base image.
-   */
+  /** Bytes that were read, received or hashed since the start. Hosts wait while this number grows. */
   workedBytes(): number;
   /** The images that are being signed. */
   readonly running: ReadonlyMap<ImageRef, Readonly<SignProgress>>;

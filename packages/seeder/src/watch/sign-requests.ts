@@ -31,7 +31,7 @@ export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<Sign
 const WORKING: Verdict = { state: 'working', reason: '' };
 const VIEWS_OFF: ViewObstacle = { obstacle: 'no-views', reason: 'seeder.rawImages is off' };
 /** The seeder waits for an offer, a guest view or another seeder. None of these counts bytes. */
-const UNMEASURED: Verdict = { ...WORKING };
+const QUEUED: Verdict = { ...WORKING, isQueued: true };
 
 const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'copy'>, Need>> = {
   follow: 'record',
@@ -52,8 +52,6 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   const answerCopy = createCopyRequests(deps, { signal });
   const refilled = createExpiringMap<ImageRef, true>(clock, REFILLS);
   signal.addEventListener('abort', refilled.clear);
-  /** Hosts wait only while `workedBytes` grows. */
-  let unmeasuredAnswers = 0;
 
   const checkSeeded = async (kind: keyof typeof NEEDS, ref: ImageRef): Promise<void> => {
     const need = kind === 'refill' && refilled.get(ref) ? 'record' : NEEDS[kind];
@@ -80,7 +78,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const known = table.find(ref);
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return awaitsView(deps, request) ? UNMEASURED : answerSigned(deps, request);
+    if (known.stage === 'seeded') return awaitsView(deps, request) ? QUEUED : answerSigned(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
     if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
@@ -90,8 +88,14 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
 
   return async (request, from) => {
     const verdict = await decide(request, from);
-    if (verdict === UNMEASURED) unmeasuredAnswers += 1;
-    return { ...verdict, workedBytes: deps.signing.workedBytes() + unmeasuredAnswers };
+    const { signing } = deps;
+    // An image that waits for a limit also holds up those behind it.
+    const isQueued = verdict.isQueued === true || signing.running.values().some((progress) => progress.isQueued);
+    return {
+      ...verdict,
+      workedBytes: signing.workedBytes(),
+      ...(verdict.state === 'working' && isQueued && { isQueued }),
+    };
   };
 }
 
@@ -140,6 +144,6 @@ function answerQueued({ table, queue, signing, clock }: SignRequestsDeps, image:
   }
   const base = image.baseImage && table.queued.get(image.baseImage);
   const awaitsOtherSeeder = followsBase(image, base) && signing.running.size === 0;
-  if (!isReading && (awaitsOtherSeeder || queue.offers.isExpected(image))) return UNMEASURED;
+  if (!isReading && (awaitsOtherSeeder || queue.offers.isExpected(image))) return QUEUED;
   return { ...WORKING, ...describeWait(image, { queued: table.queued, running: signing.running, nowMs: clock.now() }) };
 }

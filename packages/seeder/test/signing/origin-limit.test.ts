@@ -34,12 +34,13 @@ test.for(['a slot', 'bytes', 'the view of its original', 'a silent origin'])(
     const read = { take: () => waitFor('bytes'), release() {} };
     const origin = limitedOrigin({ ...files, open }, { openOriginRead: () => waitFor('a slot').then(() => read) });
     const signed = signing.signImage(origin, await putImage(files, 'disk'), {});
-    const isMoving = (): boolean => signing.workedBytes() < signing.workedBytes();
+    const isQueued = (): boolean => signing.running.values().some((progress) => progress.isQueued);
     await reached.promise;
-    expect(isMoving()).toBe(cause !== 'a silent origin');
+    expect(isQueued()).toBe(cause !== 'a silent origin');
+    expect(signing.workedBytes()).toBe(0);
     gate.resolve();
     await signed;
-    expect(isMoving()).toBe(false);
+    expect(isQueued()).toBe(false);
   },
 );
 
