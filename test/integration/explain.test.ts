@@ -58,7 +58,7 @@ test('a limit of its own, told by the host itself and to a seeder that it trusts
   const node = await start('slow-link', ['--download-rate', '1MiB/s']);
   await fetchTo(node, 'link');
   const notified = await explain(node, 'link');
-  expect(notified.cause).toBe('slow link of this host');
+  expect(notified).toMatchObject({ cause: 'slow link of this host', bottleneck: 'other' });
   expect(notified.bytesBySource).toEqual({ local: 0, peer: 0, seeder: IMAGE_BYTES, origin: 0 });
   expect(sumOf(notified)).toBeCloseTo(notified.durationMs, -1);
   expect(await explain(seeder, `link@${node.id.slice(-10)}`)).toEqual(notified);
@@ -94,6 +94,7 @@ test('a slow seeder', async () => {
   const [notified] = JSON.parse(outcome.out) as DownloadSummary[];
   expect(notified).toMatchObject({ image: 'origin', isOk: true, imageBytes: IMAGE_BYTES });
   expect(notified?.cause).toContain('waiting for the seeder');
+  expect(notified?.bottleneck).toBe('store');
 });
 
 test('the reason of a download that the command could not write', async () => {

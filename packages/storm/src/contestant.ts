@@ -1,5 +1,6 @@
 import type { Abortable } from '@quarry/runtime';
 import type { StormFault, StormShelve, StormUnshelve } from '@quarry/scenario';
+import type { Bottleneck } from '@quarry/summaries';
 import type { StormGlance } from './glance/storm-glance.ts';
 import type { Site } from './site.ts';
 import type { RunningDaemon } from './toolkit/start-daemon.ts';
@@ -58,7 +59,12 @@ export interface AttemptAccount {
   /** Reasons for the time of the slowest hosts, the slowest first, one or more sentences per line. */
   readonly explanation?: readonly string[];
   /** What took most of the time of each download. `host` is an index, `image` a name. */
-  readonly causes?: readonly { readonly host: number; readonly image: string; readonly cause: string }[];
+  readonly causes?: readonly {
+    readonly host: number;
+    readonly image: string;
+    readonly cause: string;
+    readonly bottleneck: Bottleneck | undefined;
+  }[];
 }
 
 /** Bytes of images. `local`: the disk of the host had them. */

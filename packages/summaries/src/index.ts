@@ -209,6 +209,9 @@ export interface RunningSummary extends DownloadOnHost {
   readonly etaMs: number | null;
 }
 
+/** Whether downloads have mostly waited for the store, also through a seeder or a limit, or for something else. */
+export type Bottleneck = 'store' | 'other';
+
 /** A download that has ended. */
 export interface DownloadSummary extends DownloadOnHost {
   readonly durationMs: number;
@@ -219,6 +222,8 @@ export interface DownloadSummary extends DownloadOnHost {
   readonly imageBytes: number;
   /** What took most of the time, such as `waiting for the seeder`. Of a failed download: why it failed. */
   readonly cause: string;
+  /** The kind of `cause`, for programs. */
+  readonly bottleneck?: Bottleneck | undefined;
   /** Why all data came from the origin or a seeder, such as `no other host had the image`. */
   readonly whyNotShared?: string | undefined;
   /** Set for an unshelve that got no prepared disk, or whose bytes came from the store. */
@@ -351,6 +356,8 @@ export interface HostProgress {
   readonly etaMs: number | null;
   /** What took most of its time, in the words of `quarry explain`. Empty: unknown. */
   readonly cause: string;
+  /** The kind of `cause`, for programs. Undefined: unknown. */
+  readonly bottleneck?: Bottleneck | undefined;
 }
 
 /** What the unshelve of all shelved instances would read from the store now, and why. */

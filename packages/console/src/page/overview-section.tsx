@@ -34,7 +34,7 @@ function Picture({ overview }: { overview: Overview }): VNode {
   const ceiling = ceilingOf(store, sent);
   const startMs = overview.atMs - store.sentBytes.length * store.everyMs;
   const use = ceiling ? [useText(sent, ceiling), `${ceiling.name}: ${formatRate(ceiling.bytesPerSecond)}`] : [];
-  const need = ceiling && delivered > 0 ? [useText(delivered, ceiling).replace('its', 'the')] : [];
+  const need = ceiling && delivered > 0 ? [useText(delivered, ceiling, 'the')] : [];
   const saving = delivered > sent ? `Quarry saves ${formatPercent(1 - sent / delivered)} of it` : 'what hosts receive';
   return (
     <div class="picture">

@@ -35,7 +35,7 @@ function Report({ report }: { report: StormReport }): VNode {
           <VerdictCard
             verdict={stormVerdict(store, atEnd)}
             slowest={atEnd[0]}
-            note={without && `Glance alone: ${without.headline.replace('The', 'the')}; ${without.reason}.`}
+            note={without && `Glance alone: ${without.headline} (${without.reason}).`}
           />
           <Tile title="Time with Quarry" {...compared(({ durationMs }) => formatElapsed(durationMs), time)} />
           <Tile title="Left the store" {...compared(({ storeBytes }) => formatBytes(storeBytes), bytes)} />

@@ -21,8 +21,6 @@ const NOW_MS = 10_000;
 const FULL = 0.85;
 /** A limit that the store exceeds by this factor does not apply to its traffic. */
 const EXCEEDED = 1.25;
-/** The causes of `quarry explain` that mean the store. */
-const WAITS_FOR_ORIGIN = /^(waiting for the seeder|limit on reads from Glance|reading from Glance)/;
 
 function rateOf(bytes: readonly number[], everyMs: number): number {
   return (1000 * bytes.reduce((sum, each) => sum + each, 0)) / Math.max(1, bytes.length * everyMs);
@@ -46,9 +44,9 @@ export function ceilingOf(origin: OriginTraffic, rate: number): Ceiling | undefi
 }
 
 /** Such as `40 % of its link`. It can be more than 100 %. */
-export function useText(rate: number, { name, bytesPerSecond }: Ceiling): string {
+export function useText(rate: number, { name, bytesPerSecond }: Ceiling, article: 'its' | 'the' = 'its'): string {
   const part = rate / bytesPerSecond;
-  return `${part > 1 ? `${formatCount(100 * part)}\u00a0%` : formatPercent(part)} of its ${name}`;
+  return `${part > 1 ? `${formatCount(100 * part)}\u00a0%` : formatPercent(part)} of ${article} ${name}`;
 }
 
 /** The verdict for this moment. A node knows only its own traffic, so its page cannot clear the store. */
@@ -91,13 +89,13 @@ function verdictOf(origin: OriginTraffic, rate: number, hosts: readonly HostProg
   if (ceiling && rate >= FULL * ceiling.bytesPerSecond)
     return { kind: 'full', headline: `The store ${is} the bottleneck`, reason: sent };
   // Slow disks or a busy seeder can make hosts wait while the link has room.
-  const waiting = hosts.filter(({ cause }) => WAITS_FOR_ORIGIN.test(cause)).length;
+  const waiting = hosts.filter(({ bottleneck }) => bottleneck === 'store').length;
   if (2 * waiting > hosts.length) {
     const reason = `${sent}, and downloads on ${waiting} of ${counted(hosts.length, 'host')} mostly ${wait} for it`;
     return { kind: 'unsure', headline: `The store may ${isPast ? 'have been' : 'be'} the bottleneck`, reason };
   }
   if (ceiling) return { kind: 'free', headline: `The store ${is} not the bottleneck`, reason: sent };
-  const others = hosts.filter(({ cause }) => cause !== '').length - waiting;
+  const others = hosts.filter(({ bottleneck }) => bottleneck === 'other').length;
   if (2 * others > hosts.length) {
     const reason = `${sent}, and most hosts ${isPast ? 'did' : 'do'} not wait for it`;
     return { kind: 'free', headline: `The store ${is} probably not the bottleneck`, reason };

@@ -28,20 +28,20 @@ const store = (sentBytes: number[], limit: number | null, link: number | null = 
 
 describe('the verdict', () => {
   test.for([
-    [95, 100, 1000, '', 'The store is the bottleneck', '95\u00a0% of its limit'],
-    [95, 1000, 100, '', 'The store is the bottleneck', '95\u00a0% of its link'],
-    [40, 100, null, 'slow disk of this host', 'The store is not the bottleneck', '40\u00a0% of its limit'],
-    [300, 100, 1000, '', 'The store is not the bottleneck', '30\u00a0% of its link'],
-    [40, 100, null, 'waiting for the seeder', 'The store may be the bottleneck', '1 of 1 host'],
-    [0, 100, null, 'limit on reads from Glance', 'The store may be the bottleneck', '1 of 1 host'],
-    [40, null, null, 'reading from Glance', 'The store may be the bottleneck', '1 of 1 host'],
-    [40, null, null, 'slow other hosts', 'The store is probably not the bottleneck', 'do not wait'],
-    [0, 100, null, '', 'No data moves', 'sends nothing'],
-    [40, null, null, '', 'No verdict', 'no limit'],
+    [95, 100, 1000, undefined, 'The store is the bottleneck', '95\u00a0% of its limit'],
+    [95, 1000, 100, undefined, 'The store is the bottleneck', '95\u00a0% of its link'],
+    [40, 100, null, 'other', 'The store is not the bottleneck', '40\u00a0% of its limit'],
+    [300, 100, 1000, undefined, 'The store is not the bottleneck', '30\u00a0% of its link'],
+    [40, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
+    [0, 100, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
+    [40, null, null, 'store', 'The store may be the bottleneck', '1 of 1 host'],
+    [40, null, null, 'other', 'The store is probably not the bottleneck', 'do not wait'],
+    [0, 100, null, undefined, 'No data moves', 'sends nothing'],
+    [40, null, null, undefined, 'No verdict', 'no limit'],
   ] as const)(
-    'at %s B/s with limit %s and link %s, and the cause "%s": %s',
-    ([rate, limit, link, cause, ...message]) => {
-      const verdict = currentVerdict(store(steady(rate), limit, link), [host({ cause })]);
+    'at %s B/s with limit %s and link %s, and the bottleneck %s: %s',
+    ([rate, limit, link, bottleneck, ...message]) => {
+      const verdict = currentVerdict(store(steady(rate), limit, link), [host({ bottleneck })]);
       expect(verdict).toMatchObject({ headline: message[0], reason: expect.stringContaining(message[1]) });
     },
   );
@@ -71,7 +71,10 @@ describe('the verdict', () => {
 
   test('has only real numbers, and never clears a store whose link is full', () => {
     const rate = fc.option(fc.nat(1000));
-    const hosts = fc.array(fc.record({ elapsedMs: fc.nat(1e6), cause: fc.string() }).map(host), { minLength: 1 });
+    const hosts = fc.array(
+      fc.record({ elapsedMs: fc.nat(1e6), bottleneck: fc.constantFrom('store', 'other', undefined) }).map(host),
+      { minLength: 1 },
+    );
     fc.assert(
       fc.property(fc.nat(1000), fc.nat(30), rate, rate, hosts, (sent, seconds, limit, link, some) => {
         for (const verdictOf of [currentVerdict, stormVerdict]) {

@@ -117,6 +117,7 @@ export function madeOverview(count: number): Overview {
       elapsedMs: part < 1 ? 60_000 : 40_000 + 20_000 * random.next(),
       etaMs: (60_000 * (1 - part)) / part,
       cause: index === 0 ? 'slow disk of this host' : 'slow link of this host',
+      bottleneck: 'other',
     };
   });
   const saved = (bytes: number): Savings => ({

@@ -7,7 +7,13 @@ import type { StreamEvent } from '@quarry/tracker';
 import type { Downloads, DownloadVia } from './download-port.ts';
 import { MAX_RECORDS, type DownloadRecord, type SlowUnshelve } from './download-record.ts';
 import { createSpeedometer, type Speedometer } from './speedometer.ts';
-import { explainDownload, runningCause, summarizeDownload, type DownloadPlace } from './explain-download.ts';
+import {
+  explainDownload,
+  runningCause,
+  summarizeDownload,
+  type DownloadPlace,
+  type MainCause,
+} from './explain-download.ts';
 import { createRecordMaker, type HostFacts } from './make-record.ts';
 
 export interface DownloadTable extends Downloads {
@@ -23,8 +29,8 @@ export interface DownloadTable extends Downloads {
   explain(idOrImage: string): DownloadExplanation | undefined;
   /** The bytes of all downloads since the start. They only grow, so local bytes count when a download has ended. */
   bytesByVia(): ReadonlyMap<DownloadVia, BytesBySource>;
-  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Empty: unknown. */
-  causeSince(beganMs: number, bytesBySource: BytesBySource): string;
+  /** What has taken most of the time since `beganMs`, in which these bytes arrived. Undefined: unknown. */
+  causeSince(beganMs: number, bytesBySource: BytesBySource): MainCause | undefined;
   /** Adds a listener for each download that ends. It must not throw. */
   onEnded(listener: EndListener): void;
   /** Sets the function that recognises a slow unshelve in each download that ends. It must not throw. */

@@ -1,7 +1,7 @@
 /** Puts the record of a download into words. Pure. */
 import { isSuccess, totalOf } from '@quarry/content';
 import { counted, formatBytes } from '@quarry/runtime';
-import type { DownloadExplanation, DownloadSummary } from '@quarry/summaries';
+import type { Bottleneck, DownloadExplanation, DownloadSummary } from '@quarry/summaries';
 import type { Cause } from './attribute-time.ts';
 import { isFailure, type DownloadRecord, type PeerUse } from './download-record.ts';
 
@@ -10,6 +10,13 @@ export interface DownloadPlace {
   readonly zone: string;
 }
 
+/** What took most of the time: as words for people, and as a code for programs. */
+export interface MainCause {
+  readonly cause: string;
+  readonly bottleneck: Bottleneck;
+}
+
+const STORE_CAUSES: ReadonlySet<Cause> = new Set(['seeder', 'budget', 'origin']);
 /** A faster download needs no explanation. */
 const QUICK_MS = 500;
 const QUICK_BYTES_PER_SECOND = 100e6;
@@ -33,7 +40,7 @@ export function summarizeDownload(record: DownloadRecord, place: DownloadPlace):
     error: record.error,
     imageBytes: bytesOf(record),
     bytesBySource: record.bytesBySource,
-    cause: causeOf(record),
+    ...causeOf(record),
     whyNotShared: whyNotShared(record),
     ...(slow && { slowUnshelve: { cause: slow.cause, reason: slow.reason, remedy: slow.remedy } }),
   };
@@ -44,10 +51,13 @@ function obstacleOf({ slowUnshelve }: DownloadRecord): string | undefined {
   return slowUnshelve?.cause === 'turned-off' ? undefined : slowUnshelve?.reason;
 }
 
-function causeOf(record: DownloadRecord): string {
-  if (isSuccess(record)) return obstacleOf(record) ?? mainCause(record);
+function causeOf(record: DownloadRecord): MainCause {
+  if (isSuccess(record)) {
+    const obstacle = obstacleOf(record);
+    return obstacle === undefined ? mainCause(record) : { cause: obstacle, bottleneck: 'other' };
+  }
   const [reason = ''] = failureText(record).split('. ');
-  return isFailure(record) ? reason : `cancelled: ${reason}`;
+  return { cause: isFailure(record) ? reason : `cancelled: ${reason}`, bottleneck: 'other' };
 }
 
 const LOST_PACKETS = 'this host got no data from other hosts: large packets were lost';
@@ -129,24 +139,25 @@ function failureText({ error, message, via }: DownloadRecord): string {
  * Wrong data is reported even if it cost little time, unless something else took most of it: the peer will send it
  * again.
  */
-function mainCause(record: DownloadRecord): string {
+function mainCause(record: DownloadRecord): MainCause {
   const [most] = Object.entries(record.waits).sort((a, b) => b[1] - a[1]);
   const liar = liarOf(record);
   const isOther =
     most !== undefined &&
     most[1] > record.durationMs / 2 &&
     !['peer', 'seeder', 'origin', 'connecting', 'assembling', 'nobody', 'bad'].includes(most[0]);
-  if (liar && !isOther) return causeText(record, 'bad');
+  if (liar && !isOther) return { cause: causeText(record, 'bad'), bottleneck: 'other' };
   const rate = (1000 * bytesOf(record)) / Math.max(1, record.durationMs);
   // On a fast link, the processors limit even a quick download.
   const isQuick = rate >= QUICK_BYTES_PER_SECOND && !(isOther && most[0] === 'cpu');
-  if (!most || record.durationMs < QUICK_MS || isQuick) return 'nothing was slow';
-  return causeText(record, most[0] as Cause);
+  if (!most || record.durationMs < QUICK_MS || isQuick) return { cause: 'nothing was slow', bottleneck: 'other' };
+  const cause = most[0] as Cause;
+  return { cause: causeText(record, cause), bottleneck: STORE_CAUSES.has(cause) ? 'store' : 'other' };
 }
 
-/** The main cause of a download that still runs. Empty: it has just begun. */
-export function runningCause(record: DownloadRecord): string {
-  if (record.durationMs < QUICK_MS) return '';
+/** The main cause of a download that still runs. Undefined: it has just begun. */
+export function runningCause(record: DownloadRecord): MainCause | undefined {
+  if (record.durationMs < QUICK_MS) return undefined;
   // It is not writing its file yet: without a stream it waits for one.
   const { assembling = 0, nobody = 0, ...waits } = record.waits;
   return mainCause({ ...record, waits: { ...waits, nobody: nobody + assembling } });
@@ -232,7 +243,7 @@ function headline(record: DownloadRecord, { node }: DownloadPlace): string {
   }
   const size = formatBytes(bytesOf(record));
   const downloaded = `${image} (${size}) was downloaded to ${node} in ${time}.`;
-  return obstacleOf(record) ? downloaded : `${downloaded} Main reason for the time: ${mainCause(record)}.`;
+  return obstacleOf(record) ? downloaded : `${downloaded} Main reason for the time: ${mainCause(record).cause}.`;
 }
 
 function timeText(ms: number): string {

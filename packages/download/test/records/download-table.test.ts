@@ -53,9 +53,9 @@ test('of several peers the slow one is named', async () => {
 test('a running download has a cause before any of its streams has ended', async () => {
   const clock = createVirtualClock();
   await clock.advance(9000);
-  const causeOf = (streams: readonly StreamEvent[], streamCpu: number): string => {
+  const causeOf = (streams: readonly StreamEvent[], streamCpu: number) => {
     const pressure = { since: () => [{ fromMs: 0, toMs: 9000, streamCpu, anyCpu: streamCpu, budget: 0 }] };
-    return createDownloadTable({ clock, pressure, runningStreams: () => streams }).causeSince(0, NO_BYTES);
+    return createDownloadTable({ clock, pressure, runningStreams: () => streams }).causeSince(0, NO_BYTES)?.cause;
   };
   const stream = received('12D3slow', 0, 9000, { outcome: 'aborted' });
   expect(causeOf([stream], 0)).toBe('slow host 12D3slow');

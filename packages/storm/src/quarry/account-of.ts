@@ -54,6 +54,11 @@ export async function accountOf(
     sources: sourcesOf(fetches.flat()),
     sourcesByHost: new Map(network.hosts.map(({ name }, host) => [name, sourcesOf(fetches[host] ?? [])])),
     explanation: [...(explained?.words ?? []), ...shortly].map(named),
-    causes: downloads.map(({ host, image, cause }) => ({ host, image: named(image), cause: named(cause) })),
+    causes: downloads.map(({ host, image, cause, bottleneck }) => ({
+      host,
+      image: named(image),
+      cause: named(cause),
+      bottleneck,
+    })),
   };
 }

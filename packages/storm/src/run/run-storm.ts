@@ -173,12 +173,14 @@ function unshelveResult(
   { causes = [] }: AttemptAccount,
 ): UnshelveResult {
   const name = storm.images[image]?.name ?? '';
+  const explained = causes.find((each) => each.host === host && each.image === name);
   return {
     host: storm.hosts[host]?.name ?? '',
     image: name,
     startedSeconds: atMs / 1000,
     seconds: endedMs === undefined ? undefined : (endedMs - atMs) / 1000,
-    cause: causes.find((each) => each.host === host && each.image === name)?.cause,
+    cause: explained?.cause,
+    bottleneck: explained?.bottleneck,
   };
 }
 

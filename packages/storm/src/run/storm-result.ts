@@ -1,4 +1,5 @@
 import type { ShelvedBytes } from '@quarry/scenario';
+import type { Bottleneck } from '@quarry/summaries';
 import type { HostSources } from '../contestant.ts';
 
 /** The result of `npm run storm`, as `--json` prints it. There may be more fields. */
@@ -85,6 +86,7 @@ export interface UnshelveResult {
   readonly seconds: number | undefined;
   /** What took most of the time, if that is known. */
   readonly cause: string | undefined;
+  readonly bottleneck?: Bottleneck | undefined;
 }
 
 /** Whether Quarry brought each image that it could, and no contestant a wrong byte. */

@@ -105,6 +105,7 @@ function hostsAtEnd(
       elapsedMs: Math.max(startMs, ...ends) - startMs,
       etaMs: null,
       cause: longest?.cause ?? '',
+      bottleneck: longest?.bottleneck,
     };
   });
 }

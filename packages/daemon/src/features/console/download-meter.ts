@@ -26,10 +26,10 @@ export interface DownloadMeter {
 }
 
 /** `endedMs` is a time of `Clock.now`. */
-type Ended = DownloadRecord & { readonly cause: string; readonly endedMs: number };
+type Ended = DownloadRecord & Pick<Progress, 'cause' | 'bottleneck'> & { readonly endedMs: number };
 
 /** The downloads since the last long pause. */
-interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause'> {
+interface Burst extends Pick<Progress, 'running' | 'done' | 'failed' | 'cause' | 'bottleneck'> {
   readonly beganMs: number;
   readonly endedMs: number;
   readonly endedBytes: BytesBySource;
@@ -48,7 +48,9 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
   let bytesPerMs = 0;
   let explainedAtMs = -Infinity;
   const unsampled: Ended[] = [];
-  downloads.onEnded((record, { summary }) => unsampled.push({ ...record, cause: summary.cause, endedMs: clock.now() }));
+  downloads.onEnded((record, { summary: { cause, bottleneck } }) =>
+    unsampled.push({ ...record, cause, bottleneck, endedMs: clock.now() }),
+  );
 
   const bytesOf = ({ endedBytes }: Burst): BytesBySource =>
     sumSources([endedBytes, ...running.map(({ bytesBySource }) => bytesBySource)]);
@@ -62,9 +64,9 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
     const endedMs = running.length > 0 ? nowMs : (ended.at(-1)?.endedMs ?? nowMs);
     burst = continued(burst, { beganMs, endedMs, running: running.length }, ended);
     if (running.length === 0 || burst.failed > 0 || nowMs - explainedAtMs < CAUSE_EVERY_MS) return;
-    const cause = downloads.causeSince(beganMs, bytesOf(burst));
-    if (cause === '') return;
-    burst = { ...burst, cause };
+    const main = downloads.causeSince(beganMs, bytesOf(burst));
+    if (!main) return;
+    burst = { ...burst, ...main };
     explainedAtMs = nowMs;
   };
   return {
@@ -95,7 +97,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
     },
     progress() {
       if (!burst) return undefined;
-      const { done, failed, cause, beganMs, endedMs } = burst;
+      const { done, failed, cause, bottleneck, beganMs, endedMs } = burst;
       const bytesBySource = bytesOf(burst);
       const missingBytes = sumOf(running, ({ totalBytes, doneBytes }) => (totalBytes ?? 0) - doneBytes);
       const elapsedMs = endedMs - beganMs;
@@ -105,6 +107,7 @@ export function createDownloadMeter({ clock, downloads, originBytes, onOriginByt
         done,
         failed,
         cause,
+        bottleneck,
         bytesBySource,
         totalBytes: totalOf(bytesBySource) + missingBytes,
         runningBytes: sumOf(running.filter(isDelivery), (one) => receivedOf(one.bytesBySource)),
@@ -129,10 +132,15 @@ function continued(
   ended: readonly Ended[],
 ): Burst {
   const earlier = before && (before.running > 0 || beganMs - before.endedMs < STORM_GAP_MS) ? before : undefined;
-  let heaviest = { cause: earlier?.cause ?? '', causeWeight: earlier?.causeWeight ?? 0 };
+  let heaviest = {
+    cause: earlier?.cause ?? '',
+    bottleneck: earlier?.bottleneck,
+    causeWeight: earlier?.causeWeight ?? 0,
+  };
   for (const download of ended) {
     const causeWeight = isFailure(download) ? Infinity : download.durationMs;
-    if (causeWeight >= heaviest.causeWeight) heaviest = { cause: download.cause, causeWeight };
+    if (causeWeight >= heaviest.causeWeight)
+      heaviest = { cause: download.cause, bottleneck: download.bottleneck, causeWeight };
   }
   return {
     ...heaviest,

@@ -71,8 +71,8 @@ function lastStorm({ hosts, names, nowMs }: OverviewFacts): HostProgress[] {
   for (const { host, zone, progress, beganMs, endedMs } of busy.sort((a, b) => b.endedMs - a.endedMs)) {
     if (storm.length > 0 && endedMs < stormBeganMs - STORM_GAP_MS) break;
     stormBeganMs = Math.min(stormBeganMs, beganMs);
-    const { running, done, failed, totalBytes, bytesBySource, etaMs, cause } = progress;
-    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: withHostNames(cause, names) };
+    const { running, done, failed, totalBytes, bytesBySource, etaMs, cause, bottleneck } = progress;
+    const times = { elapsedMs: Math.round(endedMs - beganMs), etaMs, cause: withHostNames(cause, names), bottleneck };
     storm.push({ host, zone, downloads: { running, done, failed }, totalBytes, bytesBySource, ...times });
   }
   return storm.sort((a, b) => (a.host < b.host ? -1 : 1));

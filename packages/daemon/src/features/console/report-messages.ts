@@ -31,7 +31,7 @@ type Downloads = HostProgress['downloads'];
 
 type Figures = Omit<MemberFigures, 'version' | 'atMs'>;
 type Transfer = Omit<RunningSummary, 'node' | 'zone'>;
-type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'slowUnshelve'>;
+type Ended = Omit<DownloadSummary, 'node' | 'zone' | 'slowUnshelve' | 'bottleneck'>;
 
 export interface HostReport {
   readonly figures: Figures;
@@ -115,6 +115,7 @@ const progress = pb.message<Progress>('HostProgress', {
   etaMs: [8, nullable(amount)],
   cause: [9, word],
   runningBytes: [10, amount],
+  bottleneck: [11, pb.optional(pb.oneOf(['store', 'other']))],
 });
 
 const transfer = pb.message<Transfer>('RunningDownload', {

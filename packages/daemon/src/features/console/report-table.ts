@@ -130,7 +130,14 @@ function isPossible({ sentBytes, plainSentBytes, bytesBySource }: DayTotals): bo
 function interrupted<T extends Progress>(progress: T): T {
   const { running, failed } = progress;
   if (running === 0) return progress;
-  return { ...progress, running: 0, failed: failed + running, etaMs: null, cause: 'the host stopped answering' };
+  return {
+    ...progress,
+    running: 0,
+    failed: failed + running,
+    etaMs: null,
+    cause: 'the host stopped answering',
+    bottleneck: 'other',
+  };
 }
 
 /** @throws if the text is not what `ReportTable.saved` gave */

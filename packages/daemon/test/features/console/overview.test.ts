@@ -93,7 +93,7 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
   expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
   expect(saved?.today.runningBytes).toBe(0);
-  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6 };
+  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck: 'other' };
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
