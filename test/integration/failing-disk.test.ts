@@ -79,7 +79,8 @@ async function startNode(name: string, fault = 'EIO 0 0', more: readonly string[
 
 const faultsOf = async (name: string): Promise<string[]> =>
   (await readFile(at(`${name}.faults`), 'utf8').catch(() => '')).split('\n').slice(0, -1);
-const warningsOf = async (node: Member): Promise<string> => (await node.client.call(showStatus, {})).warnings.join();
+const warningsOf = async (node: Member): Promise<string> =>
+  (await node.client.call(showStatus, {})).warnings.map(({ message }) => message).join();
 
 /** Resolves to whether the gateway has read the whole image from Glance. */
 async function download(index: number, fault: string): Promise<boolean> {

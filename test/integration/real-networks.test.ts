@@ -111,7 +111,12 @@ describeWithNetwork('a cluster in a real network', () => {
     await mkdir(join(root, 'clone'), { mode: 0o700 });
     await cp(join(root, 'four', 'host.key'), join(root, 'clone', 'host.key'));
     await start('clone', 'node', ...config('four'));
-    await until(async () => (await status('clone')).warnings.join().includes('is a clone'));
+    await until(async () =>
+      (await status('clone')).warnings
+        .map(({ message }) => message)
+        .join()
+        .includes('is a clone'),
+    );
     await until(async () => (await status('clone')).members === 1);
     await untilSeeder('four', 3);
     await daemons.get('clone')?.stop();

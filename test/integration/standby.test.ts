@@ -40,7 +40,8 @@ async function isServedBy(node: Member, host: StandbyHost): Promise<boolean> {
   return (await originBytesOf(node)) > before;
 }
 
-const warningsOf = async ({ client }: Member): Promise<string> => (await client.call(showStatus)).warnings.join('\n');
+const warningsOf = async ({ client }: Member): Promise<string> =>
+  (await client.call(showStatus)).warnings.map(({ message }) => message).join('\n');
 
 test.for([true, false])('node and standby take turns at one address (systemd holds it: %s)', async (hasSocket) => {
   await using host = await createStandbyHost(cluster, `turns-${hasSocket}`, { hasSocket });

@@ -67,7 +67,7 @@ test.for([
   const node = await start('node');
   const { warnings } = await node.call(showStatus);
   await node.close();
-  expect(warnings).toContainEqual(expect.stringContaining('identity.key'));
+  expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key'));
   // The next start has nothing to warn about.
   const again = await start('node');
   expect((await again.call(showStatus)).warnings).toEqual([]);
@@ -79,5 +79,5 @@ test('a seeder with a damaged identity makes a new one, because hosts know it by
   const seeder = await start('seeder');
   const { warnings } = await seeder.call(showStatus);
   await seeder.close();
-  expect(warnings).toContainEqual(expect.stringContaining('identity.key was damaged'));
+  expect(warnings.map(({ message }) => message)).toContainEqual(expect.stringContaining('identity.key was damaged'));
 });

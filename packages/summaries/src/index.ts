@@ -270,6 +270,8 @@ export interface Finding {
   readonly message: string;
   /** What the operator should do. Empty: nothing. */
   readonly advice: string;
+  /** The topic of the daemon's warning that reports the same problem, if there is one. */
+  readonly topic?: string;
 }
 
 export interface ImageListing {

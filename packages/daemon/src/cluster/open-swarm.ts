@@ -18,7 +18,7 @@ import {
 import type { ClusterSetting, HostEntry, Member, StreamEvent } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
-import { passingReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
+import { DATA_TOPIC, passingReasonOf, UNSIGNED_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
 import { admittedTransfer } from './admitted-transfer.ts';
@@ -313,7 +313,7 @@ function startProbes(
     },
     onFinding(finding) {
       const text = finding && explainDataFinding(finding);
-      deps.warnings.set('data', text && `${text.message}. ${text.advice}`);
+      deps.warnings.set(DATA_TOPIC, text && `${text.message}. ${text.advice}`);
     },
   });
   lifecycle.onClose('the probes', () => probes.close());

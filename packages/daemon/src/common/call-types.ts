@@ -7,6 +7,7 @@ import type { LazyReaders } from '@quarry/files/protocol';
 import type { Member, QuotaStatus, PassingReason, Role } from '@quarry/tracker';
 import type { LeaveStatus, SwarmRates } from './swarm-figures.ts';
 import type { VersionGroup } from './host-versions.ts';
+import type { Warning } from './warnings.ts';
 
 export interface PurgeRequest {
   /** An image id, `project:<id>`, or `all`. */
@@ -128,8 +129,8 @@ export interface DaemonStatus {
   readonly lazyHosts: readonly string[];
   /** Downloads that ended today. */
   readonly today: TotalsOfToday;
-  /** What is wrong with this daemon or its host, in sentences. */
-  readonly warnings: readonly string[];
+  /** What is wrong with this daemon or its host. */
+  readonly warnings: readonly Warning[];
   /** Empty on a node. An older daemon does not send it. */
   readonly outages?: readonly HostOutage[];
   readonly addresses: readonly string[];

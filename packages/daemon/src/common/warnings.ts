@@ -13,8 +13,18 @@ export const HIDDEN_TOPIC = 'account';
 export const PASSING_TOPIC = 'passing';
 /** The topic of the warning that the cache disk of this node fails. */
 export const CACHE_TOPIC = 'cache';
-/** The topic of the warning that a lasting cause slows unshelves. The warning begins with these words. */
-export const SLOW_UNSHELVES_TOPIC = 'unshelves on this host are slow';
+/** The topic of the warning that a lasting cause slows unshelves. */
+export const SLOW_UNSHELVES_TOPIC = 'slow-unshelves';
+/** The topic of the warning that this host has no connection to a seeder. */
+export const ALONE_TOPIC = 'alone';
+/** The topic of the warning that hosts connect, but no chunks arrive. */
+export const DATA_TOPIC = 'data';
+
+/** Programs read the topic, and people read the message. */
+export interface Warning {
+  readonly topic: string;
+  readonly message: string;
+}
 
 export type Warnings = ReturnType<typeof createWarnings>;
 
@@ -32,8 +42,8 @@ export function createWarnings({ logger, clock = systemClock }: { readonly logge
     return warning && clock.now() < warning.untilMs ? warning.message : undefined;
   };
   return {
-    get all(): readonly string[] {
-      return [...warnings.keys()].flatMap((topic) => find(topic) ?? []);
+    get all(): readonly Warning[] {
+      return [...warnings].flatMap(([topic, { message }]) => (find(topic) === undefined ? [] : { topic, message }));
     },
     find,
     /**

@@ -29,7 +29,7 @@ test('a damaged file is set aside unchanged, and the warning names the key but n
   const warnings = createWarnings({ logger: silentLogger });
   const file = await openStateFile(path, { absent: [], schema: v.array(v.number()), loss: 'all is lost', warnings });
   expect([file.value, await readFile(`${path}.damaged`, 'utf8')]).toEqual([[], text]);
-  expect(warnings.all).toEqual([
+  expect(warnings.all.map(({ message }) => message)).toEqual([
     `${path} was damaged, and was renamed to ${path}.damaged: all is lost. The damage: [1] must be a number`,
   ]);
 });

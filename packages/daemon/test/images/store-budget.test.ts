@@ -54,7 +54,7 @@ test('images are evicted while other programs fill the disk, and a disk that sta
   disk.freeBytes = -100;
   await clock.advance(20_000);
   expect(storedBytes).toBe(0);
-  expect(warnings.all).toEqual([expect.stringContaining('the disk of the cache is nearly full')]);
+  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('the disk of the cache is nearly full') }]);
 
   disk.freeBytes = 500;
   await clock.advance(20_000);

@@ -23,7 +23,7 @@ test('the node that started later leaves the cluster, and warns until its restar
   const { clock, warnings, leaveCluster } = findClone('node', { isThisHost: true });
   await clock.advance(HOUR_MS);
   expect(leaveCluster).toHaveBeenCalledOnce();
-  expect(warnings.all).toEqual([expect.stringContaining('quarry join --force')]);
+  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('quarry join --force') }]);
 });
 
 test('the node that started first stays, and does not warn', () => {
@@ -33,7 +33,7 @@ test('the node that started first stays, and does not warn', () => {
 
 test.for([false, true])('a seeder stays, and warns for some time (it started later: %s)', async (isThisHost) => {
   const { clock, warnings, leaveCluster } = findClone('seeder', { isThisHost });
-  expect(warnings.all).toEqual([expect.stringContaining('delete /data/identity.key')]);
+  expect(warnings.all).toMatchObject([{ message: expect.stringContaining('delete /data/identity.key') }]);
   await clock.advance(HOUR_MS);
   expect([warnings.all, leaveCluster.mock.calls]).toEqual([[], []]);
 });

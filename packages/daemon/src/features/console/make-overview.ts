@@ -96,24 +96,18 @@ function findProblems(facts: OverviewFacts): Finding[] {
   const inState = (state: string): KnownHost[] => others.filter(({ report }) => report?.figures.state === state);
   add('paused-hosts', inState('paused'), 'reads from Glance are paused', 'To continue, run "quarry resume" there.');
   add('draining-hosts', inState('draining'), 'being drained', 'To end that, run "quarry undrain" there.');
-  const warning = others.filter(({ report }) => report?.warnings.length);
-  // Warnings of one kind differ only after their first colon.
-  const kinds = Map.groupBy(
-    warning.flatMap((host) =>
-      [...new Set(host.report?.warnings.map((text) => text.split(': ')[0]))].map((kind) => ({ host, kind })),
-    ),
-    ({ kind = '' }) => kind,
-  );
-  const hostsWith = (kind: string): KnownHost[] => (kinds.get(kind) ?? []).map(({ host }) => host);
-  add(
-    SLOW_HOSTS_CHECK,
-    hostsWith(SLOW_UNSHELVES_TOPIC),
-    'unshelves are slow',
-    'Run "quarry status" there for the cause.',
-  );
-  kinds.delete(SLOW_UNSHELVES_TOPIC);
-  for (const [kind] of [...kinds].sort((a, b) => b[1].length - a[1].length).slice(0, 2 * NAMED_HOSTS))
-    add('host-warnings', hostsWith(kind), kind, 'Run "quarry status" there.');
+  const warnings = others.flatMap((host) => (host.report?.warnings ?? []).map((warning) => ({ host, ...warning })));
+  const byTopic = Map.groupBy(warnings, ({ topic }) => topic);
+  const hostsOf = (some: typeof warnings = []): KnownHost[] => [...new Set(some.map(({ host }) => host))];
+  const slowHosts = hostsOf(byTopic.get(SLOW_UNSHELVES_TOPIC));
+  add(SLOW_HOSTS_CHECK, slowHosts, 'unshelves are slow', 'Run "quarry status" there for the cause.');
+  byTopic.delete(SLOW_UNSHELVES_TOPIC);
+  for (const same of [...byTopic.values()].sort((a, b) => b.length - a.length).slice(0, 2 * NAMED_HOSTS)) {
+    // The details of one topic can differ between hosts.
+    const [message = '', ...different] = new Set(same.map((warning) => warning.message));
+    const text = different.length > 0 ? `for example, ${message}` : message;
+    add('host-warnings', hostsOf(same), text, 'Run "quarry status" there.');
+  }
   const mute = others.filter(({ report, seenAtMs }) => !report && wallMs - seenAtMs > FIRST_REPORT_MS);
   add('no-reports', mute, 'downloads are missing on this page', 'Run "quarry status" there.');
   return findings;

@@ -6,6 +6,7 @@ import { pb } from '@quarry/network/messages';
 import type { FieldType } from '@quarry/network/messages';
 import { channelNumbers } from '@quarry/tracker';
 import type { Channel } from '@quarry/tracker';
+import type { Warning } from '../../common/warnings.ts';
 
 export const MAX_TRANSFERS = 20;
 export const MAX_ENDED = 12;
@@ -43,7 +44,7 @@ export interface HostReport {
   readonly days: readonly DayTotals[];
   readonly progress: Progress | undefined;
   // Warnings and downloads can name private images, so only a trusted tracker gets them.
-  readonly warnings: readonly string[];
+  readonly warnings: readonly Warning[];
   readonly transfers: readonly Transfer[];
   /** Empty: unchanged. */
   readonly ended: readonly Ended[];
@@ -88,6 +89,8 @@ const figures = pb.message<Figures>('HostFigures', {
   fetches: [7, amount],
   rssBytes: [8, amount],
 });
+
+const warning = pb.message<Warning>('HostWarning', { topic: [1, word], message: [2, sentence] });
 
 const traffic = pb.message<Traffic>('Traffic', {
   ms: [1, amount],
@@ -153,7 +156,7 @@ export const reportChannel: Channel<HostReport, Pick<HostReport, 'days'>> = {
     traffic: [3, pb.repeated(traffic, 2)],
     days: [4, pb.repeated(day, WEEK_DAYS)],
     progress: [5, pb.optional(progress)],
-    warnings: [6, pb.repeated(sentence, MAX_WARNINGS)],
+    warnings: [6, pb.repeated(warning, MAX_WARNINGS)],
     transfers: [7, pb.repeated(transfer, MAX_TRANSFERS)],
     ended: [8, pb.repeated(ended, MAX_ENDED)],
   }),

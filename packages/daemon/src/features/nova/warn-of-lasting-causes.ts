@@ -25,7 +25,7 @@ export function warnOfLastingCauses(
     warnings.set(SLOW_UNSHELVES_TOPIC, findings[0]?.message);
     cancelRecheck();
     if (findings.length > 0 && !closing.signal.aborted) cancelRecheck = clock.after(RECHECK_MS, refresh);
-    return findings;
+    return findings.map((finding) => ({ ...finding, topic: SLOW_UNSHELVES_TOPIC }));
   };
   const refresh = (): void => {
     check(closing).catch((error: unknown) => logger.debug('cannot check the causes of slow unshelves', { error }));

@@ -6,6 +6,7 @@ import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
 import type { ActivitySummary, DaemonStatus, HostOutage } from '../../common/call-types.ts';
 import { groupByVersion } from '../../common/host-versions.ts';
 import { summarizeReadiness } from '../../common/unready-reasons.ts';
+import { ALONE_TOPIC } from '../../common/warnings.ts';
 import * as api from '../../control/control-api.ts';
 import { setFigures, setOutages } from '../../metrics/open-metrics.ts';
 import type { Node } from '../../node/node.ts';
@@ -83,8 +84,11 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
   const members = hosts.map((member) => ({ ...member, host: names.get(member.peer) ?? member.host }));
   const incompatible = network.incompatible().map(({ peer, protocol }) => {
     const name = names.get(peer) || network.hostOf(peer) || peer;
-    return `${name} runs an incompatible version of Quarry: it does not speak ${protocol}. Upgrade the older host`;
+    const message = `${name} runs an incompatible version of Quarry: it does not speak ${protocol}. Upgrade the older host`;
+    return { topic: 'incompatible', message };
   });
+  const whyAlone = hosts.length === 0 ? images.whyAlone() : undefined;
+  const alone = whyAlone === undefined ? [] : [{ topic: ALONE_TOPIC, message: whyAlone }];
   return {
     version,
     versions: groupByVersion([{ host, version }, ...members]),
@@ -99,7 +103,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     lazyHosts: [...new Set(lazyPins.map(({ requester }) => names.get(requester) || requester))],
     readiness: readiness && summarizeReadiness(readiness),
     today: cluster.dailyTotals.today(),
-    warnings: [base.warnings.all, incompatible, (hosts.length === 0 && images.whyAlone()) || []].flat(),
+    warnings: [...base.warnings.all, ...incompatible, ...alone],
     outages: outagesOf(node),
     addresses: network.addresses(),
     digest: `${digestBackend.kind}, ${digestBackend.name}`,

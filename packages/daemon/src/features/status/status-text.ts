@@ -178,8 +178,8 @@ function problemsOf({ status, health }: StatusReport, { isVerbose = false } = {}
     ...findings.map(({ level, message, advice }) => ({ isError: level === 'error', text: message, advice })),
     // without a connection, the daemon and the health check both report the reason
     ...warnings
-      .filter((text) => !findings.some(({ message }) => text.startsWith(message)))
-      .map((text) => ({ isError: false, text, advice: '' })),
+      .filter(({ topic }) => !findings.some((finding) => finding.topic === topic))
+      .map(({ message }) => ({ isError: false, text: message, advice: '' })),
   ];
   const add = (text: string, advice: string): void => void found.push({ isError: false, text, advice });
   for (const { peer, host, isBanned, problem } of offenders) {

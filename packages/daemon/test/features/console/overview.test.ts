@@ -50,7 +50,11 @@ function addHost({ clock, add }: LocalCluster, name: string, options: HostOption
     days: totals.days,
     onTracker: (tracker, days) => table.note(tracker, days),
     onReport: ({ days }) => void (days.length > 0 && reportTotals()),
-    state: () => ({ ...quiet, warnings: ['secret is kept'], figures: { ...quiet.figures, rssBytes: clock.now() } }),
+    state: () => ({
+      ...quiet,
+      warnings: [{ topic: 'kept', message: `secret is kept on ${name}` }],
+      figures: { ...quiet.figures, rssBytes: clock.now() },
+    }),
     ended: () => downloads.recent().slice(0, 12),
     endedCount: () => downloads.records().length,
   });
@@ -93,7 +97,8 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   expect(sum(store.deliveredBytes)).toBeCloseTo(6 * 6e6, -2);
   expect(saved?.today).toMatchObject({ sentBytes: 18e6, bytesBySource: { local: 6e6, peer: 12e6, origin: 18e6 } });
   expect(saved?.today.runningBytes).toBe(0);
-  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck: 'other' };
+  const bottleneck = ms < 500 ? 'other' : 'store'; // a quick download has waited for nothing
+  const each = { downloads: { running: 0, done: 3, failed: 0 }, totalBytes: 18e6, bottleneck };
   expect(hosts).toMatchObject([each, each]);
   for (const { elapsedMs } of hosts) expect(Math.abs(elapsedMs - ms - 1500)).toBeLessThanOrEqual(1500);
 
@@ -102,7 +107,10 @@ test.each([10, 900, 2500, 20_000])('downloads of %i ms are counted once, also by
   first.kill();
   await clock.advance(10_000);
   expect(second.overview()).toMatchObject({ saved: { today: { ...saved?.today, sentBytes: 18e6 + 5 } }, hosts });
-  expect(second.overview().attention).toMatchObject([{ message: '1 seeder is absent: A' }, { check: 'host-warnings' }]);
+  expect(second.overview().attention).toMatchObject([
+    { message: '1 seeder is absent: A' },
+    { check: 'host-warnings', message: expect.stringMatching(/c, d.*: for example, secret is kept on \w$/) },
+  ]);
   const { length } = second.received;
   await clock.advance(30_000);
   expect(second.received).toHaveLength(length);

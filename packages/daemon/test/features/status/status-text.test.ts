@@ -200,13 +200,16 @@ test('a problem that the daemon and the health check report is shown once', () =
   const advice = 'Start the seeder on that host.';
   const alone: DaemonStatus = {
     ...newNode,
-    warnings: [`${message}. ${advice}`, 'the index of the cache was damaged'],
+    warnings: [
+      { topic: 'alone', message: `${message}. ${advice}` },
+      { topic: 'index', message: 'the index of the cache was damaged' },
+    ],
     offenders: [{ peer: otherId, host: 'compute-09', isBanned: true, problem: 'sent wrong data' }],
   };
   const text = textOf(alone, {
     level: 'error',
     findings: [
-      { check: 'connections', level: 'error', message, advice },
+      { check: 'connections', level: 'error', message, advice, topic: 'alone' },
       {
         check: 'banned',
         level: 'warning',
@@ -237,7 +240,7 @@ test('peer ids and addresses are only shown with --verbose', () => {
 });
 
 test('every line fits on a screen of 100 columns, except addresses and ids', () => {
-  const status = { ...busyNode, warnings: ['a long warning '.repeat(30).trim()] };
+  const status = { ...busyNode, warnings: [{ topic: 'long', message: 'a long warning '.repeat(30).trim() }] };
   for (const line of textOf(status).split('\n')) expect(line.length).toBeLessThanOrEqual(100);
 });
 

@@ -3,6 +3,7 @@ import { groupByPeer } from '@quarry/network';
 import { counted, formatDuration, shuffled, type Abortable } from '@quarry/runtime';
 import { brokenHostLines, explainDataFinding } from '../../../cluster/data-problems.ts';
 import { explainConnection, probePort, tcpOf } from '../../../cluster/explain-connection.ts';
+import { ALONE_TOPIC, DATA_TOPIC } from '../../../common/warnings.ts';
 import { outageFindings } from '../../../cluster/host-outages.ts';
 import { version as ownVersion } from '../../../version.ts';
 import { findingsOf } from '../host.ts';
@@ -78,7 +79,8 @@ function dataFindings({ dataFinding, members }: DaemonFacts): readonly Finding[]
   const others = brokenHostLines(members).map((line) => ({ ...ok(line), advice: 'Run "quarry doctor" on that host.' }));
   if (!dataFinding) return others;
   const { message, advice } = explainDataFinding(dataFinding);
-  return [(dataFinding.problem === 'receives-nothing' ? error : warning)(message, advice), ...others];
+  const finding = (dataFinding.problem === 'receives-nothing' ? error : warning)(message, advice);
+  return [{ ...finding, topic: DATA_TOPIC }, ...others];
 }
 
 function trackerFindings({ tracker, members, setAside, uptimeMs }: DaemonFacts): readonly Finding[] {
@@ -104,7 +106,7 @@ function connectionFindings({ members, unreachable, strangers }: DaemonFacts): r
   const { warning, error } = findingsOf('connections');
   const outgoing = [...unreachable].map(([address, cause]) => {
     const { message, advice } = explainConnection(address, cause);
-    return members.length === 0 ? error(message, advice) : warning(message, advice);
+    return { ...(members.length === 0 ? error : warning)(message, advice), topic: ALONE_TOPIC };
   });
   const incoming = strangers
     .filter(({ agoMs }) => agoMs < RECENT_MS)

@@ -47,7 +47,7 @@ const ADVICE = [
 export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Finding[] {
   return ADVICE.flatMap(({ topic, check, advice }) => {
     const message = warnings.find(topic);
-    return message === undefined ? [] : [findingsOf(check).warning(message, advice)];
+    return message === undefined ? [] : [{ ...findingsOf(check).warning(message, advice), topic }];
   });
 }
 
