@@ -255,7 +255,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test("leaves no chunks in the way of Nova's own download if the host's disk is full", async () => {
     const disk = noise(2 * MIB, 23);
     writeFileSync(host.base(originalId), disk.subarray(0, MIB));
-    const error = new PlacerError('PLACER_FAILED', 'ENOSPC: no space left on device, write');
+    const error = new PlacerError('PLACER_DISK_FULL', 'ENOSPC: no space left on device, write');
     await expect(prepare(disk, { error })).rejects.toBe(error);
     expect(store.packs.usage().presentBytes).toBe(0);
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);

@@ -4,7 +4,7 @@ import type { SlowUnshelve } from '@quarry/download/records';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import type { NovaInstance } from '../src/nova-api.ts';
-import { LIMITED_DOWNLOADS, refused } from '../src/placer/placer.ts';
+import { refusedBySetting } from '../src/placer/placer.ts';
 import { asErrorOfBaseImage, REMEDIES, slowBecause } from '../src/slow/causes.ts';
 import { decideCause, type CauseFacts } from '../src/slow/decide-cause.ts';
 import { findLastingCauses } from '../src/doctor/lasting-causes.ts';
@@ -47,7 +47,7 @@ test.for<[string, Partial<CauseFacts>, string, string?]>([
   ['a weak account of the seeder', { error: unsigned('account') }, 'seeder-account', 'at-once'],
   ['a stopped seeder', { error: unsigned('silent') }, 'seeder-down'],
   ['a refusal of another version', { error: unsigned('new') }, 'seeder-refused', 'if-repeated'],
-  ['a limit on downloads', { error: asErrorOfBaseImage(refused(LIMITED_DOWNLOADS)) }, 'nova-settings'],
+  ['a limit on downloads', { error: asErrorOfBaseImage(refusedBySetting('Nova has a limit')) }, 'nova-settings'],
 ])('%s is named as such', ([, changes, cause, warns]) => {
   expect(decideCause({ ...usual, ...changes })).toMatchObject({ cause, warns });
 });

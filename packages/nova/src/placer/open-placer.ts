@@ -18,7 +18,7 @@ import { findLockHolder } from './nova-locks.ts';
 import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDownload } from './place-download.ts';
 import type { PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
-import { LIMITED_DOWNLOADS, LIMITED_VMDK, refused } from './placer.ts';
+import { LIMITED_VMDK, refused, refusedBySetting } from './placer.ts';
 import type { BaseDownload, BaseOutlook, DiskOutlook, Download, OriginalState, Placer } from './placer.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
@@ -132,12 +132,14 @@ async function lookAtBase(deps: PlaceDeps, download: BaseDownload, busy: Readonl
     return { ...known, stage: 'unlocked', obstacle: (await findProblems(running.config()))[0]?.message };
   const { host, limitsVmdk } = await running.learnFrom(holder);
   const isLimited = diskFormat === 'vmdk' && limitsVmdk;
-  const obstacle = (await findDownloadObstacle(deps, files)) ?? (isLimited ? LIMITED_VMDK : undefined);
+  const downloadObstacle = await findDownloadObstacle(deps, files);
+  const obstacle = downloadObstacle ?? (isLimited ? LIMITED_VMDK : undefined);
   return {
     ...known,
     stage: 'locked',
     host,
     obstacle,
+    isSettingObstacle: isLimited && downloadObstacle === undefined,
     isDownloading: (await exists(files.part)) || (await exists(files.converted)),
     mayBeKernel: obstacle === undefined && (await mayFetchKernel(nova, clock)),
     isInstanceHere: instance !== undefined && (await exists(instanceFilesOf(nova, instance).directory)),
@@ -164,7 +166,10 @@ async function lookAtOriginal(
   const found = await lstat(files.base).catch(ignoreMissing);
   // Nova copies a base file from another host directly to its final name.
   if ((await findLockHolder(nova, files.base)) !== undefined) {
-    if (!found && nova.limitsDownloads) throw refused(LIMITED_DOWNLOADS);
+    if (!found && nova.limitsDownloads)
+      throw refusedBySetting(
+        'the download of its base image may wait for this one, because Nova has max_concurrent_disk_ops',
+      );
     return { kind: 'locked' };
   }
   if (found) {
@@ -173,7 +178,8 @@ async function lookAtOriginal(
     await checkRaw(files.base, options);
     return { kind: 'file', path: files.base };
   }
-  const obstacle = diskFormat === 'vmdk' && nova.limitsVmdk ? LIMITED_VMDK : await findAdditionObstacle(deps, files);
+  if (diskFormat === 'vmdk' && nova.limitsVmdk) throw refusedBySetting(LIMITED_VMDK);
+  const obstacle = await findAdditionObstacle(deps, files);
   if (obstacle !== undefined) throw refused(obstacle);
   return { kind: 'missing' };
 }

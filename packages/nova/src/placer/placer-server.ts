@@ -1,7 +1,7 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import process from 'node:process';
-import { messageOf, type Logger } from '@quarry/runtime';
+import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { detachSocket } from '@quarry/runtime/linux';
 import { tokensIn } from '../nova-api.ts';
 import { CHANNEL_PROTOCOL, decodeDisk } from './disk-messages.ts';
@@ -107,12 +107,18 @@ export function createPlacerServer(placer: Placer, logger: Logger, heartbeatMs: 
       const result = await call(placer, Object.fromEntries(new URLSearchParams(query)), exchange, options);
       response.end(`${JSON.stringify({ result })}\n`);
     } catch (error) {
-      const code = error instanceof PlacerError ? error.code : 'PLACER_FAILED';
-      if (code === 'PLACER_FAILED' && !left.signal.aborted) logger.error('a request failed', { path, error });
+      const code = codeOf(error);
+      if ((code === 'PLACER_FAILED' || code === 'PLACER_DISK_FULL') && !left.signal.aborted)
+        logger.error('a request failed', { path, error });
       response.end(`${JSON.stringify({ error: { code, message: messageOf(error) } })}\n`);
     }
   };
   // No timeout: the time to receive a disk depends on the network.
   const server = http.createServer({ requestTimeout: 0 }, (request, response) => void answer(request, response));
   return server.on('upgrade', channels.accept);
+}
+
+function codeOf(error: unknown): PlacerError['code'] {
+  if (error instanceof PlacerError) return error.code;
+  return errorCode(error) === 'ENOSPC' ? 'PLACER_DISK_FULL' : 'PLACER_FAILED';
 }

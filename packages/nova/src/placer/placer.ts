@@ -81,6 +81,8 @@ export interface BaseOutlook {
   readonly host: string;
   /** Why Nova needs the ordinary download, as a clause without a full stop. */
   readonly obstacle?: string | undefined;
+  /** Whether `obstacle` is a setting of Nova that rules out only some images. */
+  readonly isSettingObstacle?: boolean;
   /** Whether the file of a download exists. That is an obstacle. */
   readonly isDownloading?: boolean;
   /** Whether Nova may want the image as a kernel or a ramdisk, which it keeps as they are. */
@@ -158,10 +160,7 @@ export interface PlaceOptions extends AbortOptions {
 /** A placer that sends nothing for this time has stalled. One that works on a request sends heartbeats. */
 export const SILENCE_MS = 60_000;
 
-/** Refusals that a setting of Nova causes only for some images. */
 export const LIMITED_VMDK = 'Nova checks it against vmdk_allowed_types';
-export const LIMITED_DOWNLOADS =
-  'the download of its base image may wait for this one, because Nova has max_concurrent_disk_ops';
 
 /** The line that stands for `onBuilt` in an answer. */
 export const BUILT = 'built';
@@ -190,6 +189,10 @@ export type PlacerErrorCode =
   | 'PLACER_UNREACHABLE'
   /** This base file or disk cannot be prepared now. Nova downloads the image as usual. */
   | 'PLACER_REFUSED'
+  /** A setting of Nova rules out this base file or disk, but not all. Nova downloads the image as usual. */
+  | 'PLACER_SETTING_REFUSED'
+  /** The file system of Nova's `instances_path` is full. */
+  | 'PLACER_DISK_FULL'
   /** The placer cannot read a lazy file, so the base file is whole. Check that `quarry-files.service` runs. */
   | 'PLACER_NO_LAZY_FILE'
   /** Nova did not begin the download for which a file was prepared. */
@@ -203,6 +206,10 @@ export class PlacerError extends CodedError<PlacerErrorCode> {}
 
 export function refused(reason: string): PlacerError {
   return new PlacerError('PLACER_REFUSED', reason);
+}
+
+export function refusedBySetting(reason: string): PlacerError {
+  return new PlacerError('PLACER_SETTING_REFUSED', reason);
 }
 
 export function badRequest(reason: string): PlacerError {

@@ -1,7 +1,7 @@
 import { isEmpty, type Manifest, type PackStore } from '@quarry/content';
-import { codesOf, errorCode, messageOf } from '@quarry/runtime';
+import { codesOf } from '@quarry/runtime';
 
-const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE']);
+const NO_SPACE = new Set(['CACHE_DISK_FULL', 'IMAGE_NO_SPACE', 'PLACER_DISK_FULL']);
 
 /**
  * Runs `work`, which fetches chunks of the image, and closes its files before it ends. If it fails because the disk is
@@ -23,6 +23,5 @@ export async function freeingSpace<T>(store: PackStore, { packs }: Manifest, wor
 
 /** Whether the cache or the placer has found the disk full. */
 export function isNoSpace(error: unknown): boolean {
-  if (errorCode(error) === 'PLACER_FAILED') return messageOf(error).startsWith('ENOSPC');
   return codesOf(error).some((code) => NO_SPACE.has(code));
 }

@@ -4,6 +4,7 @@ import { findGuestView, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, within, type Abortable } from '@quarry/runtime';
 import { tokensIn, type Tokens } from '../nova-api.ts';
+import { refusedBySetting } from '../placer/placer.ts';
 import type { BaseFile, BaseOutlook, NewDisk } from '../placer/placer.ts';
 import { createRecentFailures } from '../recent-failures.ts';
 import { slowByError } from '../slow/causes.ts';
@@ -150,7 +151,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     setRecent(clients, ref, { request, isRunning: false, endMs: Infinity }, MAX_CLIENTS);
 
     const obstacle =
-      findHostObstacle(deps, outlook) ?? (failures.has(ref) ? 'an earlier attempt has failed' : undefined);
+      findHostObstacle(deps, outlook) ?? (failures.has(ref) ? new Error('an earlier attempt has failed') : undefined);
     const asPreparation = (found: Omit<Plan, 'image' | 'request'>): Preparation => {
       setRecent(clients, ref, { request, isRunning: false, endMs: clock.now() + timeoutMs() }, MAX_CLIENTS);
       return { image, run: (runOptions) => run({ ...found, image, request }, runOptions) };
@@ -158,7 +159,8 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     try {
       if (disks?.isSpawning) {
         declines.refuseRepeat(ref);
-        refuse(obstacle ?? disks.obstacle);
+        if (obstacle) throw obstacle;
+        if (disks.obstacle !== undefined) throw new Error(disks.obstacle);
         const onHost = { ...requester, host: outlook.host };
         const disk = await planDisk({ ...traced, planMs }, image, onHost, { step, signal });
         trace.hasDisk = true;
@@ -171,7 +173,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
     }
     // The image may still get a base file without a disk.
     try {
-      refuse(obstacle);
+      if (obstacle) throw obstacle;
       return asPreparation(await step((options) => planBase({ ...deps, planMs }, image, outlook, options)));
     } catch (error) {
       clients.delete(ref);
@@ -205,7 +207,8 @@ async function lookAtDisks(
 
 /** Finds out how to write a base file without a disk. Rejects with the reason why that is not possible. */
 async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
-  refuse(outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image));
+  const obstacle = outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image);
+  if (obstacle !== undefined) throw new Error(obstacle);
   const view = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...options }));
   if (!view) throw new Error('no seeder has made its raw image');
   if (await deps.isBroughtWithoutView(image.ref, view.manifest))
@@ -215,12 +218,11 @@ async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOut
   return { view, lazyObstacle };
 }
 
-function findHostObstacle({ settings }: PreparerDeps, { baseDirectory, obstacle }: BaseOutlook): string | undefined {
+function findHostObstacle({ settings }: PreparerDeps, outlook: BaseOutlook): Error | undefined {
+  const { baseDirectory, obstacle, isSettingObstacle } = outlook;
   const expected = join(settings.instancesPath, '_base');
-  if (resolve(baseDirectory) === expected) return obstacle;
-  return `Nova keeps base files in ${baseDirectory}, not in ${expected}`;
-}
-
-function refuse(obstacle: string | undefined): void {
-  if (obstacle !== undefined) throw new Error(obstacle);
+  if (resolve(baseDirectory) !== expected)
+    return new Error(`Nova keeps base files in ${baseDirectory}, not in ${expected}`);
+  if (obstacle === undefined) return undefined;
+  return isSettingObstacle ? refusedBySetting(obstacle) : new Error(obstacle);
 }

@@ -2,7 +2,7 @@
 import type { SlowUnshelve } from '@quarry/download/records';
 import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
-import { LIMITED_DOWNLOADS, LIMITED_VMDK, type PlacerStatus } from '../placer/placer.ts';
+import type { PlacerStatus } from '../placer/placer.ts';
 
 export const REMEDIES = {
   'turned-off': 'Run "quarry join --fast-unshelve" on this host.',
@@ -62,9 +62,10 @@ type Kind = readonly [cause: SlowCause, warns?: SlowUnshelve['warns']];
 
 /** The first match decides. The doctor finds a stopped placer or a broken network itself, and also their repair. */
 const BY_CODE: readonly (readonly [RegExp, Kind])[] = [
+  [/^PLACER_SETTING_REFUSED$/, ['nova-settings']],
   [/^PLACER_UNREACHABLE$/, ['placer']],
   [/^PLACER_(FAILED|NO_DOWNLOAD|BAD_REQUEST)$/, ['placer', 'if-repeated']],
-  [/^(IMAGE_NO_SPACE|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
+  [/^(IMAGE_NO_SPACE|PLACER_DISK_FULL|ENOSPC|EIO|CACHE_\w+)$/, ['host-disk', 'if-repeated']],
   [/^EACCES$/, ['instances-path']],
   [/^(IMAGE_CHUNKS_ABSENT|IMAGE_UNKNOWN_PARTS|SWARM_NO_SOURCE)$/, ['not-ready']],
   [/^(IMAGE_STALLED|SWARM_CUT_OFF|GATEWAY_GLANCE_UNREACHABLE)$/, ['network']],
@@ -95,9 +96,7 @@ export function slowByError(error: unknown): SlowUnshelve {
   if (isCodedError(error) && error.code === 'SWARM_NOT_SIGNED')
     return slowBySeeder(error.details.obstacle, error.message);
   const reason = messageOf(error);
-  if (reason === LIMITED_DOWNLOADS || reason === LIMITED_VMDK) return slowBecause('nova-settings', reason);
-  // The placer sends only the message of a system error.
-  const codes = reason.startsWith('ENOSPC') ? ['ENOSPC'] : codesOf(error);
+  const codes = codesOf(error);
   const [cause, warns] = BY_CODE.find(([pattern]) => codes.some((code) => pattern.test(code)))?.[1] ?? ['other'];
   return slowBecause(cause, reason, warns);
 }
