@@ -50,10 +50,12 @@ const pinStatus = pb.message<PinStatus>('PinStatus', {
   presentBytes: [8, pb.uint()],
   lifeMs: [9, pb.limit],
   shelvedOn: [10, shelvedOn],
+  isPartial: [11, pb.bool],
 });
 
 export const pinAnswer: Message<PinAnswer> = pb.message<PinAnswer>('PinAnswer', {
   pins: [1, pb.repeated(pinStatus, MAX_LISTED_PINS)],
   roomBytes: [2, pb.optional(pb.uint())],
   roomWithBasesBytes: [3, pb.optional(pb.uint())],
+  isVacating: [4, pb.optional(pb.bool)],
 });

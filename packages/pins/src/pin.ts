@@ -77,7 +77,9 @@ export interface PinStatus extends PinName, PinProgress, Pick<WantedPin, 'shelve
   /** Peer id of the requester. Empty for a shared pin. */
   readonly requester: string;
   readonly state: PinState;
-  /** One line for operators: why the pin exists, was refused or has failed, or what its download waited for. */
+  /** Whether a complete copy still lacks the raw image of its snapshot, or blocks of the base image. */
+  readonly isPartial: boolean;
+  /** One line for operators: why the pin was refused, has failed or is partial. */
   readonly reason: string;
   /** Time until the end of the pin. Infinity: it has none. */
   readonly lifeMs: number;
@@ -96,10 +98,12 @@ export interface PinRequest {
 export interface PinAnswer {
   /** The named pins that exist or were refused, in any order. */
   readonly pins: readonly PinStatus[];
-  /** In a listing for a seeder: the size that all copies of shelved snapshots may have. 0 while the host drains. */
+  /** In a listing for a seeder: the size that all copies of shelved snapshots may have. */
   readonly roomBytes?: number | undefined;
   /** Like `roomBytes`, for the copies together with the packs of their base images. `pins.maxBytes` does not limit it. */
   readonly roomWithBasesBytes?: number | undefined;
+  /** With `roomBytes`: whether the copies should move, because the host is being drained or its cache has failed. */
+  readonly isVacating?: boolean | undefined;
 }
 
 /** A host with a small cache keeps only the changes of a snapshot. They spare the store most. */
@@ -117,6 +121,6 @@ export function isSamePin(a: PinName, b: PinName): boolean {
 
 export function refusedStatus(pin: PinName & Pick<PinStatus, 'requester'>, reason: string): PinStatus {
   const { owner, image, manifest, requester } = pin;
-  const nothing = { wantedBytes: 0, presentBytes: 0, lifeMs: 1 };
+  const nothing = { wantedBytes: 0, presentBytes: 0, isPartial: false, lifeMs: 1 };
   return { owner, image, manifest, requester, state: 'refused', reason, ...nothing };
 }

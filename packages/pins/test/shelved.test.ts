@@ -342,6 +342,7 @@ describe('the seeder', () => {
     const status = {
       ...claim,
       requester: '',
+      isPartial: false,
       reason: '',
       wantedBytes: 1,
       presentBytes: 1,

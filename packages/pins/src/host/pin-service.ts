@@ -217,13 +217,14 @@ export class PinService {
     running.reservation = added;
   }
 
-  async #readRoom(): Promise<CopyRoom> {
+  async #readRoom(): Promise<CopyRoom & { readonly isVacating: boolean }> {
     const { isDraining, readSpace } = this.#deps;
     // A host whose cache disk fails has no room, and its status reports the fault.
     const space = isDraining() ? undefined : await readSpace().catch(() => undefined);
     const local = this.list().filter(({ owner }) => ownerRules[owner].requester === 'none');
     const localBytes = local.reduce((sum, { presentBytes }) => sum + presentBytes, 0);
-    return space ? roomForCopies(this.#reservations(), localBytes, space) : { roomBytes: 0, roomWithBasesBytes: 0 };
+    if (!space) return { roomBytes: 0, roomWithBasesBytes: 0, isVacating: true };
+    return { ...roomForCopies(this.#reservations(), localBytes, space), isVacating: false };
   }
 
   async #awaitSettled(pins: readonly RunningPin[], waitMs: number, { signal }: Abortable): Promise<void> {

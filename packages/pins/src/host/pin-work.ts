@@ -31,7 +31,7 @@ export interface PinJob extends Abortable {
 }
 
 export interface PinWork {
-  /** Resolves when the host has the chunks, perhaps with a remark for operators. PIN_REFUSED ends the pin. */
+  /** Resolves when the host has the chunks. A partial pin resolves to what it lacks. PIN_REFUSED ends the pin. */
   complete(job: PinJob): Promise<string | undefined>;
   /** Runs after the end of the pin, when its packs are no longer pinned. `others` are the pins that remain. */
   cleanUp?(ended: SavedPin, others: () => Iterable<SavedPin>): Promise<void>;

@@ -43,6 +43,7 @@ export class RunningPin {
   readonly #deps: RunningPinDeps;
   #stopping = new AbortController();
   #reason = '';
+  #isPartial = false;
   #stateAtMs: number;
   #failures = 0;
   #hasEnded = false;
@@ -81,6 +82,7 @@ export class RunningPin {
       requester,
       shelvedOn,
       state: this.state,
+      isPartial: this.state === 'complete' && this.#isPartial,
       reason: this.#reason,
       wantedBytes,
       presentBytes,
@@ -147,10 +149,11 @@ export class RunningPin {
     const { owner, image } = this.pin;
     try {
       signal.throwIfAborted();
-      const remark = await work.complete(this.#jobOf(signal));
+      const lack = await work.complete(this.#jobOf(signal));
       signal.throwIfAborted();
       if (this.retryAtMs === Infinity) this.#failures = 0;
-      this.#setState('complete', remark ?? '');
+      this.#isPartial = lack !== undefined;
+      this.#setState('complete', lack ?? '');
     } catch (error) {
       if (signal.aborted) return;
       if (errorCode(error) === 'PIN_REFUSED') {

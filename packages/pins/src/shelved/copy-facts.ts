@@ -9,10 +9,12 @@ export interface CopyHost {
 }
 
 export interface HostRoom extends CopyHost {
-  /** The size that all its copies may have together. 0: the host is being drained. */
+  /** The size that all its copies may have together. */
   readonly roomBytes: number;
   /** The size that its copies may have together with their base packs. */
   readonly roomWithBasesBytes: number;
+  /** See `PinAnswer.isVacating`. */
+  readonly isVacating?: boolean;
   /** False for a host that has left a short time ago, and may come back. Its copies still count. */
   readonly isAvailable: boolean;
 }

@@ -132,5 +132,5 @@ function isSource({ state, bin }: Placed): boolean {
 
 /** Whether the host is being drained, or is in another group. */
 function mustLeave({ bin: { host } }: Placed, { group }: Snapshot): boolean {
-  return host.roomBytes === 0 || (group !== undefined && host.group !== undefined && host.group !== group);
+  return host.isVacating === true || (group !== undefined && host.group !== undefined && host.group !== group);
 }

@@ -9,7 +9,7 @@ import type { Listing } from './listings.ts';
 export interface Decision {
   readonly snapshots: ReadonlyMap<ImageRef, readonly KnownSnapshot[]>;
   readonly changes: ReadonlyMap<KnownSnapshot, CopyChange<KnownSnapshot>>;
-  /** The hosts that had no room in that round. */
+  /** The hosts that were vacating in that round. */
   readonly drainedHosts: ReadonlySet<PeerId>;
   /** False while hosts may still return after a start of the seeder. It adds no copies until then. */
   readonly hasSeenHosts: boolean;
@@ -31,7 +31,7 @@ export function decisionOf(
   return {
     snapshots: Map.groupBy(snapshots, ({ image }) => image),
     changes: new Map(changes.map((change) => [change.snapshot, change])),
-    drainedHosts: new Set(hosts.flatMap(({ peer, roomBytes }) => (roomBytes === 0 ? peer : []))),
+    drainedHosts: new Set(hosts.flatMap(({ peer, isVacating }) => (isVacating ? peer : []))),
     hasSeenHosts,
   };
 }
@@ -47,7 +47,7 @@ export function findMoves(decision: Decision | undefined, listing: Listing, offe
     if (!snapshot) return listing.unknownImages.includes(image) && decision.hasSeenHosts ? 'unplaced' : 'moving';
     const { add = [], remove = [] } = decision.changes.get(snapshot) ?? {};
     const pins = snapshot.pins.filter((listed) => roomOf(listed.listing).isAvailable);
-    const hasOtherHost = pins.some((listed) => listed.pin.state === 'complete' && listed.listing.roomBytes > 0);
+    const hasOtherHost = pins.some((listed) => listed.pin.state === 'complete' && !listed.listing.isVacating);
     if (!pinned && hasOtherHost) return 'moved';
     if (add.length > 0 || remove.includes(peer) || pins.some(({ pin }) => pin.state === 'filling')) return 'moving';
     return decision.hasSeenHosts ? 'unplaced' : 'moving';

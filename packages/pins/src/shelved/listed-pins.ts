@@ -19,8 +19,8 @@ export interface KnownSnapshot extends Snapshot {
 }
 
 export function roomOf(listing: Listing): HostRoom {
-  const { host, roomBytes, roomWithBasesBytes, isConnected, isAnswering } = listing;
-  return { ...host, roomBytes, roomWithBasesBytes, isAvailable: isConnected && isAnswering };
+  const { host, roomBytes, roomWithBasesBytes, isVacating, isConnected, isAnswering } = listing;
+  return { ...host, roomBytes, roomWithBasesBytes, isVacating, isAvailable: isConnected && isAnswering };
 }
 
 export function copyOf({ listing, pin: { state } }: ListedPin): Copy {

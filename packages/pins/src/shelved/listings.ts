@@ -13,6 +13,7 @@ export interface Listing {
   /** See `PinAnswer.roomBytes`. Pins of images that the seeder does not know are subtracted. */
   roomBytes: number;
   roomWithBasesBytes: number;
+  isVacating: boolean;
   /** The pinned images that the seeder does not know. */
   unknownImages: readonly ImageRef[];
   /** Whether the host has answered the last request. */
@@ -58,6 +59,7 @@ export function createListings({ requestPins, isKnown, isExpelled, clock, logger
     listing.roomBytes = Math.max(0, roomBytes - unknownBytes);
     listing.roomWithBasesBytes = Math.max(0, roomWithBasesBytes - unknownBytes);
     listing.unknownImages = unknown.map(({ image }) => image);
+    listing.isVacating = answer.isVacating === true;
     listing.answeredAtMs = clock.now();
     if (known.some(({ state }) => state === 'filling')) listing.dueAtMs = clock.now();
   };
@@ -105,6 +107,7 @@ function newListing(peer: PeerId): Listing {
     pins: new Map(),
     roomBytes: 0,
     roomWithBasesBytes: 0,
+    isVacating: false,
     unknownImages: [],
     isAnswering: true,
     answeredAtMs: -Infinity,

@@ -126,7 +126,7 @@ export class ShelvedCopies {
   hasWholeCopy(image: ImageRef): boolean {
     return this.#listings.all().some((listing) => {
       const pin = listing.pins.get(image);
-      return roomOf(listing).isAvailable && pin?.state === 'complete' && pin.reason === '';
+      return roomOf(listing).isAvailable && pin?.state === 'complete' && !pin.isPartial;
     });
   }
 

@@ -156,6 +156,7 @@ function explainCopies({ pins }: KnownSnapshot): Unready {
   const reachable = pins.filter(({ listing }) => roomOf(listing).isAvailable).map(({ pin }) => pin);
   if (pins.length > 0 && reachable.length === 0) return { reason: 'hosts-away' };
   const [first] = reachable;
-  const haveAllFailed = first !== undefined && reachable.every(({ reason }) => reason !== '');
+  const haveAllFailed =
+    first !== undefined && reachable.every(({ state, isPartial }) => state === 'failed' || isPartial);
   return haveAllFailed ? { reason: 'copy-failed', detail: first.reason } : COPYING;
 }

@@ -25,11 +25,11 @@ export async function listPins(
   const unreachable: string[] = [];
   const listHost = async (host: PeerId, options: Abortable): Promise<void> => {
     const answer = await requestPins(host, { isListing: true }, options);
-    for (const { owner, requester, state, reason, wantedBytes, presentBytes, ...status } of answer.pins) {
+    for (const { owner, requester, state, isPartial, reason, wantedBytes, presentBytes, ...status } of answer.pins) {
       const { ref: image } = asImage({ ref: status.image });
       const untilMs = status.lifeMs === Infinity ? null : Math.round(clock.wallMs() + status.lifeMs);
       const { name } = labels.of(image);
-      pins.push({ host, image, name, owner, requester, state, reason, wantedBytes, presentBytes, untilMs });
+      pins.push({ host, image, name, owner, requester, state, isPartial, reason, wantedBytes, presentBytes, untilMs });
     }
   };
   const hosts = [self, ...others].map(({ peer }) => peer);

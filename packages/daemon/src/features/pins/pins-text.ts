@@ -31,8 +31,7 @@ function rowOf(group: readonly ListedPin[], names: Names): string[] {
   const { name, image, owner } = group[0] as ListedPin;
   const hosts = [...new Set(group.map(({ host }) => names.host(host)))].sort();
   const requesters = new Set(group.flatMap(({ requester }) => (requester === '' ? [] : names.host(requester))));
-  // The reason of a complete copy names the part that it lacks.
-  const failure = group.find(({ state, reason }) => state === 'failed' || (owner === 'shelve' && reason !== ''));
+  const failure = group.find(({ state, isPartial }) => state === 'failed' || isPartial);
   const remarks = [
     requesters.size > 0 ? `for ${hostsText([...requesters].sort())}` : undefined,
     failure && `${names.host(failure.host)}: ${failure.reason}`,
