@@ -205,7 +205,7 @@ export function dialError(error: unknown, target: string): SwarmError {
     );
   }
   return new SwarmError('SWARM_UNREACHABLE', `cannot connect to ${target}: ${tried.map(messageOf).join('; ')}`, {
-    details,
+    details: { target, systemCodes: tried.flatMap((one) => errorCode(one) ?? []) },
     cause: error,
     canRetry: true,
   });

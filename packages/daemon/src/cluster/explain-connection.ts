@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { errorCode, isTimeout, messageOf, within } from '@quarry/runtime';
+import { errorCode, isCodedError, isTimeout, messageOf, within } from '@quarry/runtime';
 import type { Abortable, Clock } from '@quarry/runtime';
 
 interface ConnectionProblem {
@@ -32,7 +32,9 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
   const message = messageOf(error);
   if (errorCode(error) !== 'SWARM_UNREACHABLE')
     return { message: `this host did not try to connect to ${at}: ${message}`, advice: 'Solve this problem first.' };
-  if (/ECONNREFUSED/.test(message))
+  const codes = isCodedError(error) ? error.details.systemCodes : undefined;
+  const has = (...wanted: string[]): boolean => Array.isArray(codes) && wanted.some((code) => codes.includes(code));
+  if (has('ECONNREFUSED'))
     return {
       message: `${at} refuses the connection: the port is closed`,
       advice: `Start the seeder on that host ("systemctl start quarry-seeder"). If it runs, ${
@@ -41,12 +43,12 @@ export function explainConnection(address: string, error: unknown): ConnectionPr
           : `open TCP ${port} and ${port + 1} in its firewall`
       }.`,
     };
-  if (/ENOTFOUND|EAI_AGAIN/.test(message))
+  if (has('ENOTFOUND', 'EAI_AGAIN'))
     return {
       message: `the host name ${host} is unknown`,
       advice: 'Correct the name, or use the IP address of the seeder.',
     };
-  if (/EHOSTUNREACH|ENETUNREACH|EADDRNOTAVAIL|EAFNOSUPPORT/.test(message))
+  if (has('EHOSTUNREACH', 'ENETUNREACH', 'EADDRNOTAVAIL', 'EAFNOSUPPORT'))
     return {
       message: `there is no route to ${at}`,
       advice: `Check the address and the ${host.includes(':') ? 'IPv6 ' : ''}network of this host. A firewall can cause this, too: open TCP ${port} and ${port + 1}.`,
