@@ -38,7 +38,7 @@ const slow = [
   'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views,views/hostile-qemu-img}.test.ts',
   'packages/seeder/test/views/view-maker.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
-  'packages/store/test/{agreement,crash,damage,disk-full,optional-pack-store,store-directory}.test.ts',
+  'packages/cache/test/{agreement,crash,damage,disk-full,optional-pack-cache,cache-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',
   'packages/nova/test/{base-placer,killed-placer,place-disk,placer}.test.ts',
   'packages/gateway/test/{framing,upload/upload-permits}.test.ts',

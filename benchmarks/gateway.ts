@@ -205,7 +205,7 @@ function warmDownloads(setup: Setup): readonly Contestant[] {
     {
       name: names.warm,
       async run() {
-        await warmPages(image, options.directory, options.signal, join(root, 'node', 'store'));
+        await warmPages(image, options.directory, options.signal, join(root, 'node', 'cache'));
         return await download(setup, fileUrl(node.url, imageId), node);
       },
     },

@@ -3,17 +3,17 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import { basename, dirname, join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
 import type { Signer } from '@quarry/content';
-import { createCompute, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
+import { createCompute, ingestImage, openSparse, writeCachedImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
-import type { DiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
+import type { DiskCache } from '@quarry/cache';
 import { warm, warmAll } from './files.ts';
 
 export interface ImageOrder {
   readonly doing: 'ingest' | 'rebuild';
-  /** The store's directory. */
-  readonly store: string;
+  /** The cache's directory. */
+  readonly cache: string;
   /** The image to ingest, or where to rebuild it. */
   readonly path: string;
 }
@@ -29,35 +29,35 @@ function createSigner(): Signer {
 
 const compute = createCompute({ clock: systemClock });
 
-async function ingest({ packs: store, images: catalog }: DiskStore, path: string): Promise<void> {
+async function ingest({ packs: cache, images: catalog }: DiskCache, path: string): Promise<void> {
   const origin = createDirectoryOrigin({ clock: systemClock }, { directory: dirname(path) });
   const image = await origin.describe(imageRef(basename(path)));
-  const deps = { store, catalog, signer: createSigner(), clock: systemClock, logger: silentLogger, compute };
+  const deps = { cache, catalog, signer: createSigner(), clock: systemClock, logger: silentLogger, compute };
   const pool = compute.blocks.openPool();
   const source = { ...(await openSparse(origin, image, { pool })), pool, imageBytes: image.imageBytes };
   await ingestImage(deps, { ...source, ref: image.ref, domain: publicDomain });
   await origin.close();
 }
 
-/** The one image that was ingested into this store. */
-async function rebuild({ packs: store, images: catalog }: DiskStore, path: string): Promise<void> {
+/** The one image that was ingested into this cache. */
+async function rebuild({ packs: cache, images: catalog }: DiskCache, path: string): Promise<void> {
   for await (const record of catalog.listRecords()) {
     const manifest = await catalog.findManifest(record.manifest);
-    if (!manifest) throw new Error(`the store has no manifest ${record.manifest}`);
-    const deps = { store, random: systemRandom, logger: silentLogger, compute };
-    return await writeStoredImage(deps, manifest, path);
+    if (!manifest) throw new Error(`the cache has no manifest ${record.manifest}`);
+    const deps = { cache, random: systemRandom, logger: silentLogger, compute };
+    return await writeCachedImage(deps, manifest, path);
   }
-  throw new Error('nothing was ingested into this store');
+  throw new Error('nothing was ingested into this cache');
 }
 
-const store = await createDiskStore({ clock: systemClock, logger: silentLogger }, { directory: order.store });
-await (order.doing === 'ingest' ? warm(order.path, signal) : warmAll(join(order.store, 'packs'), signal));
+const cache = await createDiskCache({ clock: systemClock, logger: silentLogger }, { directory: order.cache });
+await (order.doing === 'ingest' ? warm(order.path, signal) : warmAll(join(order.cache, 'packs'), signal));
 const cpuBefore = process.cpuUsage();
 const startMs = systemClock.now();
-await (order.doing === 'ingest' ? ingest(store, order.path) : rebuild(store, order.path));
+await (order.doing === 'ingest' ? ingest(cache, order.path) : rebuild(cache, order.path));
 const seconds = (systemClock.now() - startMs) / 1000;
 const { user, system } = process.cpuUsage(cpuBefore);
 const peakRssMiB = process.resourceUsage().maxRSS / 1024;
 console.log(JSON.stringify({ seconds, cpuSeconds: (user + system) / 1e6, peakRssMiB }));
 await compute.close();
-await store.close();
+await cache.close();

@@ -12,23 +12,23 @@ import { runTimed } from './processes.ts';
 const contents = { 'random-disk': writeRandomDisk, 'zero-heavy-disk': writeZeroHeavyDisk } as const;
 const parts = Object.keys(contents) as (keyof typeof contents)[];
 
-/** Into an empty store. */
+/** Into an empty cache. */
 export const ingest: Bench = {
   about: 'a file into an empty cache, compared with cp of the file',
   parts,
   run: (options) =>
-    againstCp('ingest', options, async (path) => (store) => runOurs({ doing: 'ingest', store, path }, options)),
+    againstCp('ingest', options, async (path) => (cache) => runOurs({ doing: 'ingest', cache, path }, options)),
 };
 
-/** From a store whose packs are in the page cache. */
+/** From a cache whose packs are in the page cache. */
 export const rebuild: Bench = {
   about: 'an image out of a warm cache, compared with cp of the file',
   parts,
   run: (options) =>
     againstCp('rebuild', options, async (path) => {
-      const store = `${path}-store`;
-      await runOurs({ doing: 'ingest', store, path }, options);
-      return (target) => runOurs({ doing: 'rebuild', store, path: target }, options);
+      const cache = `${path}-cache`;
+      await runOurs({ doing: 'ingest', cache, path }, options);
+      return (target) => runOurs({ doing: 'rebuild', cache, path: target }, options);
     }),
 };
 

@@ -1,19 +1,19 @@
-// Counts the work that one image causes in a real store, among few other images and among many.
+// Counts the work that one image causes in a real cache, among few other images and among many.
 import { randomBytes } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, domain, fixed64k, imageRef, limits } from '@quarry/content';
 import { sampleRecord } from '@quarry/content/conformance';
 import { removeImage } from '@quarry/image';
 import { silentLogger as logger, systemClock as clock } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
-import { createCalls } from '../packages/store/src/calls.ts';
-import { openDatabase } from '../packages/store/src/database.ts';
-import type { Database } from '../packages/store/src/database.ts';
-import { createDiskImageCatalog } from '../packages/store/src/disk-image-catalog.ts';
-import { createSpaceCalls } from '../packages/store/src/evict-packs.ts';
-import { openPackStoreParts } from '../packages/store/src/open-store-parts.ts';
-import { openStoreDirectory } from '../packages/store/src/store-directory.ts';
-import { storeSettings } from '../packages/store/src/store-settings.ts';
-import { temporaryStore } from '../packages/store/test/temporary-store.ts';
+import { createCalls } from '../packages/cache/src/calls.ts';
+import { openDatabase } from '../packages/cache/src/database.ts';
+import type { Database } from '../packages/cache/src/database.ts';
+import { createDiskImageCatalog } from '../packages/cache/src/disk-image-catalog.ts';
+import { createSpaceCalls } from '../packages/cache/src/evict-packs.ts';
+import { openPackCacheParts } from '../packages/cache/src/open-cache-parts.ts';
+import { openCacheDirectory } from '../packages/cache/src/cache-directory.ts';
+import { cacheSettings } from '../packages/cache/src/cache-settings.ts';
+import { temporaryCache } from '../packages/cache/test/temporary-cache.ts';
 
 const project = domain('project:one');
 const commonDigest = randomBytes(limits.digestBytes);
@@ -36,15 +36,15 @@ function countingReads(database: Database, counts: { indexBytes: number }): Data
   };
 }
 
-async function openCountingStore() {
-  const temporary = await temporaryStore();
-  await temporary.store.close();
-  const settings = storeSettings({ directory: temporary.directory, keepsDescriptors: true });
-  const directory = await openStoreDirectory(settings.directory, settings.spareIndex);
+async function openCountingCache() {
+  const temporary = await temporaryCache();
+  await temporary.cache.close();
+  const settings = cacheSettings({ directory: temporary.directory, keepsDescriptors: true });
+  const directory = await openCacheDirectory(settings.directory, settings.spareIndex);
   const counts = { indexBytes: 0, packVisits: 0 };
   const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
   const database = countingReads(await openDatabase(directory.index, { ...sizes, logger }), counts);
-  const parts = await openPackStoreParts({ clock, logger, database, directory }, settings);
+  const parts = await openPackCacheParts({ clock, logger, database, directory }, settings);
   onTestFinished(async () => {
     parts.recency.close();
     await database.close();
@@ -73,19 +73,19 @@ async function openCountingStore() {
     await catalog.putManifest(manifest);
     await catalog.putRecord({ ...sampleRecord({ ref }), manifest: manifest.id });
   };
-  const store = { ...createSpaceCalls(parts, calls), access: () => expect.unreachable() };
-  return { store, catalog, counts, add };
+  const cache = { ...createSpaceCalls(parts, calls), access: () => expect.unreachable() };
+  return { cache, catalog, counts, add };
 }
 
 test('adding and deleting one image costs the same among 100 images and among 300', async () => {
-  const { store, catalog, counts, add } = await openCountingStore();
+  const { cache, catalog, counts, add } = await openCountingCache();
   const costAmong = async (images: number): Promise<typeof counts> => {
-    while (store.usage().packs < images) await add(`image ${store.usage().packs}`);
+    while (cache.usage().packs < images) await add(`image ${cache.usage().packs}`);
     Object.assign(counts, { indexBytes: 0, packVisits: 0 });
     await add('one');
-    await store.evict(0);
-    await removeImage({ store, catalog }, imageRef('one'));
-    expect(store.usage().packs).toBe(images);
+    await cache.evict(0);
+    await removeImage({ cache, catalog }, imageRef('one'));
+    expect(cache.usage().packs).toBe(images);
     return { ...counts };
   };
   const amongFew = await costAmong(100);

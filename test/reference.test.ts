@@ -64,7 +64,7 @@ function block(text: string): string {
 /** Error codes are declared as `/** meaning *\/ | 'CODE'`. */
 function errorsPage(): string {
   const rows = globSync(
-    'packages/{content,daemon,dedup,download,files,gateway,image,network,nova,origin,seeder,store,tracker,transfer}/src/**/*.ts',
+    'packages/{content,daemon,dedup,download,files,gateway,image,network,nova,origin,seeder,cache,tracker,transfer}/src/**/*.ts',
     {
       cwd: root,
     },

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { publicDomain } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { createCompute } from '../packages/image/src/threads/compute.ts';
 import type { Compute } from '../packages/image/src/threads/compute.ts';
@@ -30,14 +30,14 @@ test.for([
 ])('an image is intact after $threads threads have written buffers of $lengths bytes', async ({ threads, lengths }) => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-ingest-'));
   onTestFinished(() => rm(directory, { recursive: true }));
-  const disk = await createDiskStore(
+  const disk = await createDiskCache(
     { clock: systemClock, logger: silentLogger },
     { directory, reserveBytes: 0, reservePart: 0 },
   );
   onTestFinished(() => disk.close());
   const compute = await startThreads(threads);
   const write = vi.spyOn(compute, 'write');
-  const node = { ...createTestNode(), store: disk.packs, compute };
+  const node = { ...createTestNode(), cache: disk.packs, compute };
   const image = Buffer.concat([noise(9 * MIB, 1), Buffer.alloc(MIB), noise(MIB, 1), noise(7 * MIB + 123, 2)]);
   const source = { ref: anyRef, domain: publicDomain, bytes: streamOf(image, lengths), imageBytes: image.length };
   const { manifest } = await ingestImage(node, source);

@@ -63,7 +63,7 @@ async function sharesOf(host: TestHost, work: () => Promise<unknown>): Promise<n
 
 /** Receives the four segments of `large` at once. */
 async function receiveLarge(from: Parameters<TestHost['receive']>[0]): Promise<void> {
-  await receiver.store.discard([large.descriptor.id]);
+  await receiver.cache.discard([large.descriptor.id]);
   await until(() => sender.transfer.figures().servedStreams === 0);
   let hasFour = false;
   gate.isOpen = () => (hasFour ||= sender.transfer.figures().servedStreams === 4);

@@ -1,5 +1,5 @@
 // Runs tests and ends with their count. `npm test` runs the quick ones, `npm run test:all` all of them. Further
-// arguments go to vitest, and a filter looks at all tests: `npm test -- packages/store`, `npm test -- -t 'torn write'`.
+// arguments go to vitest, and a filter looks at all tests: `npm test -- packages/cache`, `npm test -- -t 'torn write'`.
 import { join } from 'node:path';
 import { parseCLI, startVitest, type Reporter, type Vitest } from 'vitest/node';
 import { printCoverage } from './coverage.ts';

@@ -3,10 +3,10 @@ import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createManifestBuilder, domain, fixed64k, limits } from '@quarry/content';
-import type { Manifest, PackStage, PackStore } from '@quarry/content';
+import type { Manifest, PackStage, PackCache } from '@quarry/content';
 import { createCompute } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { digestOfContent } from '../../packages/download/src/images/digest-of-content.ts';
 import { ChunkPacker } from '../../packages/image/src/ingest/chunk-packer.ts';
 import { reorderChunks } from '../../packages/seeder/src/views/reorder-chunks.ts';
@@ -47,18 +47,18 @@ async function measure<T>(name: string, work: () => Promise<T>): Promise<T> {
 }
 
 /** The cache gets only the descriptors and the index, because the chunks would not fit on the disk. */
-async function ingest(packs: PackStore, chunkCount: number): Promise<Manifest> {
+async function ingest(packs: PackCache, chunkCount: number): Promise<Manifest> {
   const stage: PackStage = { async append() {}, finish: (pack) => packs.addPack(pack), async discard() {} };
-  const store = { ...packs, stagePack: async () => stage };
+  const cache = { ...packs, stagePack: async () => stage };
   const digests = async ({ length }: readonly Uint8Array[]) => randomBytes(length * limits.digestBytes);
   const compute = { ...createCompute({ maxThreads: 0 }), digests };
-  const packer = new ChunkPacker({ store, compute }, { domain: project, seed: randomBytes(limits.digestBytes) });
+  const packer = new ChunkPacker({ cache, compute }, { domain: project, seed: randomBytes(limits.digestBytes) });
   const run = Array.from({ length: RUN_CHUNKS }, () => new Uint8Array(CHUNK_BYTES));
-  await measure('cut and store', async () => {
+  await measure('cut and cache', async () => {
     for (let added = 0; added < chunkCount; added += RUN_CHUNKS) {
       packer.add(run);
       await packer.endBatch(() => {}, CHUNK_BYTES);
-      // An upload yields while it waits for data. Without that, the store could not keep up.
+      // An upload yields while it waits for data. Without that, the cache could not keep up.
       await new Promise((resolve) => setImmediate(resolve));
     }
   });
@@ -91,17 +91,17 @@ function qcow2Cluster(index: number, fileBytes: number): Buffer {
 
 const [directory = '', chunkCount] = process.argv.slice(2);
 const deps = { clock: systemClock, logger: silentLogger };
-const store = await measure('open an empty cache', () =>
-  createDiskStore(deps, { directory: join(directory, 'store') }),
+const cache = await measure('open an empty cache', () =>
+  createDiskCache(deps, { directory: join(directory, 'cache') }),
 );
-const manifest = await ingest(store.packs, Number(chunkCount));
-await measure('save the manifest', () => store.images.putManifest(manifest));
-await measure('prove the offer', () => digestOfContent(store.packs, manifest));
+const manifest = await ingest(cache.packs, Number(chunkCount));
+await measure('save the manifest', () => cache.images.putManifest(manifest));
+await measure('prove the offer', () => digestOfContent(cache.packs, manifest));
 await measure('make the raw image', () =>
   reorderChunks(randomBytes(limits.digestBytes), manifest, async (offset, length) =>
     qcow2Cluster(offset / CHUNK_BYTES, manifest.imageBytes).subarray(0, length),
   ),
 );
-await measure('hold all descriptors', () => Array.fromAsync(manifest.packs, (pack) => store.packs.findPack(pack)));
-await store.close();
+await measure('hold all descriptors', () => Array.fromAsync(manifest.packs, (pack) => cache.packs.findPack(pack)));
+await cache.close();
 console.log(JSON.stringify(steps));

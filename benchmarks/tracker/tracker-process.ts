@@ -1,4 +1,4 @@
-// A seeder's tracker without a store. The first message starts it, and each later one asks for its CPU time.
+// A seeder's tracker without a cache. The first message starts it, and each later one asks for its CPU time.
 import { once } from 'node:events';
 import { createLibp2pNetwork } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';

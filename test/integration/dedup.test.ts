@@ -5,7 +5,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef, publicDomain } from '@quarry/content';
 import type { Signer } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import type { IngestReport } from '@quarry/image';
 import { silentLogger, systemClock } from '@quarry/runtime';
@@ -66,11 +66,11 @@ describeWith(['e2fsprogs', 'qemu-utils'], 'related disk images', () => {
   });
 });
 
-/** Ingests images one after the other into one store. Returns the report of the last. */
+/** Ingests images one after the other into one cache. Returns the report of the last. */
 async function ingestAll(paths: readonly string[]): Promise<IngestReport> {
-  const store = createMemoryPackStore();
+  const cache = createMemoryPackCache();
   const deps = {
-    store,
+    cache,
     catalog: createMemoryImageCatalog(),
     signer: createSigner(),
     clock: systemClock,
@@ -84,7 +84,7 @@ async function ingestAll(paths: readonly string[]): Promise<IngestReport> {
       ({ report } = await ingestImage(deps, source));
     }
   } finally {
-    await store.close();
+    await cache.close();
   }
   if (!report) throw new Error('no image to ingest');
   return report;

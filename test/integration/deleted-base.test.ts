@@ -72,6 +72,6 @@ describeWithGlance('a seeder with images that share chunks', () => {
 
   test('lets go of purged images at once', async () => {
     await seeder.client.call(purgeImages, { what: 'all', isClusterWide: false });
-    expect((await seeder.client.call(showStatus)).store).toMatchObject({ packs: 0, presentBytes: 0 });
+    expect((await seeder.client.call(showStatus)).cache).toMatchObject({ packs: 0, presentBytes: 0 });
   });
 });

@@ -96,13 +96,13 @@ describeIf(missingForFuse, 'the records of downloads', () => {
   test.for(cases)('$together: all reports agree, and each chunk that has arrived counts once', async (chosen) => {
     const { together, disk } = chosen;
     for (const node of nodes) {
-      const storedBytes = async (): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
-      const before = await storedBytes();
+      const cachedBytes = async (): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
+      const before = await cachedBytes();
       await Promise.all(together.map((kind) => download(node, kind, disk)));
       // A prefetch has nothing to download if the others were quicker.
       const sure = together.filter((kind) => kind !== 'prefetch' || together.length === 1);
       const records = await awaitRecords(node, disk, sure);
-      expect(await storedBytes()).toBe(before + disk.dataBytes);
+      expect(await cachedBytes()).toBe(before + disk.dataBytes);
       expect(receivedOf(bytesOf(records))).toBe(disk.dataBytes);
       // Nova gets the hole, too.
       for (const { via, bytesBySource } of records)

@@ -43,14 +43,14 @@ test('if no other host has room, the drain ends and names the snapshot, which st
 test('the drained host sends its only copy to a host with room, and deletes it afterwards', async () => {
   const { client } = site.seeder.member();
   await client.call(evictPacks, { maxBytes: 0 });
-  expect((await client.call(showStatus)).store.presentBytes).toBe(0);
+  expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
   roomy = await site.add('roomy');
   await runOn(site.seeder, 'hosts', 'approve', 'roomy', '--yes');
   // The seeder decides every few seconds, so its first answer can be from before the approval.
   await until(async () => (await drain(site.seeder, '--node', 'leaving')).code === 0);
   expect([await hasPinned(leaving, snapshot), await hasPinned(roomy, snapshot)]).toEqual([false, true]);
   await expect.poll(() => findOnDisks(snapshot, [leaving, full, roomy])).toEqual(['roomy']);
-  expect((await client.call(showStatus)).store.presentBytes).toBe(0);
+  expect((await client.call(showStatus)).cache.presentBytes).toBe(0);
 });
 
 test('the drain waits for a snapshot that the host has only just uploaded', async () => {

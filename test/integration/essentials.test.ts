@@ -26,7 +26,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster?.stop());
 
-test('a node downloads an image from a seeder, byte for byte, and finds no damage in its store', async () => {
+test('a node downloads an image from a seeder, byte for byte, and finds no damage in its cache', async () => {
   const node = await cluster.startNode('node', joining());
   const socket = ['--socket', join(node.directory, 'control.sock')];
   expect(await cluster.run('fetch', 'disk.raw', at('disk.raw'), ...socket)).toMatchObject({ code: 0, err: '' });

@@ -1,4 +1,4 @@
-// Whatever happens to the store of a node, Nova gets the right image and the daemon lives.
+// Whatever happens to the cache of a node, Nova gets the right image and the daemon lives.
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdir, readFile, writeFile } from 'node:fs/promises';
@@ -93,7 +93,7 @@ async function download(index: number, fault: string): Promise<boolean> {
   return readFromGlance.has(path);
 }
 
-test('an error at a random call of the store does not stop the start of a daemon', async () => {
+test('an error at a random call of the cache does not stop the start of a daemon', async () => {
   for (let turn = 0, count = 0; count < FAULTS_AT_START; turn += 1) {
     const node = await startNode('starting', `${CODES[count % 4]} ${below(20)} ${1 + below(3)}`);
     count = (await faultsOf('starting')).length;
@@ -102,7 +102,7 @@ test('an error at a random call of the store does not stop the start of a daemon
   }
 });
 
-test('an error at a random call of the store does not harm a download from a seeder, Glance or the store', async () => {
+test('an error at a random call of the cache does not harm a download from a seeder, Glance or the cache', async () => {
   const node = await startNode('running');
   let next = 0;
   for (let count = 0; count < FAULTS_IN_DOWNLOADS; count = (await faultsOf('running')).length) {
@@ -114,7 +114,7 @@ test('an error at a random call of the store does not harm a download from a see
   await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
 });
 
-test('a store that cannot be opened is reported, and returns with its images', async () => {
+test('a cache that cannot be opened is reported, and returns with its images', async () => {
   const first = await startNode('returning');
   await expect.poll(() => download(0, 'EIO 0 0')).toBe(false);
   await first.kill('SIGTERM');
@@ -123,7 +123,7 @@ test('a store that cannot be opened is reported, and returns with its images', a
   expect(await warningsOf(node)).toMatch(/the cache does not work.*read-only/i);
   await download(0, 'EIO 0 0');
   await expect.poll(() => warningsOf(node)).not.toContain('the cache does not work');
-  expect((await node.client.call(showStatus, {})).store.presentBytes).toBeGreaterThan(0);
+  expect((await node.client.call(showStatus, {})).cache.presentBytes).toBeGreaterThan(0);
   expect(await download(0, 'EIO 0 0')).toBe(false);
 });
 

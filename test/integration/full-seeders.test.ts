@@ -61,7 +61,7 @@ describeWithGlance('two full seeders', () => {
     expect(ofFirst.offered + ofSecond.offered).toBe(ids.length);
     expect(await Promise.all(seeders.map(storeBytesOf))).toEqual(before);
     for (const seeder of seeders)
-      expect((await seeder.member().client.call(showStatus)).store.storedBytes).toBe(BASE.length);
+      expect((await seeder.member().client.call(showStatus)).cache.cachedBytes).toBe(BASE.length);
 
     await (ofFirst.offered > ofSecond.offered ? first : second).kill();
     const unshelving = await startHost('unshelving');

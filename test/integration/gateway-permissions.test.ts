@@ -12,7 +12,7 @@ import { hasSigned, startGatewayNode } from './support/gateway-node.ts';
 import type { GatewayNode } from './support/gateway-node.ts';
 import { startGlanceSeeder } from './support/glance-seeder.ts';
 
-describeWithOpenStack('an image that lies in the store of a node', () => {
+describeWithOpenStack('an image that lies in the cache of a node', () => {
   let cluster: Cluster;
   let cloud: Cloud;
   let node: GatewayNode;
@@ -41,7 +41,7 @@ describeWithOpenStack('an image that lies in the store of a node', () => {
     const response = await fetch(`${node.url}/v2/images/${id}/file`, { headers });
     return data.equals(await response.bytes()) ? 'image' : response.status;
   };
-  const storeImageOfAlice = async (name: string): Promise<string> => {
+  const cacheImageOfAlice = async (name: string): Promise<string> => {
     const { id } = await cloud.as(cloud.alice).createImage({ name, diskFormat: 'raw', bytes: data });
     expect(await download(id, cloud.nova.token)).toBe('image');
     await hasSigned(node, [id]);
@@ -49,7 +49,7 @@ describeWithOpenStack('an image that lies in the store of a node', () => {
   };
 
   test('goes to the project that owns it, and to no other', async () => {
-    const id = await storeImageOfAlice('mine');
+    const id = await cacheImageOfAlice('mine');
     expect(await download(id, cloud.alice.token)).toBe('image');
     expect(await download(id, cloud.bob.token)).toBe(404);
     expect(await download(id)).toBe(401);
@@ -57,13 +57,13 @@ describeWithOpenStack('an image that lies in the store of a node', () => {
   });
 
   test('is refused if Glance shows it to the caller, but forbids the download', async () => {
-    const id = await storeImageOfAlice('locked');
+    const id = await cacheImageOfAlice('locked');
     expect((await cloud.as(cloud.alice).getImage(id)).status).toBe('active');
     expect(await download(id, cloud.alice.token)).toBe(403);
   });
 
   test('is refused when it is deactivated', async () => {
-    const id = await storeImageOfAlice('off');
+    const id = await cacheImageOfAlice('off');
     await cloud.as(cloud.alice).deactivate(id);
     expect(await download(id, cloud.alice.token)).toBe(403);
   });

@@ -61,7 +61,7 @@ describeWithGlance('nodes before a real Glance', () => {
   test('an image that no seeder has signed is compared with Glance’s hash in any case, and is not stored', async () => {
     const request = { image: ids[1] ?? '', destination: join(first.directory, 'unsigned') };
     expect(await fetchImage(first.client, request)).toMatchObject({ isSigned: false, isHashChecked: true });
-    expect((await first.client.call(showStatus)).store.presentBytes).toBe(0);
+    expect((await first.client.call(showStatus)).cache.presentBytes).toBe(0);
   });
 
   test('a seeder takes its images from Glance by reference, and gives them', async () => {

@@ -9,7 +9,7 @@ import { promisify } from 'node:util';
 import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { GlanceImage } from '@quarry/gateway';
-import { readStoredImage, writeStoredImage } from '@quarry/image';
+import { readCachedImage, writeCachedImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterAll, beforeAll, expect, test, vi } from 'vitest';
 import { findFormatObstacle } from '../../packages/nova/src/prepare/decide.ts';
@@ -131,7 +131,7 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
     for (const [name] of images) {
       const view = await seeder.viewOf(name);
       expect(view !== undefined, name).toBe(outcomes[name] === PUBLISHED);
-      if (view) await writeStoredImage({ ...seeder, random }, view, join(directory, `${name}.view`));
+      if (view) await writeCachedImage({ ...seeder, random }, view, join(directory, `${name}.view`));
       if (view) await expectSame(join(directory, `${name}.view`), join(directory, `${name}.base`));
     }
     await rm(directory, { recursive: true });
@@ -198,20 +198,20 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
     vi.stubEnv('PATH', '');
     const owner = below(2) ? publicDomain : domain('project:a');
     const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', domain: owner });
-    const before = withoutQemu.store.usage().presentBytes;
+    const before = withoutQemu.cache.usage().presentBytes;
     await vi.waitUntil(() => !withoutQemu.maker().isMaking(imageRef(name)), { timeout: 60_000, interval: 1 });
     vi.unstubAllEnvs();
     const view = await withoutQemu.viewOf(name);
     if (view) {
-      expect(withoutQemu.store.usage().presentBytes - before, name).toBeLessThanOrEqual(2 * CHUNK);
+      expect(withoutQemu.cache.usage().presentBytes - before, name).toBeLessThanOrEqual(2 * CHUNK);
       await writeFile(join(root, 'drawn'), file);
       await run('qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', 'drawn', 'drawn.raw');
-      await writeStoredImage({ ...withoutQemu, random }, view, join(root, `${name}.view`));
+      await writeCachedImage({ ...withoutQemu, random }, view, join(root, `${name}.view`));
       await expectSame(join(root, `${name}.view`), join(root, 'drawn.raw'));
       await rm(join(root, `${name}.view`));
     }
     seeded.release();
-    if (withoutQemu.store.usage().storedBytes > 64 * MIB) await withoutQemu.store.evict(0);
+    if (withoutQemu.cache.usage().cachedBytes > 64 * MIB) await withoutQemu.cache.evict(0);
     return { isFixed: seeded.manifest.cutter.name === fixed64k.name, hasView: view !== undefined };
   }
 
@@ -323,12 +323,12 @@ describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'guest views', () => {
     const offsets = [65_536, 17 * MIB, 20_000 * MIB, 51_200 * MIB - 65_536];
     await run('qemu-img', 'create', '-f', 'qcow2', 'sparse', '50G');
     await run('qemu-io', ...offsets.flatMap((at, index) => ['-c', `write -P ${index + 1} ${at} 64k`]), 'sparse');
-    seeder.limits.maxBytes = seeder.store.usage().storedBytes + 16 * MIB;
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 16 * MIB;
     await seeder.seed('sparse', await readFile(join(root, 'sparse')), { format: 'qcow2' });
     expect(await seeder.outcome('sparse')).toBe(PUBLISHED);
     const view = (await seeder.viewOf('sparse')) as Manifest;
     const found: (readonly number[])[] = [];
-    for await (const { offset, bytes } of readStoredImage(seeder, view))
+    for await (const { offset, bytes } of readCachedImage(seeder, view))
       if (bytes) found.push([offset, bytes.length, ...new Set(bytes)]);
     expect([view.imageBytes, found]).toEqual([51_200 * MIB, offsets.map((at, index) => [at, 65_536, index + 1])]);
   });

@@ -16,7 +16,7 @@ const NODES = 4;
 const BYTES_PER_SECOND = Number(process.env.QUARRY_DELAY_RATE ?? 4e6);
 const MIB = Number(process.env.QUARRY_DELAY_MIB ?? 16);
 const MAX_DOWNLOAD_MS = 1000 * Math.max(100, MIB);
-const [stored, wanted] = [newImage(MIB), newImage(MIB)];
+const [cached, wanted] = [newImage(MIB), newImage(MIB)];
 
 /** The time that the main thread of a daemon has waited for a core, on average (sched-stats in the Linux manual). */
 function runQueueSeconds(daemons: readonly Member[]): number {
@@ -40,16 +40,16 @@ async function timeDownloads(nodes: readonly GatewayNode[], image: GlanceImage) 
 describe('honest downloads are hardly delayed by a host that', { retry: 1 }, () => {
   test.for(Object.entries(attacks))('%s', async ([name, attack], { expect }) => {
     const flags = ['--upload-rate', `${BYTES_PER_SECOND}B/s`];
-    await using world = await createAttackedCluster([stored, wanted]);
+    await using world = await createAttackedCluster([cached, wanted]);
     await world.seeder.client.call(changeLimits, { originBytesPerSecond: BYTES_PER_SECOND, isClusterWide: true });
     const nodes = await Promise.all(range(NODES).map((at) => world.startNode(`node-${at}`, ...flags)));
-    const calm = await timeDownloads(nodes, stored);
+    const calm = await timeDownloads(nodes, cached);
 
     const ending = new AbortController();
     using _ = { [Symbol.dispose]: () => ending.abort() };
     const daemons = [world.seeder, ...nodes];
     const { signal } = ending;
-    const countActs = await attack({ world, daemons, stored, wanted, bytesPerSecond: BYTES_PER_SECOND, signal });
+    const countActs = await attack({ world, daemons, cached, wanted, bytesPerSecond: BYTES_PER_SECOND, signal });
     const attacked = await timeDownloads(nodes, wanted);
     ending.abort();
 

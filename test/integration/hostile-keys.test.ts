@@ -76,11 +76,11 @@ test('no host keeps a deactivated image', async () => {
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);
   for (const node of [running, stopped]) {
     expect(await boots(node, locked)).toBe(true);
-    await until(async () => (await statusOf(node)).store.presentBytes === locked.bytes.length);
+    await until(async () => (await statusOf(node)).cache.presentBytes === locked.bytes.length);
   }
   await stopped.kill('SIGTERM');
   watched.glance.deactivate(locked);
-  const isEmpty = async (host: Member): Promise<boolean> => (await statusOf(host)).store.presentBytes === 0;
+  const isEmpty = async (host: Member): Promise<boolean> => (await statusOf(host)).cache.presentBytes === 0;
   for (const host of [watched.seeder, running]) await until(() => isEmpty(host));
   const returned = await watched.startNode('stopped');
   await until(() => isEmpty(returned));

@@ -56,7 +56,7 @@ describe('a node killed by SIGKILL', () => {
     if (isWhole) expect(await countWrongBytes(image.path, destination)).toBe(0);
 
     const second = await cluster.startNode(name, flags);
-    const keptBytes = (await second.client.call(showStatus)).store.presentBytes;
+    const keptBytes = (await second.client.call(showStatus)).cache.presentBytes;
     const { bytesBySource } = await fetchImage(second.client, { ...request, overwrite: true });
     expect(await countWrongBytes(image.path, destination)).toBe(0);
     const refetched = bytesBySource.peer + bytesBySource.seeder + bytesBySource.origin;

@@ -61,7 +61,7 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   await until(async () => (await Array.fromAsync(seeder.catalog.listRecords())).length === 0);
   await Promise.all([host.close(), seeder.close()]);
   seeder = await open('seeder');
-  await seeder.store.evict(0);
+  await seeder.cache.evict(0);
   expect(await findGuestView(giveToken(await openNode('other')), image, { searchMs: 0 })).toBeUndefined();
 
   host = await openNode('host');
@@ -72,7 +72,7 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   await file.close();
   expect(bytes.equals(rawBytes(1))).toBe(true);
   second.release();
-  await until(async () => seeder.store.usage().storedBytes === 0);
+  await until(async () => seeder.cache.usage().cachedBytes === 0);
 });
 
 test('a stopped seeder names the host for which it keeps a view, until that host has released it', async () => {
@@ -93,7 +93,7 @@ test('a stopped seeder names the host for which it keeps a view, until that host
   const second = host.pinLazyView(view.record);
   await until(() => second.isKept());
   second.release();
-  await until(async () => (await seeder.store.pins()).size === 0);
+  await until(async () => (await seeder.cache.pins()).size === 0);
   await seeder.close();
   expect((await findDependents()).err).not.toContain(host.self.peer);
 });

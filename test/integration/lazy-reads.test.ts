@@ -91,6 +91,6 @@ describeIf(missingForFuse, 'a lazy file', () => {
     await waiting;
     await until(async () => (await node.client.call(showStatus)).lazyFiles?.length === 0);
     expect((await file.readComplete()).equals(disk)).toBe(true);
-    await until(async () => (await node.client.call(showStatus)).store.pinnedPacks === 0);
+    await until(async () => (await node.client.call(showStatus)).cache.pinnedPacks === 0);
   });
 });

@@ -11,7 +11,7 @@ import { newImage, startSmallGlance } from './support/small-glance.ts';
 import { until } from './support/until.ts';
 
 const IN_15_DAYS = `const { now } = Date; Date.now = () => now() + ${15 * 86_400_000};`;
-const presentBytes = async (host: Member): Promise<number> => (await statusOf(host)).store.presentBytes;
+const presentBytes = async (host: Member): Promise<number> => (await statusOf(host)).cache.presentBytes;
 
 test('a host deletes a disk that all other daemons have forgotten, and the rest after 14 days alone', async () => {
   const deleted = newImage(2, 'private');

@@ -6,7 +6,7 @@ import { guestViewRef, imageKeyOf, imageRef, type ImageRecord } from '@quarry/co
 import { ingestImage } from '@quarry/image';
 import { generateClusterKey, loadClusterKey, loadIdentity } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { runToEnd, startProcess } from '@quarry/storm';
 import type { HealthSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
@@ -52,14 +52,14 @@ async function hasBothCopies(host: Member): Promise<boolean> {
 async function forgeViews({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
   await seeder.kill();
   const node = createTestNode();
-  const disk = await createDiskStore(node, { directory: join(seeder.directory, 'store'), reserveBytes: 0 });
+  const disk = await createDiskCache(node, { directory: join(seeder.directory, 'cache'), reserveBytes: 0 });
   const own = await loadIdentity(join(seeder.directory, 'identity.key'), systemRandom);
   const signer = { ...own, authority: await loadClusterKey(keyFile) };
   for (const image of images) {
     const [record] = (await disk.images.findRecords(imageRef(image))) as [ImageRecord];
     const view = { ref: guestViewRef(record.ref), viewOf: imageKeyOf(record), domain: record.domain };
     await disk.images.removeRecords(view.ref);
-    const deps = { ...node, store: disk.packs, catalog: disk.images, signer };
+    const deps = { ...node, cache: disk.packs, catalog: disk.images, signer };
     await ingestImage(deps, { ...view, bytes: streamOf(newDisk()) });
   }
   await disk.close();

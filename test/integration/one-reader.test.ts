@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { silentLogger, systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
@@ -23,14 +23,14 @@ const IMAGE_BYTES = 32 * 2 ** 20;
 const HOSTS = ['first', 'second', 'third'];
 const NO_VIEWS = ['--raw-images', 'false'];
 
-/** The manifests in the records of an image, in the store of a seeder that has stopped. */
+/** The manifests in the records of an image, in the cache of a seeder that has stopped. */
 async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]> {
   const deps = { clock: systemClock, logger: silentLogger };
-  const store = await createDiskStore(deps, { directory: join(directory, 'store') });
+  const cache = await createDiskCache(deps, { directory: join(directory, 'cache') });
   try {
-    return [...new Set((await store.images.findRecords(imageRef(id))).map(({ manifest }) => manifest))];
+    return [...new Set((await cache.images.findRecords(imageRef(id))).map(({ manifest }) => manifest))];
   } finally {
-    await store.close();
+    await cache.close();
   }
 }
 
@@ -81,7 +81,7 @@ describeWithGlance('an unread image that three hosts want at once', () => {
     const image = await createImage('one seeder');
     await downloadOnAll(nodes, image);
     await expectOneRead(image.id);
-    for (const node of nodes) expect((await node.client.call(showStatus)).store.presentBytes).toBe(IMAGE_BYTES);
+    for (const node of nodes) expect((await node.client.call(showStatus)).cache.presentBytes).toBe(IMAGE_BYTES);
     await glance.delete(image.id);
   });
 

@@ -168,8 +168,8 @@ describeIf(missing, 'the packages', () => {
     await system.run('dpkg', '-r', 'quarry');
     await Promise.all([giving.ended, taking.ended]);
     expect(existsSync(join(system.root, 'etc/quarry/quarry.toml'))).toBe(true);
-    const stored = (await system.files()).filter((file) => /^\/var\/lib\/quarry\/.*store\//.test(file));
-    expect(stored.map((file) => basename(file))).toEqual(['FORMAT', 'FORMAT']);
+    const cached = (await system.files()).filter((file) => /^\/var\/lib\/quarry\/.*cache\//.test(file));
+    expect(cached.map((file) => basename(file))).toEqual(['FORMAT', 'FORMAT']);
     await system.run('dpkg', '-P', 'quarry');
     const left = (await system.files()).filter((file) => !before.includes(file) && !file.startsWith('/srv/images'));
     // dpkg and useradd keep what they had before

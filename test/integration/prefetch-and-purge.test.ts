@@ -20,7 +20,7 @@ const at = (...path: string[]): string => join(cluster.root, ...path);
 const quarry = (member: Member, ...words: string[]): ReturnType<typeof runQuarry> =>
   runQuarry([...words, '--json', '--socket', join(member.directory, 'control.sock')]);
 const presentBytes = async (member: Member): Promise<number> =>
-  (await member.client.call(showStatus)).store.presentBytes;
+  (await member.client.call(showStatus)).cache.presentBytes;
 const sentBytes = async (): Promise<number> =>
   Number(/^quarry_sent_plain_bytes_total (\d+)/m.exec(await seeder.client.call(showMetrics))?.[1] ?? Number.NaN);
 
@@ -82,7 +82,7 @@ test('a seeder counts what its nodes requested, but not what was prefetched, and
   const { out } = await runQuarry(['pin', '--socket', join(seeder.directory, 'control.sock')]);
   expect(out).toMatch(/^base +prefetch +\S+, \S+ +100 % of 6(\.0+)? MiB +\d{4}-\d\d-\d\dT/m);
   expect((await quarry(seeder, 'prefetch')).code).toBe(2);
-  expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(1);
+  expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(1);
 });
 
 test('a purge on one host is of that host, and only a seeder may purge the cluster', async () => {
@@ -103,7 +103,7 @@ test('a purge on one host is of that host, and only a seeder may purge the clust
   expect(JSON.parse(all.out)).toMatchObject({ images: ['base', 'other'], bytes: 2 * IMAGE_BYTES });
   expect(await presentBytes(n1)).toBe(0);
   expect((await quarry(seeder, 'purge', 'base')).code).toBe(0);
-  expect((await seeder.client.call(showStatus)).store.pinnedPacks).toBe(0);
+  expect((await seeder.client.call(showStatus)).cache.pinnedPacks).toBe(0);
 });
 
 test('the list of pins shows the first and the last end of an image', async () => {

@@ -29,15 +29,15 @@ afterEach(async () => {
 const TMPFS = 'mount -t tmpfs -o size=6m none "$0"';
 
 /** A host whose `_base` is a file system of its own. */
-async function hostOn(mount: string, { hasStore = false } = {}) {
+async function hostOn(mount: string, { hasCache = false } = {}) {
   const disk = await mountPrivately(mount, join(root, 'disk'));
   closers.push(disk.close);
   const base = disk.path;
-  const host = await openRawFileHost(seeder, hasStore ? base : root, base);
-  closers.push(() => host.store.close().catch(() => {})); // it fails after a power cut
+  const host = await openRawFileHost(seeder, hasCache ? base : root, base);
+  closers.push(() => host.cache.close().catch(() => {})); // it fails after a power cut
   const cutPower = async (): Promise<void> => {
     await disk.run(CUT_POWER);
-    await host.store.close().catch(() => {}); // its disk is gone
+    await host.cache.close().catch(() => {}); // its disk is gone
     await disk.run(REMOUNT);
   };
   return { ...host, base, freeBytes: disk.freeBytes, cutPower };
@@ -64,25 +64,25 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
     for (const view of [changed, original, snapshot])
       expect((await readFile(await host.place(view, view.record.ref))).equals(view.bytes)).toBe(true);
     // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the original that the first file lacks.
-    // They lie in the store, on another file system, so both files have a copy.
+    // They lie in the cache, on another file system, so both files have a copy.
     expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
-    expect((await host.store.packs.verify()).badChunks).toEqual([]);
+    expect((await host.cache.packs.verify()).badChunks).toEqual([]);
   });
 
   test('the disk of an unshelve is a clone of the chunks in the cache, and keeps them after their eviction', async () => {
-    const host = await hostOn(XFS, { hasStore: true });
+    const host = await hostOn(XFS, { hasCache: true });
     const view = await publishView(seeder, 'snapshot', numbers(6000, 128), 'project:a');
     const path = join(host.base, 'disk');
     await writeChanges(host, view, path);
     const before = await host.freeBytes();
     await writeChanges(host, view, `${path}-2`);
     expect(before - (await host.freeBytes())).toBeLessThan(MIB);
-    expect((await host.store.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
+    expect((await host.cache.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
     expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
   });
 
-  test.for([true, false])('a disk and a base file survive a power cut. They are clones: %s', async (hasStore) => {
-    const host = await hostOn(XFS, { hasStore });
+  test.for([true, false])('a disk and a base file survive a power cut. They are clones: %s', async (hasCache) => {
+    const host = await hostOn(XFS, { hasCache });
     const view = await publishView(seeder, 'snapshot', numbers(7000, 64), 'project:a');
     const [disk, baseFile] = [join(host.base, 'disk'), join(host.base, 'base')];
     await writeChanges(host, view, disk);
@@ -103,7 +103,7 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
     await expect(host.place(two, 'two')).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
     expect(await readdir(host.directory)).toHaveLength(1);
     await rm(path);
-    await host.store.packs.evict(Infinity); // the store also checks its files every ten seconds
+    await host.cache.packs.evict(Infinity); // the cache also checks its files every ten seconds
     expect(await readdir(host.directory)).toEqual([]);
     expect((await readFile(await host.place(two, 'two'))).equals(two.bytes)).toBe(true);
   });
@@ -122,7 +122,7 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
   });
 });
 
-test('after a kill at any moment, the store and each base file are right, and the download continues', async () => {
+test('after a kill at any moment, the cache and each base file are right, and the download continues', async () => {
   const views = await publishRelatedViews(seeder);
   const script = join(import.meta.dirname, '../../packages/daemon/test/processes/place-until-killed.ts');
   for (const round of numbers(0, Number(process.env.QUARRY_RAW_KILLS ?? 4))) {
@@ -132,7 +132,7 @@ test('after a kill at any moment, the store and each base file are right, and th
     await child.kill();
     const host = await openRawFileHost(seeder, root);
     try {
-      expect((await host.store.packs.verify()).badChunks).toEqual([]);
+      expect((await host.cache.packs.verify()).badChunks).toEqual([]);
       for (const view of views) {
         const left = await readFile(join(root, '_base', view.record.ref)).catch(() => view.bytes);
         expect(left.equals(view.bytes)).toBe(true);
@@ -141,7 +141,7 @@ test('after a kill at any moment, the store and each base file are right, and th
         await rm(path);
       }
     } finally {
-      await host.store.close();
+      await host.cache.close();
     }
   }
 });

@@ -23,7 +23,7 @@ async function readMetric({ client }: Member, name: string): Promise<number> {
 }
 
 async function countPresentBytes({ client }: Member): Promise<number> {
-  return (await client.call(showStatus)).store.presentBytes;
+  return (await client.call(showStatus)).cache.presentBytes;
 }
 
 function forgets({ client }: Member, id: string): Promise<unknown> {
@@ -82,7 +82,7 @@ describeWithOpenStack('a retired base image', () => {
     await until(async () => (await countPresentBytes(home)) === BASE_MIB * MIB);
     for (const { client } of [home, seeder.member()]) {
       await client.call(purgeImages, { what: 'all', isClusterWide: false });
-      expect((await client.call(showStatus)).store.packs).toBe(0);
+      expect((await client.call(showStatus)).cache.packs).toBe(0);
     }
   });
 

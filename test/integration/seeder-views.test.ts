@@ -22,7 +22,7 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed ima
   const start = (...flags: string[]): Promise<Member> =>
     cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', '1s', ...flags]);
   const presentBytes = async ({ client }: Member): Promise<number> =>
-    (await client.call(showStatus)).store.presentBytes;
+    (await client.call(showStatus)).cache.presentBytes;
   const seeded = async ({ client }: Member): Promise<number> =>
     (await client.call(showWatch, { limit: 0 })).counts.seeded;
 
@@ -38,7 +38,7 @@ describeWith(['qemu-utils', 'Landlock'], 'a seeder that watches a compressed ima
     glance.stop();
   });
 
-  test('makes its view from the store after a restart, and deletes it with the image', async () => {
+  test('makes its view from the cache after a restart, and deletes it with the image', async () => {
     const earlier = await start('--raw-images', 'false');
     await expect.poll(() => seeded(earlier)).toBe(1);
     const imageBytes = await presentBytes(earlier);

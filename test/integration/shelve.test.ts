@@ -62,7 +62,7 @@ describeWithOpenStack('a shelved snapshot', () => {
   });
 
   const presentBytes = async ({ client }: Member): Promise<number> =>
-    (await client.call(showStatus)).store.presentBytes;
+    (await client.call(showStatus)).cache.presentBytes;
   const download = async ({ url }: GatewayNode, id: string): Promise<Buffer> => {
     const answer = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': cloud.alice.token } });
     return Buffer.from(await answer.arrayBuffer());
@@ -151,10 +151,10 @@ describeWithOpenStack('a shelved snapshot', () => {
       const before = await presentBytes(hosts.shelving);
       const id = await shelve(base);
       await hasSigned(hosts.shelving, [id]);
-      return { base, id, storedBytes: (await presentBytes(hosts.shelving)) - before };
+      return { base, id, cachedBytes: (await presentBytes(hosts.shelving)) - before };
     };
-    const { base, id, storedBytes } = await shelveNew('public');
-    expect(storedBytes).toBeLessThanOrEqual(1.1 * CHANGED_BYTES);
+    const { base, id, cachedBytes } = await shelveNew('public');
+    expect(cachedBytes).toBeLessThanOrEqual(1.1 * CHANGED_BYTES);
 
     await createGlanceClient(hosts.other.url, cloud.nova.token).delete(base);
     for (const { client } of [seeder.member(), hosts.shelving])
@@ -166,7 +166,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     expect(await presentBytes(seeder.member())).toBe(before);
     expect(await readsOfGlance(id)).toBe(0);
 
-    expect((await shelveNew('private')).storedBytes).toBeGreaterThanOrEqual(DATA_BYTES);
+    expect((await shelveNew('private')).cachedBytes).toBeGreaterThanOrEqual(DATA_BYTES);
   });
 
   test.for([

@@ -24,7 +24,7 @@ describeWithGlance('an instance that was shelved on a host that is gone', () => 
   let seeder: Member;
   let killed: GatewayNode;
   let other: GatewayNode;
-  const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).store.presentBytes;
+  const presentBytes = async (node: Member): Promise<number> => (await node.client.call(showStatus)).cache.presentBytes;
   const sentByGlance = async (id: string): Promise<number> =>
     readsOfImageData(await readAccessLog(glance), id).reduce((sum, { answerBytes }) => sum + answerBytes, 0);
   const start = (name: string, ...flags: string[]): Promise<GatewayNode> =>

@@ -1,4 +1,4 @@
-// A download and a lazy file go on when a seeder dies or loses its store, also if an image has two manifests.
+// A download and a lazy file go on when a seeder dies or loses its cache, also if an image has two manifests.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -98,11 +98,11 @@ const troubles: Record<string, Trouble> = {
     };
     return { fail };
   },
-  async 'the only seeder loses its store, and reads the images again'({ first, ids, earlier }) {
+  async 'the only seeder loses its cache, and reads the images again'({ first, ids, earlier }) {
     const dying = await first.start([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
       await dying.kill();
-      await first.loseStore();
+      await first.loseCache();
       return await first.start(ids);
     };
     return { fail };
@@ -122,7 +122,7 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
       const seeder = await fail();
       const reading = Promise.all(opened.map(({ file, disk }) => expectLastBytes(file, disk)));
       // The references of the node pin the same packs on the seeder.
-      const pinnedOn = async (member: Member): Promise<number> => (await statusOf(member)).store.pinnedPacks;
+      const pinnedOn = async (member: Member): Promise<number> => (await statusOf(member)).cache.pinnedPacks;
       await until(async () => (await pinnedOn(seeder)) === (await pinnedOn(node)));
       expect((await statusOf(node)).lazyFiles).toHaveLength(opened.length);
       await seeder.client.call(purgeImages, { what: 'all', isClusterWide: true });

@@ -34,10 +34,10 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
 
     // A full cache evicts all that is not pinned.
     const { client } = keeping.node();
-    const { storedBytes } = (await client.call(showStatus)).store;
+    const { cachedBytes } = (await client.call(showStatus)).cache;
     await site.download(keeping, base);
-    expect((await client.call(showStatus)).store.storedBytes).toBeGreaterThan(storedBytes);
-    await until(async () => (await client.call(evictPacks, { maxBytes: storedBytes })).keptBytes <= storedBytes);
+    expect((await client.call(showStatus)).cache.cachedBytes).toBeGreaterThan(cachedBytes);
+    await until(async () => (await client.call(evictPacks, { maxBytes: cachedBytes })).keptBytes <= cachedBytes);
 
     // After a power cut, each host comes back alone. No host has the private base image.
     await Promise.all([second, shelving.node(), keeping.node(), other.node()].map((daemon) => daemon.kill()));

@@ -70,9 +70,9 @@ function upgradeSuite(): void {
 
   /** Reads the state that a host must keep when its build changes. */
   async function stateOf({ client, directory }: Host) {
-    const { nodeId, store, control } = await client.call(api.showStatus);
+    const { nodeId, cache, control } = await client.call(api.showStatus);
     const damaged = (await readdir(directory, { recursive: true })).filter((name) => name.endsWith('.damaged'));
-    return { nodeId, bytes: store.presentBytes, pinned: store.pinnedPacks, control, damaged };
+    return { nodeId, bytes: cache.presentBytes, pinned: cache.pinnedPacks, control, damaged };
   }
 
   /** Uses the command of the host's own build. */
@@ -190,10 +190,10 @@ function upgradeSuite(): void {
     }
   });
 
-  test('a node that finds a newer store says so, and Nova gets its images from Glance', async () => {
+  test('a node that finds a newer cache says so, and Nova gets its images from Glance', async () => {
     const { directory, url } = hosts.b;
     await hosts.b.kill('SIGTERM');
-    await writeFile(join(directory, 'store/FORMAT'), 'quarry-store 99\n');
+    await writeFile(join(directory, 'cache/FORMAT'), 'quarry-cache 99\n');
     await writeFile(join(directory, 'last-version'), '7.0.0\n');
     const bytes = makeBytes('direct', IMAGE_BYTES);
     const { id } = await createGlanceClient(glance.url).createImage({ name: 'direct', diskFormat: 'raw', bytes });

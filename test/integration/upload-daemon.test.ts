@@ -52,7 +52,7 @@ describe('an upload through a daemon', () => {
     const { id } = glance.add();
     expect((await put(id, 'req-1')).status).toBe(204);
     expect(glance.data.get(id)?.equals(DATA)).toBe(true);
-    await knows(host, [id]); // a busy host stores the image after its answer
+    await knows(host, [id]); // a busy host caches the image after its answer
   });
 
   test('that was cut off when the daemon was killed is not taken for a whole one by the next daemon', async () => {

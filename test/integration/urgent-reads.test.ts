@@ -1,4 +1,4 @@
-// Urgent fetches with real stores, threads and sockets. The tests count bytes, because times depend on the machine.
+// Urgent fetches with real caches, threads and sockets. The tests count bytes, because times depend on the machine.
 import { symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { addRun, createChunkSet, fullChunkSet } from '@quarry/content';
@@ -38,8 +38,8 @@ async function startHosts(linkBytesPerSecond?: number) {
   const addresses = { listen: tcp(port), announce: tcp(link?.ports[0] ?? port) };
   const seeder = await startFetchingHost({ clusterKey, ...addresses }, lifecycle);
   const node = await startFetchingHost({ clusterKey, seeder }, lifecycle);
-  for (const { store } of [seeder, node]) await store.addPack(pack.descriptor);
-  for (const piece of pack.pieces()) await seeder.store.writePiece(piece);
+  for (const { cache } of [seeder, node]) await cache.addPack(pack.descriptor);
+  for (const piece of pack.pieces()) await seeder.cache.writePiece(piece);
   await until(() => node.client.current()?.peer === seeder.peer);
   return { seeder, node, signal: lifecycle.signal };
 }
@@ -65,7 +65,7 @@ test.each(['link', 'download limit', 'upload limit', 'quota'])(
       const report = await node.fetcher.fetch(wantsOf(pack, first, urgentChunks), { priority: 'urgent' });
       expect(receivedBytes() - before).toBeLessThan(2 * urgentChunks * CHUNK_BYTES);
       expect(report.bytesBySource.seeder).toBe(report.wantedBytes);
-      const bytes = await node.store.readChunks(pack.descriptor.id, first, urgentChunks);
+      const bytes = await node.cache.readChunks(pack.descriptor.id, first, urgentChunks);
       expect(Buffer.compare(bytes, pack.run(first, urgentChunks))).toBe(0);
     }
   },
@@ -76,8 +76,8 @@ test('an urgent fetch gets its chunks in memory if the disk is full', async () =
   const { id } = pack.descriptor;
   await symlink('/dev/full', join(node.directory, 'packs', id.slice(0, 2), `${id}.pack`));
   const pieces: VerifiedPiece[] = [];
-  const onUnstored = (piece: VerifiedPiece): void => void pieces.push({ ...piece, bytes: piece.bytes.slice() });
-  await node.fetcher.fetch(wantsOf(pack, 14, 5), { priority: 'urgent', onUnstored });
+  const onUncached = (piece: VerifiedPiece): void => void pieces.push({ ...piece, bytes: piece.bytes.slice() });
+  await node.fetcher.fetch(wantsOf(pack, 14, 5), { priority: 'urgent', onUncached });
   const bytes = Buffer.concat(pieces.sort((a, b) => a.piece - b.piece).map((piece) => piece.bytes));
   expect(Buffer.compare(bytes, pack.run(14, 5))).toBe(0);
   await expect(node.fetcher.fetch(wantsOf(pack, 14, 5))).rejects.toMatchObject({ code: 'CACHE_DISK_FULL' });

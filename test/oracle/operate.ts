@@ -50,7 +50,7 @@ const operations: Record<Operation, (scene: Scene) => Promise<unknown>> = {
     await restartAfter(host, wipeData);
     await compare();
   },
-  /** The host runs without its data and its identity. Then the disk returns, with an outdated store. */
+  /** The host runs without its data and its identity. Then the disk returns, with an outdated cache. */
   async 'unmount-host'({ host, compare }) {
     await restartAfter(host, (directory) => rename(directory, `${directory}.away`));
     await withCleanUp(compare, () =>

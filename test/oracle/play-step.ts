@@ -199,7 +199,7 @@ async function snapshot(step: StepOf<'snapshot' | 'shelve'>, attempt: Try): Prom
   }
   world.imageIds.push(id);
   await world.checkSnapshot(id, content);
-  if (!outcome.isHit && !attempt.outage) await hosts[host].stored(id);
+  if (!outcome.isHit && !attempt.outage) await hosts[host].cached(id);
   if (step.do === 'shelve') {
     world.placements.delete(instance);
     await rm(world.directoryOf(instance, host), { recursive: true });

@@ -33,7 +33,7 @@ export interface Host {
   /** Resolves when the daemon gets all requests. The standby forgets its crashes, and loses its connections. */
   settle(): Promise<void>;
   /** Resolves when the daemon has stored an image that was uploaded through its gateway. It may be unsigned. */
-  stored(image: string): Promise<void>;
+  cached(image: string): Promise<void>;
   /** Number of disks and of base files that the daemon has placed since its start. */
   countPlaced(): Promise<Record<'prepared' | 'whole' | 'lazy', number>>;
   /** Stops the standby, the placer and `quarry files`. The cluster stops the daemon. */
@@ -62,7 +62,7 @@ export async function createPlainHosts(cluster: Cluster, glanceUrl: string): Pro
     stopDaemon: nothing,
     start: nothing,
     settle: nothing,
-    stored: nothing,
+    cached: nothing,
     countPlaced: async () => ({ prepared: 0, whole: 0, lazy: 0 }),
     stop: nothing,
   });
@@ -138,7 +138,7 @@ export async function createQuarryHost(cluster: Cluster, name: string, options: 
       await Promise.all([placer ?? startPlacer(), node ?? startDaemon(flags)]);
       if (mode !== 'whole' && !files) await startFiles();
     },
-    stored: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
+    cached: (id) => until(async () => (await daemon().client.call(listImages, {})).some(({ image }) => image === id)),
     async countPlaced() {
       const text = await daemon().client.call(showMetrics);
       const count = (metric: string, result: string): number =>

@@ -1,7 +1,7 @@
 /**
  * The data model. A cutter divides an image into chunks, a pack contains chunks, a manifest lists the chunks of an
  * image in order, and a signed image record names the manifest. FORMAT.md describes every byte. `ports/` has the
- * interfaces that the packages store, origin, tracker, transfer and download implement.
+ * interfaces that the packages cache, origin, tracker, transfer and download implement.
  */
 export * from './byte-counter.ts';
 export { ByteReader, checkEncodedBytes, ByteWriter } from './bytes.ts';
@@ -45,7 +45,7 @@ export type * from './ports/chunk-file.ts';
 export type * from './ports/image-catalog.ts';
 export type * from './ports/opened-image.ts';
 export type * from './ports/origin.ts';
-export * from './ports/pack-store.ts';
+export * from './ports/pack-cache.ts';
 export type * from './ports/swarm.ts';
 export type * from './ports/transfer.ts';
 

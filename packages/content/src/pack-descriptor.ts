@@ -35,7 +35,7 @@ export type PackAccess = { readonly kind: 'open' } | { readonly kind: 'secret'; 
 
 const OPEN: PackAccess = Object.freeze({ kind: 'open' });
 
-/** Each private pack has a secret: the decoders of descriptors and of the store's records reject one without. */
+/** Each private pack has a secret: the decoders of descriptors and of the cache's records reject one without. */
 export function packAccess({ secret }: Pick<PackDescriptor, 'secret'>): PackAccess {
   return secret ? { kind: 'secret', secret } : OPEN;
 }

@@ -7,7 +7,7 @@ declare const verified: unique symbol;
 
 /**
  * Chunks of one piece whose digests have been checked against the descriptor. Only the functions of this file create
- * one, and a store accepts nothing else. So unverified bytes from a peer cannot get into the store.
+ * one, and a cache accepts nothing else. So unverified bytes from a peer cannot get into the cache.
  */
 export interface VerifiedPiece {
   readonly descriptor: PackDescriptor;

@@ -61,7 +61,7 @@ test.for([
 ] as const)('a node starts when every file that it wrote is %s, and says what it has lost', async ([, harm]) => {
   const files = await filesOfDaemon();
   expect(files.map((path) => relative(data(), path))).toEqual(
-    expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'store/FORMAT']),
+    expect.arrayContaining(['banned.json', 'identity.key', 'operator.json', 'orders.json', 'cache/FORMAT']),
   );
   for (const path of files) await harm(path);
   const node = await start('node');

@@ -25,7 +25,7 @@ async function createData(files: Readonly<Record<string, string>>) {
 }
 
 test.for([
-  ['store/FORMAT', 'quarry-store 99\n'],
+  ['cache/FORMAT', 'quarry-cache 99\n'],
   ['demand.json', '{"version":2}'],
   ['operator.json', '{"paused":[],"version":2}'],
   ['watch/state.json', '{"version":2}'],
@@ -47,16 +47,16 @@ test('a directory of a newer version with the same formats opens, and gets the v
   expect(await readFile(join(data, 'new-feature.json'), 'utf8')).toBe('{"version":1}');
 });
 
-test('an older store is deleted with the state that refers to it, the log says so, and the identity stays', async () => {
+test('an older cache is deleted with the state that refers to it, the log says so, and the identity stays', async () => {
   const { data, start } = await createData({});
   await (await start()).close();
   const identity = await readFile(join(data, 'identity.key'));
-  const stale = ['store/packs/ab/old', 'watch/state.json'];
+  const stale = ['cache/packs/ab/old', 'watch/state.json'];
   for (const name of stale) {
     await mkdir(dirname(join(data, name)), { recursive: true });
     await writeFile(join(data, name), '{"version":1}');
   }
-  await writeFile(join(data, 'store/FORMAT'), 'quarry-store 2\n');
+  await writeFile(join(data, 'cache/FORMAT'), 'quarry-cache 2\n');
   const warn = vi.fn();
   const logger: typeof silentLogger = { ...silentLogger, warn, child: () => logger };
   await (await start(logger)).close();

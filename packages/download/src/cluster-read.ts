@@ -38,7 +38,7 @@ export class ClusterRead implements ClusterSource {
   #reading: { at: number; readonly blocks: AsyncGenerator<Uint8Array, void>; stop(): void } | undefined;
   #filling: Promise<void> = Promise.resolve();
   #receivedBytes = 0;
-  #storedBytes = 0;
+  #cachedBytes = 0;
   #hasReadOrigin = false;
 
   private constructor(deps: ImageFileDeps, found: FoundManifest, options: ClusterReadOptions) {
@@ -51,7 +51,7 @@ export class ClusterRead implements ClusterSource {
       pass,
       read: (range, reading) => {
         this.#hasReadOrigin = true;
-        return readDirectly({ store: deps.store, manifest, descriptorOf, pass }, range, reading);
+        return readDirectly({ cache: deps.cache, manifest, descriptorOf, pass }, range, reading);
       },
     };
     this.#deps = deps;
@@ -94,7 +94,7 @@ export class ClusterRead implements ClusterSource {
   }
 
   arrivedBytes(): number {
-    return Math.max(this.#storedBytes, Math.min(this.#receivedBytes, this.#storedBytes + MAX_UNFINISHED_BYTES));
+    return Math.max(this.#cachedBytes, Math.min(this.#receivedBytes, this.#cachedBytes + MAX_UNFINISHED_BYTES));
   }
 
   progress(): DownloadProgress {
@@ -120,15 +120,15 @@ export class ClusterRead implements ClusterSource {
     return this.#reading;
   }
 
-  /** Fills again after a failure, with growing pauses, and whenever the store loses chunks of the image. */
+  /** Fills again after a failure, with growing pauses, and whenever the cache loses chunks of the image. */
   async #keepFilling(): Promise<void> {
-    const { store, clock } = this.#deps;
+    const { cache, clock } = this.#deps;
     const { numbers, onChange } = this.#options;
     const signal = this.#signal;
     let onLoss = (): void => {};
     // The packs of a deleted image stay readable, so they are no loss.
-    const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(store, pack);
-    const stopListening = store.onAbsent((pack) => isDamaged(pack) && onLoss());
+    const isDamaged = (pack: PackId): boolean => this.#file.manifest.packs.includes(pack) && !isDiscarded(cache, pack);
+    const stopListening = cache.onAbsent((pack) => isDamaged(pack) && onLoss());
     try {
       for (let pauseMs = 4 * numbers.retryMs; ; ) {
         const loss = new Promise<void>((resolve) => (onLoss = resolve));
@@ -152,13 +152,13 @@ export class ClusterRead implements ClusterSource {
     const range = { from: Math.max(whole.from, pass?.deliveredTo ?? 0), to: whole.to };
     this.failure = undefined;
     if (this.#file.has(range)) return;
-    const earlierBytes = this.#storedBytes + (pass?.storedBytes ?? 0);
+    const earlierBytes = this.#cachedBytes + (pass?.cachedBytes ?? 0);
     try {
       await this.#file.fill([range], {
         signal: this.#signal,
         onCounts: (counts) => {
-          const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (pass?.storedBytes ?? 0);
-          this.#storedBytes = Math.max(this.#storedBytes, swarmBytes);
+          const swarmBytes = earlierBytes + totalOf(counts.bytesBySource) - (pass?.cachedBytes ?? 0);
+          this.#cachedBytes = Math.max(this.#cachedBytes, swarmBytes);
           onCounts?.(counts);
         },
         onBytes: (bytes, isOrigin) => void (this.#receivedBytes += isOrigin ? 0 : bytes),

@@ -15,12 +15,12 @@ export type ManifestDeps = Omit<FindImageDeps, 'origin'>;
 
 export interface DownloadDeps
   extends Omit<ImageFileDeps, 'catalog'>,
-    Omit<ManifestDeps, 'swarm' | 'store'>,
+    Omit<ManifestDeps, 'swarm' | 'cache'>,
     Pick<DriverDeps, 'originLimit'> {
   readonly swarm: Swarm;
   /** The limit on reads from an origin. A download with an origin needs it. */
   readonly reads?: ImageReads | undefined;
-  /** Whether the store has room for a part of an image of this size, if necessary after eviction. Default: it has. */
+  /** Whether the cache has room for a part of an image of this size, if necessary after eviction. Default: it has. */
   readonly hasRoom?: ((imageBytes: number) => Promise<boolean>) | undefined;
 }
 
@@ -28,7 +28,7 @@ export interface OpenOptions
   extends AbortOptions,
     Pick<SignatureWait, 'client'>,
     Pick<FetchListener, 'onCounts'>,
-    Pick<DriverDeps, 'onTrouble' | 'storeLoss'> {
+    Pick<DriverDeps, 'onTrouble' | 'cacheLoss'> {
   /** The origin as the caller may read it. The download applies the limit. Default: only the cluster is used. */
   readonly origin?: OriginReader | undefined;
   /** If no seeder has signed the image, ask one to read it, and wait for that. Default: read the origin at once. */
@@ -46,10 +46,10 @@ export interface OpenedDownload extends OpenedImage {
 
 export interface Download {
   /**
-   * Returns a range of an image from the store, the swarm or the origin: see `states.ts`. `image` is the origin's
+   * Returns a range of an image from the cache, the swarm or the origin: see `states.ts`. `image` is the origin's
    * current description. Resolves when the first bytes are ready. Fetched chunks, the record and the manifest are kept.
    * @throws ImageError IMAGE_BAD_RANGE, IMAGE_NOT_FOUND, IMAGE_STALLED, IMAGE_ORIGIN_DIFFERS; the
-   * origin's errors; without an origin also those of the store and the swarm; the signal's reason
+   * origin's errors; without an origin also those of the cache and the swarm; the signal's reason
    */
   open(
     image: OriginImage,
@@ -64,7 +64,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
   return {
     async open(image, wanted, options = {}) {
       const range = rangeOf(image.imageBytes, wanted);
-      const { signal, storeLoss, onTrouble, onCounts } = options;
+      const { signal, cacheLoss, onTrouble, onCounts } = options;
       if (options.origin && !reads) throw new TypeError('a download may read an origin only within the limit');
       const origin = options.origin && reads && limitedOrigin(options.origin, reads);
       const key = imageKeyOf(image);
@@ -73,7 +73,7 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
         (async (abortOptions) =>
           key && findManifest(deps, { ...key, domain: image.domain }, { ...abortOptions, searchMs: 0 }));
       const awaitSignature = async (wantedKey: ImageKey, abortOptions: Abortable): Promise<boolean> => {
-        // A host that cannot store the image gains nothing from a seeder.
+        // A host that cannot cache the image gains nothing from a seeder.
         if ((await deps.hasRoom?.(image.imageBytes)) === false) return false;
         const wait = { stallMs: numbers.originStallMs, client: options.client, limitBytesPerSecond: originLimit?.() };
         await deps.swarm.awaitSignature(wantedKey, { ...abortOptions, ...wait });
@@ -81,14 +81,14 @@ export function createDownload(deps: DownloadDeps, chosen: Partial<DownloadNumbe
       };
       const cluster: ClusterPort = {
         async findSource(at, abortOptions) {
-          storeLoss?.().throwIfAborted();
+          cacheLoss?.().throwIfAborted();
           const found = await find(abortOptions);
           const rest = { image, origin, numbers, onCounts, range: { from: at, to: range.to } };
           return found && (await ClusterRead.open(deps, found, { ...rest, ...abortOptions }));
         },
         awaitSignature: key && options.awaitsSeeder ? (abortOptions) => awaitSignature(key, abortOptions) : undefined,
       };
-      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, storeLoss, onTrouble };
+      const parts = { cluster, origin, image, clock, numbers, signal, originLimit, cacheLoss, onTrouble };
       const driver = new Driver(parts, range);
       options.follow?.(driver);
       return await openDriver(driver);

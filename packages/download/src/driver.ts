@@ -17,17 +17,17 @@ export interface DriverDeps {
   readonly signal: AbortSignal | undefined;
   /** The limit on reads from the origin in bytes per second, if it is known. */
   readonly originLimit?: (() => number) | undefined;
-  /** The result is aborted while the store cannot be used. A download then does not wait for the store. */
-  readonly storeLoss?: (() => AbortSignal) | undefined;
+  /** The result is aborted while the cache cannot be used. A download then does not wait for the cache. */
+  readonly cacheLoss?: (() => AbortSignal) | undefined;
   /** Called with the reason why a source failed or was left: a code, or `unknown-image`. */
   readonly onTrouble?: ((reason: string) => void) | undefined;
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
-/** A read of the origin that is further behind the store is replaced by a new one. */
+/** A read of the origin that is further behind the cache is replaced by a new one. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
 
-/** Runs the states of one download: takes each next byte from the store or from the origin, whichever has it. */
+/** Runs the states of one download: takes each next byte from the cache or from the origin, whichever has it. */
 export class Driver {
   readonly #deps: DriverDeps;
   readonly #range: ImageRange;
@@ -38,7 +38,7 @@ export class Driver {
   #at: number;
   #waits = 0;
   #direct: DirectRead | undefined;
-  #stored: { readonly source: ClusterSource; readonly at: number; step?: VerifiedStep } | undefined;
+  #cached: { readonly source: ClusterSource; readonly at: number; step?: VerifiedStep } | undefined;
   #lookupError: unknown;
   #originFailure: { error: unknown; sinceMs: number; retryAtMs: number } | undefined;
   #wake = (): void => {};
@@ -68,9 +68,9 @@ export class Driver {
     return this.#resolver.source;
   }
 
-  /** Whether any bytes so far came from the store. */
+  /** Whether any bytes so far came from the cache. */
   get isFromCluster(): boolean {
-    return this.#meter.storeBytes > 0;
+    return this.#meter.cacheBytes > 0;
   }
 
   progress(): DownloadProgress {
@@ -90,9 +90,9 @@ export class Driver {
       if (this.#closed) throw new Error('the download was closed');
       const isEmpty = this.#range.from === this.#range.to;
       if (this.#at === this.#range.to && (!isEmpty || this.source || this.#resolver.offer() === 'none')) return;
-      if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostStore();
+      if (!this.source || this.#meter.silentMs >= numbers.trialMs) this.#leaveLostCache();
       const offer = this.#observe(waitedMs);
-      const step = isEmpty ? undefined : (this.#fromStore() ?? this.#fromOrigin(offer));
+      const step = isEmpty ? undefined : (this.#fromCache() ?? this.#fromOrigin(offer));
       if (step) return this.#deliver(step);
       this.#giveUpIfLost(offer);
       const beganMs = clock.now();
@@ -112,7 +112,7 @@ export class Driver {
     this.#deps.signal?.removeEventListener('abort', this.#onAbort);
     this.#cancelTick?.();
     this.#closeDirect();
-    const signal = this.#deps.storeLoss?.();
+    const signal = this.#deps.cacheLoss?.();
     return (this.#closed = unlessAborted(this.#resolver.close(), { signal }).catch((error: unknown) => {
       if (!signal?.aborted) throw error;
     }));
@@ -154,26 +154,26 @@ export class Driver {
     return source;
   }
 
-  #leaveLostStore(): void {
-    const loss = this.#deps.storeLoss?.();
+  #leaveLostCache(): void {
+    const loss = this.#deps.cacheLoss?.();
     if (!loss?.aborted) return;
     if (this.source) this.#drop(loss.reason);
     this.#resolver.hasMissed = true;
     this.#resolver.stopWaiting();
   }
 
-  #fromStore(): VerifiedStep | undefined {
+  #fromCache(): VerifiedStep | undefined {
     const source = this.source;
     const at = this.#at;
     if (!source) return undefined;
-    if (this.#stored?.source === source && this.#stored.at === at) return this.#stored.step;
-    const stored: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#stored = { source, at });
+    if (this.#cached?.source === source && this.#cached.at === at) return this.#cached.step;
+    const cached: { source: ClusterSource; at: number; step?: VerifiedStep } = (this.#cached = { source, at });
     const onError = (error: unknown): void => {
-      if (this.source === source && this.#stored === stored) this.#drop(error);
+      if (this.source === source && this.#cached === cached) this.#drop(error);
     };
     void source
       .read(at)
-      .then((step) => (stored.step = step), onError)
+      .then((step) => (cached.step = step), onError)
       .then(() => this.#wake());
     return undefined;
   }
@@ -214,8 +214,8 @@ export class Driver {
 
   #noteFailure(error: unknown, offer: Observations['source']): void {
     const { clock, numbers, onTrouble } = this.#deps;
-    // The origin can still be read without the manifest, whose parts are in the store.
-    if (this.source && isOfStore(error)) return this.#drop(error);
+    // The origin can still be read without the manifest, whose parts are in the cache.
+    if (this.source && isOfCache(error)) return this.#drop(error);
     onTrouble?.(errorCode(error) ?? 'unknown');
     const sinceMs = this.#originFailure?.sinceMs ?? clock.now();
     // Before the first byte the caller can report the origin's error, and its client can try again.
@@ -244,8 +244,8 @@ export class Driver {
     const { offset, bytes } = step;
     const from = this.#at;
     const to = Math.min(offset + step.length, this.#range.to, bytes ? Infinity : from + ZEROS.length);
-    if (step === this.#stored?.step) {
-      this.#meter.storeBytes += to - from;
+    if (step === this.#cached?.step) {
+      this.#meter.cacheBytes += to - from;
       this.#meter.queuedMs = 0;
     }
     this.#at = to;
@@ -268,13 +268,13 @@ export class Driver {
   }
 }
 
-function isOfStore(error: unknown): boolean {
+function isOfCache(error: unknown): boolean {
   const code = errorCode(error) ?? '';
   const isOfOrigin = code === 'IMAGE_ORIGIN_DIFFERS' || code === 'IMAGE_STALLED';
   return code.startsWith('CACHE_') || (error instanceof ImageError && !isOfOrigin);
 }
 
-/** Errors of this host's store, and bytes that differ, are not the origin's to repair. */
+/** Errors of this host's cache, and bytes that differ, are not the origin's to repair. */
 function isTemporary(error: unknown): boolean {
   return isCodedError(error) && error.canRetry && !(error instanceof ImageError);
 }

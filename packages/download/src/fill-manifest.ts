@@ -1,6 +1,6 @@
-/** Gets the chunks of a manifest into the store, without a record and without a reader. Seeders and offers use this. */
+/** Gets the chunks of a manifest into the cache, without a record and without a reader. Seeders and offers use this. */
 import { asImage, chunkNeeds } from '@quarry/content';
-import type { ImageRef, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { ImageRef, Manifest, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { dataBytesOf, imageSteps } from '@quarry/image';
 import type { VerifiedStep } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
@@ -19,7 +19,7 @@ export interface DescribedManifest {
 }
 
 interface FillDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly logger: Logger;
 }
 
@@ -28,7 +28,7 @@ type FetchOptions = Abortable & Omit<NonNullable<Parameters<Swarm['fetch']>[1]>,
 /**
  * Takes the missing chunks from other packs of this host, and from other hosts. `onBytes` counts both. The download of
  * `ref` gets a record.
- * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; the errors of the store
+ * @throws ContentError CONTENT_MALFORMED; ImageError IMAGE_CHUNKS_ABSENT; the errors of the cache
  */
 export async function fillFromSwarm(
   deps: FillDeps & { readonly swarm: Pick<Swarm, 'fetch'>; readonly downloads: Downloads },
@@ -54,7 +54,7 @@ export async function fillFromSwarm(
 
 /**
  * Copies the missing chunks that this host has for another manifest of the same image. Others stay absent.
- * @throws ContentError CONTENT_MALFORMED; the errors of the store
+ * @throws ContentError CONTENT_MALFORMED; the errors of the cache
  */
 export async function fillFromManifest(
   deps: FillDeps,
@@ -64,7 +64,7 @@ export async function fillFromManifest(
 ): Promise<void> {
   const descriptorOf = descriptorsOf(image);
   const needs = chunkNeeds(image.manifest, descriptorOf);
-  const reference = deps.store.reference(source.packs);
+  const reference = deps.cache.reference(source.packs);
   try {
     await addPacks(deps, image.descriptors.values(), { signal });
     const sameImage = new Set(source.packs);
@@ -81,11 +81,11 @@ export async function fillFromManifest(
 
 /**
  * Compares each chunk and each run of zeros of the manifest with `blocks`, which are the whole image in order. A block
- * without bytes is a hole. Stores the missing chunks.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the store
+ * without bytes is a hole. Caches the missing chunks.
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; ContentError CONTENT_MALFORMED; the errors of `blocks` and of the cache
  */
 export async function fillFromBlocks(
-  deps: Pick<FillDeps, 'store'>,
+  deps: Pick<FillDeps, 'cache'>,
   image: DescribedManifest,
   blocks: AsyncIterable<VerifiedStep>,
   { signal }: Abortable,
@@ -100,7 +100,7 @@ export async function fillFromBlocks(
     comparedBytes += length;
     if (!bytes) continue;
     const pieces = parts.flatMap((part) => piecesOf(part, bytes));
-    await Promise.all(pieces.map((piece) => deps.store.writePiece(piece, { signal })));
+    await Promise.all(pieces.map((piece) => deps.cache.writePiece(piece, { signal })));
   }
   if (comparedBytes < range.to) throw differs({ offset: comparedBytes });
 }

@@ -6,7 +6,7 @@
  * - direct/ reads the origin within the limit.
  * - images/ exchanges records, manifests and descriptors with other hosts, and asks seeders for signatures.
  * - records/ is the table of running and recent downloads. It has an index of its own.
- * - fill-manifest.ts stores the chunks of a manifest that a seeder adopts.
+ * - fill-manifest.ts caches the chunks of a manifest that a seeder adopts.
  */
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';
 export {
@@ -19,7 +19,7 @@ export {
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';
 export { openImageFile } from './file/image-file.ts';
-export { chunksOfPiece } from './file/read-unstored.ts';
+export { chunksOfPiece } from './file/read-uncached.ts';
 export type { ChunkCounts } from './file/run-fetch.ts';
 export {
   fillFromBlocks,

@@ -6,8 +6,8 @@ const MOVE_BYTES = 16 * 1024;
 
 /** Counts what the sources of one download bring, and how long the download waits for them. */
 export class Meter {
-  /** Bytes delivered from the store, and bytes received from the origin without a manifest. */
-  storeBytes = 0;
+  /** Bytes delivered from the cache, and bytes received from the origin without a manifest. */
+  cacheBytes = 0;
   originBytes = 0;
   /** Time waited without data from any source, without data from the origin, and for the limit. */
   silentMs = 0;
@@ -16,7 +16,7 @@ export class Meter {
   #localBytes = 0;
   #seen = { swarmBytes: 0, originBytes: 0, spreads: 0 };
 
-  /** Returns what has happened since the last call. Bytes that were in the store already count for the swarm. */
+  /** Returns what has happened since the last call. Bytes that were in the cache already count for the swarm. */
   observe(
     sources: readonly ClusterSource[],
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },
@@ -24,8 +24,8 @@ export class Meter {
     const fetchedBytes = sources.reduce((sum, each) => sum + each.arrivedBytes(), 0);
     const passes = sources.flatMap(({ origin }) => origin?.pass ?? []);
     const allOriginBytes = passes.reduce((sum, pass) => sum + pass.receivedBytes, this.originBytes);
-    const storedOriginBytes = passes.reduce((sum, pass) => sum + pass.storedBytes, 0);
-    this.#localBytes = Math.max(this.#localBytes, this.storeBytes - fetchedBytes - storedOriginBytes);
+    const cachedOriginBytes = passes.reduce((sum, pass) => sum + pass.cachedBytes, 0);
+    this.#localBytes = Math.max(this.#localBytes, this.cacheBytes - fetchedBytes - cachedOriginBytes);
     const before = this.#seen;
     const spreads = sources.at(-1)?.spreads ?? 0;
     const now = { swarmBytes: this.#localBytes + fetchedBytes, originBytes: allOriginBytes, spreads };

@@ -4,7 +4,7 @@
  * How to drive it: begin with `initialState`. While the download waits for its next bytes, call `nextState` at least
  * every `stateDefaults.tickMs` with what happened since the last call. Then act on `name`:
  * - `resolving`: look for the manifest, or wait for the seeder that reads the image and signs it.
- * - `swarming`: read from the store what the swarm brings. Only the fetch reads the origin, for what no host has.
+ * - `swarming`: read from the cache what the swarm brings. Only the fetch reads the origin, for what no host has.
  * - `direct`: also read the missing bytes from the limited origin. The swarm's fetch continues, so that both rates are
  *   measured at the same time.
  *

@@ -1,5 +1,5 @@
 import { imageRef } from '@quarry/content';
-import type { PackDescriptor, PackStore } from '@quarry/content';
+import type { PackDescriptor, PackCache } from '@quarry/content';
 import { CodedError } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { addPacks, listImage } from '../src/resolving/descriptors.ts';
@@ -13,7 +13,7 @@ const images = [
 ] as const;
 const packs = images.flatMap(({ manifest }) => manifest.packs);
 const descriptors = new Map(
-  await Promise.all(packs.map(async (id) => [id, (await publisher.store.findPack(id)) as PackDescriptor] as const)),
+  await Promise.all(packs.map(async (id) => [id, (await publisher.cache.findPack(id)) as PackDescriptor] as const)),
 );
 
 test('all that an image is made of is there afterwards', async () => {
@@ -22,22 +22,22 @@ test('all that an image is made of is there afterwards', async () => {
   await listImage(node, images[0], {});
   expect(await node.catalog.findRecords(images[0].record.ref)).toEqual([images[0].record]);
   expect(await node.catalog.findManifest(images[0].manifest.id)).toEqual(images[0].manifest);
-  for (const pack of packs) expect(await node.store.findPack(pack)).toBeDefined();
+  for (const pack of packs) expect(await node.cache.findPack(pack)).toBeDefined();
 });
 
 test('a full disk is told once nothing is written any more', async () => {
   const node = createTestNode();
   const writing = Promise.withResolvers<void>();
   let hasEnded = false;
-  const store: PackStore = {
-    ...node.store,
+  const cache: PackCache = {
+    ...node.cache,
     async addPack({ id }) {
       if (id === packs[0]) throw new CodedError('CACHE_DISK_FULL', 'no space left');
       await writing.promise;
       hasEnded = true;
     },
   };
-  const noted = addPacks({ store }, descriptors.values(), {}).catch((error: unknown) => ({
+  const noted = addPacks({ cache }, descriptors.values(), {}).catch((error: unknown) => ({
     hasEnded,
     error,
   }));

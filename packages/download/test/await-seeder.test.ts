@@ -22,7 +22,7 @@ type Seeder = (atMs: number) => SignAnswer | 'lost' | 'dead';
 
 const working = (workedBytes: number): SignAnswer => ({ state: 'working', reason: '', workedBytes });
 const SIGNED: SignAnswer = { state: 'signed', reason: '', workedBytes: 0 };
-const REFUSED: SignAnswer = { state: 'refused', reason: 'its store is full', workedBytes: 0 };
+const REFUSED: SignAnswer = { state: 'refused', reason: 'its cache is full', workedBytes: 0 };
 const worksUntil =
   (endMs: number, after: ReturnType<Seeder>): Seeder =>
   (atMs) =>
@@ -79,7 +79,7 @@ async function download(seeders: readonly Seeder[], { swarmMs = 0, hasRoom = tru
     .finally(() => (isOver = true));
   while (!isOver && elapsedMs() < 2 * LONG_MS) await clock.advance(1000);
   expect(isOver && (await reading).equals(image)).toBe(true);
-  return { originAtMs, left, asked: asked.size, storedBytes: node.store.usage().presentBytes };
+  return { originAtMs, left, asked: asked.size, cachedBytes: node.cache.usage().presentBytes };
 }
 
 test('waits while the seeder makes progress, and does not try the origin meanwhile or right after', async () => {
@@ -87,8 +87,8 @@ test('waits while the seeder makes progress, and does not try the origin meanwhi
   const stepMs = fc.integer({ min: 1, max: originStallMs - 2 * POLL_MS });
   const property = fc.asyncProperty(signMs, stepMs, fc.nat(STALL_MS - 1000), async (endMs, eachMs, swarmMs) => {
     const seeder: Seeder = (atMs) => (atMs < endMs ? working(Math.floor(atMs / eachMs)) : SIGNED);
-    const { originAtMs, asked, storedBytes } = await download([seeder, () => REFUSED], { swarmMs });
-    expect([originAtMs, asked <= 1, storedBytes]).toEqual([undefined, true, image.length]);
+    const { originAtMs, asked, cachedBytes } = await download([seeder, () => REFUSED], { swarmMs });
+    expect([originAtMs, asked <= 1, cachedBytes]).toEqual([undefined, true, image.length]);
   });
   await fc.assert(property, { ...runs, examples: [[LONG_MS, 1, STALL_MS - 1000]] });
 });
@@ -106,12 +106,12 @@ const failures = [
   { what: 'stops answering', after: 'lost', graceMs: originStallMs },
 ] as const;
 
-test.for(failures)('reads the origin when the seeder $what, and stores nothing', async ({ after, graceMs }) => {
+test.for(failures)('reads the origin when the seeder $what, and caches nothing', async ({ after, graceMs }) => {
   const property = fc.asyncProperty(fc.nat(40_000), async (endMs) => {
-    const { originAtMs, storedBytes } = await download([worksUntil(endMs, after)]);
+    const { originAtMs, cachedBytes } = await download([worksUntil(endMs, after)]);
     expect(originAtMs).toBeGreaterThanOrEqual(Math.max(endMs, endMs + graceMs - POLL_MS));
     expect(originAtMs).toBeLessThanOrEqual(endMs + graceMs + 2 * POLL_MS);
-    expect(storedBytes).toBe(0);
+    expect(cachedBytes).toBe(0);
   });
   await fc.assert(property, runs);
 });
@@ -154,7 +154,7 @@ test('reads the origin after the stall time if the seeder reports a signature th
   expect((await download([() => ({ ...SIGNED })])).originAtMs).toBe(STALL_MS);
 });
 
-test('reads the origin at once if there is no seeder, or no room in the store', async () => {
+test('reads the origin at once if there is no seeder, or no room in the cache', async () => {
   expect(await download([])).toMatchObject({ originAtMs: 0 });
   expect(await download([working], { hasRoom: false })).toMatchObject({ originAtMs: 0, asked: 0 });
 });

@@ -7,7 +7,7 @@ import { diskImage } from '../../image/test/support/any-image.ts';
 import { connect, createFetchNode } from '../../image/test/support/fetch-node.ts';
 import { collect } from '../../image/test/support/streams.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
-import { temporaryStore } from '../../store/test/temporary-store.ts';
+import { temporaryCache } from '../../cache/test/temporary-cache.ts';
 import { openImageFile } from '../src/index.ts';
 import { opened, settle, targetOf, until } from './support/open-images.ts';
 
@@ -21,11 +21,11 @@ test('a slow client also gets the packs that it had not reached when the image w
   expect(found.manifest.packs).toHaveLength(2);
   const node = createFetchNode(seeder, [seeder]);
   const stream = await opened(node, targetOf(disk));
-  await until(() => node.store.usage().presentBytes === disk.length);
+  await until(() => node.cache.usage().presentBytes === disk.length);
   await removeImage(node, anyRef);
   expect((await collect(stream.bytes)).equals(disk)).toBe(true);
   await settle();
-  expect([...node.store.inventory()]).toEqual([]);
+  expect([...node.cache.inventory()]).toEqual([]);
 });
 
 test('a fill of a complete image that was deleted succeeds, and does not bring its packs back', async () => {
@@ -34,19 +34,19 @@ test('a fill of a complete image that was deleted succeeds, and does not bring i
   await file.fill();
   await removeImage(node, anyRef);
   expect(await file.fill()).toMatchObject({ presentBytes: disk.length });
-  expect([...node.store.inventory()]).toEqual([]);
+  expect([...node.cache.inventory()]).toEqual([]);
 });
 
 test('a filled file gets a name after its image was deleted, and its packs do not come back', async () => {
-  const temporary = await temporaryStore({ reserveBytes: 0 });
+  const temporary = await temporaryCache({ reserveBytes: 0 });
   onTestFinished(() => temporary.dispose());
-  const { packs: store, images: catalog } = temporary.store;
-  const node = connect({ ...createTestNode(), store, catalog }, [seeder], [seeder]);
-  await using file = openImageFile(node, found, { storeFile: { directory: undefined } });
+  const { packs: cache, images: catalog } = temporary.cache;
+  const node = connect({ ...createTestNode(), cache, catalog }, [seeder], [seeder]);
+  await using file = openImageFile(node, found, { cacheFile: { directory: undefined } });
   await file.fill();
   await removeImage(node, anyRef);
   expect((await readFile(await file.link())).equals(disk)).toBe(true);
-  expect([...store.inventory()]).toEqual([]);
+  expect([...cache.inventory()]).toEqual([]);
 });
 
 test('a fill of an incomplete image that was deleted fails, and does not bring its packs back', async () => {
@@ -58,14 +58,14 @@ test('a fill of an incomplete image that was deleted fails, and does not bring i
   await removeImage(node, anyRef);
   await expect(file.fill()).rejects.toThrow();
   expect((await collect(file.read(arrived))).equals(start)).toBe(true);
-  expect([...node.store.inventory()]).toEqual([]);
+  expect([...node.cache.inventory()]).toEqual([]);
 });
 
 test('packs that were discarded with another image return for an image that is still listed', async () => {
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile(node, found);
   await file.describe();
-  await node.store.discard(found.manifest.packs);
+  await node.cache.discard(found.manifest.packs);
   await file.fill();
-  expect(node.store.usage().presentBytes).toBe(disk.length);
+  expect(node.cache.usage().presentBytes).toBe(disk.length);
 });

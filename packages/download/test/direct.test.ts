@@ -56,7 +56,7 @@ describe('a swarm that is silent or slow', () => {
 test('a full disk does not stop a download, and each byte from the origin passes the limit', async () => {
   const [node, reads, origin] = [manualNode(await seederOf(image)), createCountedReads(), originWith(image)];
   const full = (): Promise<never> => Promise.reject(new CodedError('CACHE_DISK_FULL', 'the disk is full'));
-  const deps = { ...node, reads, store: { ...node.store, writePiece: full }, swarm: { ...node.swarm, fetch: full } };
+  const deps = { ...node, reads, cache: { ...node.cache, writePiece: full }, swarm: { ...node.swarm, fetch: full } };
   expect((await read(deps, targetOf(image), { origin })).equals(image)).toBe(true);
   expect([origin.reads.length, reads.figures.budgetedBytes]).toEqual([1, image.length]);
 });

@@ -8,14 +8,14 @@ import type { Manifest } from '@quarry/content';
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { writeStoredImage } from '@quarry/image';
+import { writeCachedImage } from '@quarry/image';
 import { fillImage } from './support/fill-image.ts';
 import { anyImage, diskImage, noise } from '../../image/test/support/any-image.ts';
 import { createFetchNode } from '../../image/test/support/fetch-node.ts';
 import type { FetchNode } from '../../image/test/support/fetch-node.ts';
 import { interruptible } from '../../image/test/support/interruptible.ts';
 import { plantRotten } from '../../image/test/support/rotten-pack.ts';
-import { createStoreBackedSwarm } from '../../image/test/support/store-backed-swarm.ts';
+import { createCacheBackedSwarm } from '../../image/test/support/cache-backed-swarm.ts';
 import { anyRef, createTestNode, ingestBytes } from '../../image/test/support/test-node.ts';
 import type { TestNode } from '../../image/test/support/test-node.ts';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -26,7 +26,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-/** Brings some of the image's chunks, drawn by `seed`, into the store of a node; how many bytes. */
+/** Brings some of the image's chunks, drawn by `seed`, into the cache of a node; how many bytes. */
 async function keepSome(
   from: TestNode,
   manifest: Manifest,
@@ -35,12 +35,12 @@ async function keepSome(
   seed: number,
 ): Promise<number> {
   const random = createSeededRandom(seed);
-  const swarm = createStoreBackedSwarm(node.store, [from]);
+  const swarm = createCacheBackedSwarm(node.cache, [from]);
   let keptBytes = 0;
   for (const pack of manifest.packs) {
-    const descriptor = await from.store.findPack(pack);
+    const descriptor = await from.cache.findPack(pack);
     if (!descriptor) throw new Error('the seeder knows its packs');
-    await node.store.addPack(descriptor);
+    await node.cache.addPack(descriptor);
     const some = createChunkSet(descriptor.chunkCount);
     for (let chunk = 0; chunk < descriptor.chunkCount; chunk += 1) if (random.next() < share) addChunk(some, chunk);
     keptBytes += (await swarm.fetch([{ pack, chunks: some }])).fetchedBytes;
@@ -65,7 +65,7 @@ describe('an image that is filled and written', () => {
         expect(fetched.report).toMatchObject({ wantedBytes: ingested.newBytes, presentBytes });
         expect(fetched.report.bytesBySource.peer).toBe(ingested.newBytes - presentBytes);
         await rm(destination, { force: true });
-        await writeStoredImage(node, fetched.manifest, destination);
+        await writeCachedImage(node, fetched.manifest, destination);
         expect((await readFile(destination)).equals(image)).toBe(true);
       }),
       { numRuns: propertyRuns(30) },
@@ -84,7 +84,7 @@ describe('an image that is filled and written', () => {
     expect(report.presentBytes).toBe(0);
     expect(report.bytesBySource).toEqual({ local: common.length, peer: own.length, seeder: 0, origin: 0 });
     const destination = join(directory, 'copied');
-    await writeStoredImage(node, manifest, destination);
+    await writeCachedImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 
@@ -93,13 +93,13 @@ describe('an image that is filled and written', () => {
     const image = diskImage(24, 1);
     const { manifest } = await ingestBytes(seeder, image);
     const node = createFetchNode(seeder, [seeder]);
-    const rotten = await plantRotten(seeder, manifest, node.store, { rottenChunk: 5, asOther: true });
+    const rotten = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 5, asOther: true });
     const { report } = await fillImage(node, anyRef);
     expect(report.bytesBySource).toMatchObject({ local: image.length - rotten.bytes, peer: rotten.bytes });
-    const present = node.store.present(rotten.pack);
+    const present = node.cache.present(rotten.pack);
     expect(present && hasChunk(present, rotten.chunk)).toBe(false);
     const destination = join(directory, 'not-spread');
-    await writeStoredImage(node, manifest, destination);
+    await writeCachedImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   });
 });
@@ -116,20 +116,20 @@ describe('a node that is stopped at any instant', () => {
   ): Promise<void> {
     const watched = {
       ...node,
-      store: interruptible(node.store, onPoint),
+      cache: interruptible(node.cache, onPoint),
       catalog: interruptible(node.catalog, onPoint),
-      swarm: interruptible(createStoreBackedSwarm(interruptible(node.store, onPoint), node.peers), onPoint),
+      swarm: interruptible(createCacheBackedSwarm(interruptible(node.cache, onPoint), node.peers), onPoint),
     };
     const { manifest } = await fillImage(watched, anyRef, { signal });
-    await writeStoredImage(watched, manifest, destination, { signal });
+    await writeCachedImage(watched, manifest, destination, { signal });
   }
 
   async function expectResumable(node: FetchNode, destination: string): Promise<void> {
-    const presentBefore = node.store.usage().presentBytes;
+    const presentBefore = node.cache.usage().presentBytes;
     const { manifest, report } = await fillImage(node, anyRef);
     expect(report.presentBytes).toBe(presentBefore);
     expect(report.presentBytes + report.bytesBySource.peer).toBe(report.wantedBytes);
-    await writeStoredImage(node, manifest, destination);
+    await writeCachedImage(node, manifest, destination);
     expect((await readFile(destination)).equals(image)).toBe(true);
   }
 

@@ -25,7 +25,7 @@ async function cut(bytes: Uint8Array, node: TestNode = createTestNode()): Promis
   const source = { ref: anyRef, domain: domain('project:a'), bytes: streamOf(bytes), imageBytes: bytes.length };
   const { manifest } = await ingestImage(node, source);
   const descriptors = new Map<PackId, PackDescriptor>();
-  for (const pack of manifest.packs) descriptors.set(pack, (await node.store.findPack(pack)) as PackDescriptor);
+  for (const pack of manifest.packs) descriptors.set(pack, (await node.cache.findPack(pack)) as PackDescriptor);
   return { manifest, descriptors };
 }
 
@@ -90,11 +90,11 @@ test('a manifest is filled from another manifest of the same image, and from no 
   const own = await cut(sparse, node);
   const signed = await cut(sparse);
   expect(signed.manifest.packs).not.toEqual(own.manifest.packs);
-  const ownBytes = node.store.usage().presentBytes;
+  const ownBytes = node.cache.usage().presentBytes;
   await fillFromManifest(node, signed, (await cut(diskImage(1, 3))).manifest, { signal });
-  expect(node.store.usage().presentBytes).toBe(ownBytes);
+  expect(node.cache.usage().presentBytes).toBe(ownBytes);
   await fillFromManifest(node, signed, own.manifest, { signal });
-  await node.store.discard(own.manifest.packs);
+  await node.cache.discard(own.manifest.packs);
   expect((await readImage(node, signed.manifest)).equals(sparse)).toBe(true);
 });
 

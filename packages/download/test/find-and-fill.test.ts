@@ -186,7 +186,7 @@ describe('where an image comes from', () => {
     const origin = originWith(other, { hasHashes: false });
     const node = { ...createFetchNode(seeder, [await createKnowingPeer(seeder, manifest)]), origin };
     await expect(fillImage(node, anyRef)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
-    expect(node.store.usage().presentBytes).toBe(0);
+    expect(node.cache.usage().presentBytes).toBe(0);
   });
 
   test('the peers, when the origin is down', async () => {
@@ -241,11 +241,11 @@ describe('a fetch', () => {
     const seeder = await seederOf(image);
     const node = createFetchNode(seeder, [seeder]);
     const evictions: number[] = [];
-    const onCounts = (): void => void node.store.evict(0).then(({ evictedBytes }) => evictions.push(evictedBytes));
+    const onCounts = (): void => void node.cache.evict(0).then(({ evictedBytes }) => evictions.push(evictedBytes));
     await fillImage(node, anyRef, { onCounts });
     expect(evictions.length).toBeGreaterThan(0);
     expect(evictions.every((bytes) => bytes === 0)).toBe(true);
-    expect((await node.store.evict(0)).evictedBytes).toBe(image.length);
+    expect((await node.cache.evict(0)).evictedBytes).toBe(image.length);
   });
 
   test('tells how far it is, from what was here to all of it', async () => {
@@ -271,7 +271,7 @@ describe('the image of a project', () => {
     const fetched = await fillImage(node, anyRef);
     expect(fetched.manifest).toEqual(manifest);
     expect((await readImage(node, fetched.manifest)).equals(image)).toBe(true);
-    for (const [pack, secret] of manifest.secrets) expect(node.store.access(pack)).toEqual({ kind: 'secret', secret });
+    for (const [pack, secret] of manifest.secrets) expect(node.cache.access(pack)).toEqual({ kind: 'secret', secret });
   });
 
   test('is not made of packs whose locators alone its manifest names, though they are here', async () => {

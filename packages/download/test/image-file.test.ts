@@ -1,6 +1,6 @@
 // The promise: a read returns the bytes of the image, each as soon as it has arrived, and fetches no chunk twice.
 import { chunksOf, countChunks, createChunkSet, addChunk, verifyPiece } from '@quarry/content';
-import type { FetchPriority, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { FetchPriority, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { CodedError } from '@quarry/runtime';
 import fc from 'fast-check';
@@ -19,7 +19,7 @@ const disk = diskImage(100, 1);
 const seeder = createTestNode();
 const found = await ingestBytes(seeder, disk);
 const pack = found.manifest.packs[0] as PackId;
-const descriptor = (await seeder.store.findPack(pack)) as PackDescriptor;
+const descriptor = (await seeder.cache.findPack(pack)) as PackDescriptor;
 const whole = [{ from: 0, to: disk.length }];
 const chunkRange = (first: number, count = 1): ImageRange => ({ from: first * CHUNK, to: (first + count) * CHUNK });
 
@@ -45,7 +45,7 @@ test('reads that overlap return their ranges, whatever is damaged, dropped or ev
       const published = await ingestBytes(source, image);
       const node = createFetchNode(source, [source]);
       const [first] = published.manifest.packs;
-      if (first) await plantRotten(source, published.manifest, node.store, { rottenChunk: 0 });
+      if (first) await plantRotten(source, published.manifest, node.cache, { rottenChunk: 0 });
       await using file = openImageFile(node, published);
       const check = async ({ shares, isUrgent }: (typeof rounds)[number]['reads'][number]): Promise<void> => {
         const ranges = shares.map((pair) => pair.map((part) => Math.floor(part * image.length)).sort((a, b) => a - b));
@@ -55,10 +55,10 @@ test('reads that overlap return their ranges, whatever is damaged, dropped or ev
       };
       for (const { reads, dropped } of rounds) {
         await Promise.all(reads.map(check));
-        expect((await node.store.evict(0)).evictedPacks).toBe(0);
-        const chunks = createChunkSet((first && node.store.present(first)?.chunkCount) ?? 1);
+        expect((await node.cache.evict(0)).evictedPacks).toBe(0);
+        const chunks = createChunkSet((first && node.cache.present(first)?.chunkCount) ?? 1);
         for (let chunk = dropped % 3; chunk < chunks.chunkCount; chunk += 3) addChunk(chunks, chunk);
-        if (first) await node.store.dropChunks(first, chunks);
+        if (first) await node.cache.dropChunks(first, chunks);
       }
     },
   );
@@ -69,7 +69,7 @@ test('a file whose descriptors exceed the memory limit requests none of them', a
   const node = createFetchNode(seeder, [seeder]);
   await using file = openImageFile({ ...node, maxDescriptors: 0.5 }, found);
   await expect(file.fill()).rejects.toMatchObject({ code: 'IMAGE_TOO_LARGE' });
-  expect(node.store.usage().packs).toBe(0);
+  expect(node.cache.usage().packs).toBe(0);
 });
 
 test('a read fetches only the chunks of its ranges, in one fetch', async () => {
@@ -91,7 +91,7 @@ test('a reader gets each chunk when it arrives, before the rest of its piece', a
     const bytes = disk.subarray(chunk * CHUNK, (chunk + 1) * CHUNK);
     const { chunksPerPiece } = descriptor;
     const piece = Math.floor(chunk / chunksPerPiece);
-    await node.store.writePiece(verifyPiece(descriptor, piece, 1 << (chunk % chunksPerPiece), bytes));
+    await node.cache.writePiece(verifyPiece(descriptor, piece, 1 << (chunk % chunksPerPiece), bytes));
     expect(bytes.equals((await next).value ?? Buffer.alloc(0))).toBe(true);
   }
   await blocks.return();
@@ -137,12 +137,12 @@ describe('urgent reads', () => {
   });
 
   test.for(['addPack', 'writePiece', 'readChunks', 'findChunks', 'findPack'] as const)(
-    'go on while %s of the store fails, and other reads fail',
+    'go on while %s of the cache fails, and other reads fail',
     async (call) => {
       const bare = createTestNode();
       const fail = (): Promise<never> => Promise.reject(new CodedError('CACHE_IO', 'the disk fails'));
-      const store: PackStore = { ...bare.store, [call]: fail };
-      const node = connect({ ...bare, store }, [seeder], [seeder]);
+      const cache: PackCache = { ...bare.cache, [call]: fail };
+      const node = connect({ ...bare, cache }, [seeder], [seeder]);
       await using file = openImageFile(node, found);
       const range = { from: 3 * CHUNK + 7, to: 9 * CHUNK + 1 };
       const bytes = await collect(file.read([range], { isUrgent: true }));
@@ -151,26 +151,26 @@ describe('urgent reads', () => {
     },
   );
 
-  test.for(['addPack', 'findPack'] as const)('download a descriptor once while %s of the store fails', async (call) => {
+  test.for(['addPack', 'findPack'] as const)('download a descriptor once while %s of the cache fails', async (call) => {
     const bare = createTestNode();
-    const store: PackStore = { ...bare.store, [call]: () => Promise.reject(new CodedError('CACHE_IO', 'it fails')) };
-    const node = connect({ ...bare, store }, [seeder], [seeder]);
+    const cache: PackCache = { ...bare.cache, [call]: () => Promise.reject(new CodedError('CACHE_IO', 'it fails')) };
+    const node = connect({ ...bare, cache }, [seeder], [seeder]);
     const findDescriptor = vi.spyOn(node.swarm, 'findDescriptor');
     await using file = openImageFile(node, found);
     for (const chunk of [90, 2, 70]) await collect(file.read([chunkRange(chunk)], { isUrgent: true }));
     expect(findDescriptor).toHaveBeenCalledTimes(1);
   });
 
-  test('end well if the store is lost after their last block', async () => {
+  test('end well if the cache is lost after their last block', async () => {
     const loss = new AbortController();
-    await using file = openImageFile({ ...createFetchNode(seeder, [seeder]), storeLoss: () => loss.signal }, found);
+    await using file = openImageFile({ ...createFetchNode(seeder, [seeder]), cacheLoss: () => loss.signal }, found);
     const blocks = file.read([chunkRange(1)], { isUrgent: true });
     await blocks.next();
     loss.abort(new CodedError('CACHE_IO', 'the disk hangs'));
     expect((await blocks.next()).done).toBe(true);
   });
 
-  test('that wait for a disk that hangs go on when the store reports its loss', async () => {
+  test('that wait for a disk that hangs go on when the cache reports its loss', async () => {
     const bare = createTestNode();
     const hanging = Promise.withResolvers<never>();
     const loss = new AbortController();
@@ -178,8 +178,8 @@ describe('urgent reads', () => {
       loss.abort(new CodedError('CACHE_IO', 'the disk hangs'));
       return hanging.promise;
     };
-    const node = connect({ ...bare, store: { ...bare.store, writePiece } }, [seeder], [seeder]);
-    await using file = openImageFile({ ...node, storeLoss: () => loss.signal }, found);
+    const node = connect({ ...bare, cache: { ...bare.cache, writePiece } }, [seeder], [seeder]);
+    await using file = openImageFile({ ...node, cacheLoss: () => loss.signal }, found);
     const bytes = await collect(file.read([chunkRange(5)], { isUrgent: true }));
     expect(bytes.equals(disk.subarray(5 * CHUNK, 6 * CHUNK))).toBe(true);
     hanging.reject(loss.signal.reason);
@@ -189,24 +189,24 @@ describe('urgent reads', () => {
 describe('a damaged chunk', () => {
   test('is fetched again while a long read runs, and no other chunk is', async () => {
     const node = watched(createFetchNode(seeder, [seeder]));
-    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 6 });
+    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
     await using file = openImageFile(node, found);
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
     expect(node.fetches.map(({ chunks }) => chunks)).toEqual([[6]]);
-    expect((await node.store.verify()).badChunks).toEqual([]);
+    expect((await node.cache.verify()).badChunks).toEqual([]);
   });
 
   test('is found in a pack that was discarded while the file was open', async () => {
     const node = createFetchNode(seeder, [seeder]);
-    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 3 });
+    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 3 });
     await using file = openImageFile(node, found);
-    await node.store.discard([pack]);
+    await node.cache.discard([pack]);
     expect((await collect(file.read(whole))).equals(disk)).toBe(true);
   });
 
   test('is an error if no host has a good one, and is absent afterwards', async () => {
     const node = createFetchNode(seeder, [await createKnowingPeer(seeder, found.manifest)]);
-    await plantRotten(seeder, found.manifest, node.store, { rottenChunk: 6 });
+    await plantRotten(seeder, found.manifest, node.cache, { rottenChunk: 6 });
     await using file = openImageFile(node, found);
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT' });
@@ -215,16 +215,16 @@ describe('a damaged chunk', () => {
   test('ends the read if this host damages each copy', async () => {
     const node = createFetchNode(seeder, [seeder]);
     await openImageFile(node, found).fill();
-    const readChunks: PackStore['readChunks'] = async (...args) => (await node.store.readChunks(...args)).fill(7, 0, 9);
-    await using file = openImageFile({ ...node, store: { ...node.store, readChunks } }, found);
+    const readChunks: PackCache['readChunks'] = async (...args) => (await node.cache.readChunks(...args)).fill(7, 0, 9);
+    await using file = openImageFile({ ...node, cache: { ...node.cache, readChunks } }, found);
     await expect(collect(file.read(whole))).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
   });
 });
 
-test('a read ends if the store loses its chunks after each download', async () => {
+test('a read ends if the cache loses its chunks after each download', async () => {
   const node = createFetchNode(seeder, [seeder]);
-  const readable: PackStore['readable'] = () => createChunkSet(100);
-  await using file = openImageFile({ ...node, store: { ...node.store, readable } }, found);
+  const readable: PackCache['readable'] = () => createChunkSet(100);
+  await using file = openImageFile({ ...node, cache: { ...node.cache, readable } }, found);
   await expect(collect(file.read([chunkRange(3)]))).rejects.toThrow(`loses byte ${3 * CHUNK} of the image`);
 });
 
@@ -244,5 +244,5 @@ test.for([true, false])('the catalog lists the image only if the caller wants th
   await using file = openImageFile(node, found, { isListed });
   await file.fill();
   expect(await node.catalog.findRecords(anyRef)).toHaveLength(Number(isListed));
-  expect(countChunks(node.store.present(pack) ?? createChunkSet(1))).toBe(100);
+  expect(countChunks(node.cache.present(pack) ?? createChunkSet(1))).toBe(100);
 });

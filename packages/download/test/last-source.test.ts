@@ -30,11 +30,11 @@ const CINDER = { name: 'Cinder', hasRanges: true, answerMs: 5000, maxRequests: 2
 async function startHost(model: StoreModel) {
   const { start, clock } = createFetchCluster();
   await start('s', { role: 'seeder' });
-  const { store, fetcher } = await start('a');
+  const { cache, fetcher } = await start('a');
   await clock.advance(4000);
   const known = createFetchNode(seeder, [seeder]);
   const reads = createCountedReads();
-  const node = { ...known, store, clock, reads, swarm: { ...known.swarm, fetch: fetcher.fetch } };
+  const node = { ...known, cache, clock, reads, swarm: { ...known.swarm, fetch: fetcher.fetch } };
   const { origin, counts } = createModelStore(clock, snapshot, model);
   const run = async <T>(work: Promise<T>): Promise<T> => {
     let isOver = false;
@@ -75,11 +75,11 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
 
   test('leaves the store once if the cache becomes full', async () => {
     const { node, counts, download } = await startHost({ ...model, blockMs: 1000 });
-    const writePiece: typeof node.store.writePiece = async (piece) => {
-      if (node.store.usage().presentBytes > 2 * MIB) throw new CodedError('CACHE_DISK_FULL', 'the disk is full');
-      await node.store.writePiece(piece);
+    const writePiece: typeof node.cache.writePiece = async (piece) => {
+      if (node.cache.usage().presentBytes > 2 * MIB) throw new CodedError('CACHE_DISK_FULL', 'the disk is full');
+      await node.cache.writePiece(piece);
     };
-    await download({ ...node, store: { ...node.store, writePiece } });
+    await download({ ...node, cache: { ...node.cache, writePiece } });
     expectOnePass(counts);
   });
 
@@ -92,7 +92,7 @@ describe.for([FILES, RBD, CINDER])('a snapshot that only Glance has, on $name', 
       expect(node.reads.figures.openReads).toBe(0);
     }
     expectOnePass(counts);
-    expect(node.store.usage().presentBytes).toBe(changes.length * MIB);
+    expect(node.cache.usage().presentBytes).toBe(changes.length * MIB);
   });
 
   test('costs only what a broken connection has lost', async () => {
@@ -121,5 +121,5 @@ test('a fill fails if the origin has other bytes than the manifest', async () =>
   const reader = limitedOrigin(createModelStore(node.clock, baseImage, RBD).origin, node.reads);
   await using file = openImageFile(node, found, { origin: { reader, image: target } });
   await expect(run(file.fill(changes))).rejects.toMatchObject({ cause: { cause: { code: 'IMAGE_ORIGIN_DIFFERS' } } });
-  expect(node.store.usage().presentBytes).toBe(0);
+  expect(node.cache.usage().presentBytes).toBe(0);
 });

@@ -1,5 +1,5 @@
 import { domain, fullChunkSet, imageRef } from '@quarry/content';
-import type { Origin, PackStore } from '@quarry/content';
+import type { Origin, PackCache } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { CodedError, errorCode } from '@quarry/runtime';
 import fc from 'fast-check';
@@ -99,9 +99,9 @@ describe('an image that is being fetched', () => {
           const draw = (): number => chance.next().value as number;
           for await (const { manifest: id } of seeder.catalog.listRecords()) {
             for (const pack of (await seeder.catalog.findManifest(id))?.packs ?? []) {
-              const descriptor = await seeder.store.findPack(pack);
+              const descriptor = await seeder.cache.findPack(pack);
               if (!descriptor) throw new Error('it is there');
-              await node.store.addPack(descriptor);
+              await node.cache.addPack(descriptor);
               for (let piece = 0; piece < descriptor.pieceCount; piece += 1)
                 if (draw() < 400) await node.swarm.deliver(pack, piece);
             }
@@ -148,7 +148,7 @@ describe('an image that is being fetched', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual(await seeder.catalog.findRecords(anyRef));
   });
 
-  test('ends although the store drops chunks that were read already', async () => {
+  test('ends although the cache drops chunks that were read already', async () => {
     const seeder = await seederOf(image);
     const node = manualNode(seeder);
     const { pack } = await deliverable(seeder);
@@ -156,9 +156,9 @@ describe('an image that is being fetched', () => {
     await until(() => node.swarm.wanted.length === 1);
     await node.swarm.deliver(pack, 0);
     const stream = await opening;
-    const first = node.store.present(pack) ?? fullChunkSet(1);
+    const first = node.cache.present(pack) ?? fullChunkSet(1);
     for (let piece = 1; piece < 25; piece += 1) await node.swarm.deliver(pack, piece);
-    await node.store.dropChunks(pack, first);
+    await node.cache.dropChunks(pack, first);
     await until(() => node.swarm.wanted.length === 1);
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
   });
@@ -172,7 +172,7 @@ describe('an image that is being fetched', () => {
     await settle();
     expect((await collect(stream.bytes)).equals(image)).toBe(true);
     await settle();
-    expect([await node.catalog.findRecords(anyRef), [...node.store.inventory()]]).toEqual([[], []]);
+    expect([await node.catalog.findRecords(anyRef), [...node.cache.inventory()]]).toEqual([[], []]);
   });
 
   test('is fetched once for two readers', async () => {
@@ -197,7 +197,7 @@ describe('an image that is being fetched', () => {
     expect(peer).toBe(10 * 4 * 65_536);
     expect(peer + fromOrigin).toBeGreaterThanOrEqual(image.length);
     expect(fromOrigin).toBeLessThan(image.length - peer + MIB);
-    expect(node.store.usage().presentBytes).toBe(image.length);
+    expect(node.cache.usage().presentBytes).toBe(image.length);
   });
 
   test('and from nowhere when there is no origin: then it breaks off', async () => {
@@ -215,8 +215,8 @@ describe('an image that is being fetched', () => {
 });
 
 /** The one pack of the image. */
-async function deliverable(seeder: TestNode): Promise<{ readonly pack: Parameters<PackStore['present']>[0] }> {
-  const [entry] = [...seeder.store.inventory()];
+async function deliverable(seeder: TestNode): Promise<{ readonly pack: Parameters<PackCache['present']>[0] }> {
+  const [entry] = [...seeder.cache.inventory()];
   if (!entry) throw new Error('the image has a pack');
   return entry;
 }
@@ -364,7 +364,7 @@ describe('a reader who leaves', () => {
         for (let piece = 0; piece < 10; piece += 1) await node.swarm.deliver(pack, piece);
         const stream = await opening;
         await stream.bytes.next();
-        expect(await node.store.evict(0)).toMatchObject({ evictedPacks: 0 });
+        expect(await node.cache.evict(0)).toMatchObject({ evictedPacks: 0 });
         if (how === 'by returning') await stream.bytes.return?.();
         else {
           const rest = collect(stream.bytes);

@@ -1,33 +1,33 @@
 import { fullChunkSet } from '@quarry/content';
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
-import { createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryPackCache } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { planFetch, type FetchPlan } from '../src/file/plan-fetch.ts';
 
 const wanted = samplePack({ seed: 1, chunkCount: 1001 });
 
-/** Plans the whole pack where a store has some of its chunks, in a pack of another image. */
+/** Plans the whole pack where a cache has some of its chunks, in a pack of another image. */
 async function planWith(
   shared: readonly number[],
 ): Promise<{ readonly plan: FetchPlan; readonly requestedFor: number }> {
-  const store = createMemoryPackStore();
+  const cache = createMemoryPackCache();
   const other = samplePack({ seed: 2, chunkCount: 3, shared: shared.map((chunk) => wanted.chunk(chunk)) });
-  await store.addPack(other.descriptor);
-  for (const piece of other.pieces()) await store.writePiece(piece);
+  await cache.addPack(other.descriptor);
+  for (const piece of other.pieces()) await cache.writePiece(piece);
   let requestedFor = 0;
-  const findChunks: PackStore['findChunks'] = (digests, options) => {
+  const findChunks: PackCache['findChunks'] = (digests, options) => {
     requestedFor += digests.length / 32;
-    return store.findChunks(digests, options);
+    return cache.findChunks(digests, options);
   };
   const needs = new Map([[wanted.descriptor.id, fullChunkSet(wanted.descriptor.chunkCount)]]);
-  const present: PackStore['present'] = (pack) => store.present(pack);
+  const present: PackCache['present'] = (pack) => cache.present(pack);
   const plan = await planFetch(
-    { store: { present, findChunks, access: (pack) => store.access(pack) } },
+    { cache: { present, findChunks, access: (pack) => cache.access(pack) } },
     needs,
     () => wanted.descriptor,
   );
-  await store.close();
+  await cache.close();
   return { plan, requestedFor };
 }
 

@@ -29,8 +29,8 @@ const anyDisk = fc.array(fc.nat(blocks.length - 1), { minLength: 1, maxLength: 6
 const ingest = (node: TestNode, name: string, numbers: readonly number[], more: Partial<ImageSource> = {}) =>
   ingestImage(node, { ref: imageRef(name), domain: project, bytes: streamOf(diskOf(numbers)), ...more });
 
-async function descriptorsOf({ store }: TestNode, { packs }: Manifest): Promise<PackDescriptor[]> {
-  return (await Promise.all(packs.map((pack) => store.findPack(pack)))) as PackDescriptor[];
+async function descriptorsOf({ cache }: TestNode, { packs }: Manifest): Promise<PackDescriptor[]> {
+  return (await Promise.all(packs.map((pack) => cache.findPack(pack)))) as PackDescriptor[];
 }
 
 /** The number of chunks that the node would copy from its own disk. */
@@ -130,10 +130,10 @@ test('a descriptor with a false length does not make a host delete the chunk tha
   ]) {
     const forged = createPackDescriptor({ domain: project, digests, lengths, salt: packSalt(digests, digests, []) });
     const { copies } = await planFetch(node, new Map([[forged.id, fullChunkSet(2)]]), () => forged);
-    await node.store.addPack(forged);
+    await node.cache.addPack(forged);
     expect(await copyLocal(node, forged, copies[0] as PackCopies)).toContain(1);
     expect((await readImage(node, manifest)).equals(diskOf([0, 1]))).toBe(true);
-    await node.store.discard([forged.id]);
+    await node.cache.discard([forged.id]);
   }
 });
 
@@ -144,27 +144,27 @@ test('a local copy names the chunks that were evicted after its plan, and copies
   const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [3, 0, 1, 2], shared)).manifest);
   if (!original || !pack) throw new Error('an image has no pack');
   const { copies } = await planFetch(node, new Map([[pack.id, fullChunkSet(4)]]), () => pack);
-  await node.store.addPack(pack);
+  await node.cache.addPack(pack);
   const evicted = createChunkSet(3);
   addChunk(evicted, 1);
-  await node.store.dropChunks(original.id, evicted);
+  await node.cache.dropChunks(original.id, evicted);
   expect(await copyLocal(node, pack, copies[0] as PackCopies)).toEqual([2]);
   for (const [chunk, block] of [
     [1, 0],
     [3, 2],
   ] as const)
-    expect(diskOf([block]).equals(await node.store.readChunks(pack.id, chunk, 1))).toBe(true);
+    expect(diskOf([block]).equals(await node.cache.readChunks(pack.id, chunk, 1))).toBe(true);
 });
 
 test('a host that reads an image again does not take a pack with a copied salt for its own', async () => {
   const node = createTestNode();
   const { manifest } = await ingest(node, 'image', [0, 1]);
   const [{ salt }] = (await descriptorsOf(node, manifest)) as [PackDescriptor];
-  await node.store.discard(manifest.packs);
+  await node.cache.discard(manifest.packs);
   const digests = Buffer.concat([1, 0].map((at) => digestOf(diskOf([at]))));
   const forged = createPackDescriptor({ domain: project, digests, lengths: [CHUNK, CHUNK], salt });
-  await node.store.addPack(forged);
-  await node.store.writePiece(verifyPiece(forged, 0, 0b11, diskOf([1, 0])));
+  await node.cache.addPack(forged);
+  await node.cache.writePiece(verifyPiece(forged, 0, 0b11, diskOf([1, 0])));
   const again = await ingest(node, 'image', [0, 1]);
   expect((await readImage(node, again.manifest)).equals(diskOf([0, 1]))).toBe(true);
 });

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { fullChunkSet, type PackId } from '@quarry/content';
 import type { ImageRange } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { propertyRuns } from '../../../test/setup/property-runs.ts';
@@ -19,13 +19,13 @@ import { fillFromCopy, openImageFile, type ImageFile } from '../src/index.ts';
 const CHUNK = 65_536;
 const { signal } = new AbortController();
 
-/** A host with an empty store on a disk, and a peer that has the image. */
+/** A host with an empty cache on a disk, and a peer that has the image. */
 async function start(image: Uint8Array) {
   const seeder = createTestNode();
   const found = await ingestBytes(seeder, image);
   const root = await mkdtemp(join(tmpdir(), 'quarry-read-files-'));
-  const store = await createDiskStore({ ...seeder, clock: systemClock }, { directory: root, reserveBytes: 0 });
-  const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
+  const cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory: root, reserveBytes: 0 });
+  const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
   const file = openImageFile({ ...node, clock: systemClock }, found);
   return {
     root,
@@ -37,7 +37,7 @@ async function start(image: Uint8Array) {
     },
     async [Symbol.asyncDispose]() {
       await file.close();
-      await store.close();
+      await cache.close();
       const openPaths = readdirSync('/proc/self/fd')
         .map((fd) => `/proc/self/fd/${fd}`)
         .filter((link) => existsSync(link))
@@ -64,7 +64,7 @@ const DAMAGES: Readonly<Record<string, (path: string, share: number) => Promise<
   cut: (path, share) => truncate(path, Math.floor(share * CHUNK)),
 };
 
-test('reads yield their ranges, whatever has happened to the files of the store between them', async () => {
+test('reads yield their ranges, whatever has happened to the files of the cache between them', async () => {
   const share = fc.double({ min: 0, max: 1, noNaN: true });
   const round = fc.record({
     shares: fc.array(fc.tuple(share, share), { maxLength: 4 }),
@@ -101,15 +101,15 @@ test('scattered chunks come in one batch, whose descriptors cannot write', async
   expect(lengths).toEqual([20 * CHUNK]);
 });
 
-test('a read fails if the store loses chunks while the caller copies them', async () => {
+test('a read fails if the cache loses chunks while the caller copies them', async () => {
   await using host = await start(noise(4 * CHUNK, 2));
   const batches = host.file.readFiles([{ from: 0, to: 4 * CHUNK }]);
   await batches.next();
-  await host.node.store.dropChunks(host.file.manifest.packs[0] as PackId, fullChunkSet(4));
+  await host.node.cache.dropChunks(host.file.manifest.packs[0] as PackId, fullChunkSet(4));
   await expect(batches.next()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD' });
 });
 
-test('a copy on this host fills the store only with the bytes of the image', async () => {
+test('a copy on this host fills the cache only with the bytes of the image', async () => {
   const image = noise(40 * CHUNK + 5, 3);
   await using host = await start(image);
   const fillWith = async (bytes: Buffer, ranges: readonly ImageRange[]): Promise<void> => {
@@ -123,8 +123,8 @@ test('a copy on this host fills the store only with the bytes of the image', asy
   ];
   for (const wrong of [Buffer.from(image).fill(0, 5 * CHUNK, 5 * CHUNK + 9), image.subarray(0, -1)])
     await expect(fillWith(wrong, ranges)).rejects.toMatchObject({ code: 'IMAGE_ORIGIN_DIFFERS' });
-  expect(host.node.store.usage().presentBytes).toBe(0);
+  expect(host.node.cache.usage().presentBytes).toBe(0);
   await fillWith(image, ranges);
   expect([...ranges, { from: 0, to: image.length }].map((range) => host.file.has(range))).toEqual([true, true, false]);
-  expect((await host.node.store.verify()).badChunks).toEqual([]);
+  expect((await host.node.cache.verify()).badChunks).toEqual([]);
 });

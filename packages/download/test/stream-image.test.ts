@@ -58,7 +58,7 @@ describe('the stream of an image', () => {
     const seeder = createTestNode();
     const node = createTestNode();
     const { manifest } = await ingestBytes(seeder, diskImage(8, 1));
-    const { chunk } = await plantRotten(seeder, manifest, node.store, { rottenChunk: 6 });
+    const { chunk } = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
     expect((await collect(readImage(node, manifest, { length: chunk * 65536 }))).length).toBe(chunk * 65536);
     await expect(
       collect(readImage(node, manifest, { offset: chunk * 65536 + 65535, length: 1 })),
@@ -72,7 +72,7 @@ describe('the stream of an image', () => {
     const node = createFetchNode(seeder, [seeder]);
     const image = diskImage(8, 1);
     const { manifest } = await ingestBytes(seeder, image);
-    await plantRotten(seeder, manifest, node.store, { rottenChunk: 6 });
+    await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
     expect((await collect(readImage(node, manifest))).equals(image)).toBe(true);
   });
 
@@ -96,7 +96,7 @@ describe('the stream of an image', () => {
     const { manifest } = await ingestBytes(node, diskImage(64, 1));
     for await (const buffer of readImage(node, manifest)) {
       expect(buffer.length).toBeGreaterThan(0);
-      expect((await node.store.evict(0)).evictedPacks).toBe(0);
+      expect((await node.cache.evict(0)).evictedPacks).toBe(0);
       break;
     }
     const controller = new AbortController();
@@ -105,6 +105,6 @@ describe('the stream of an image', () => {
         for await (const _ of readImage(node, manifest, { signal: controller.signal })) controller.abort('enough');
       })(),
     ).rejects.toBe('enough');
-    expect((await node.store.evict(0)).evictedPacks).toBe(1);
+    expect((await node.cache.evict(0)).evictedPacks).toBe(1);
   });
 });

@@ -1,15 +1,15 @@
-// From a manifest and the store to the bytes of an image in memory. `range-reader.ts` leaves them in their files.
+// From a manifest and the cache to the bytes of an image in memory. `range-reader.ts` leaves them in their files.
 import { addChunk, chunkOffset, createChunkSet, digestOf, findDiffering, hasChunk } from '@quarry/content';
-import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { errorCode, type AbortOptions, type Logger } from '@quarry/runtime';
-import { ImageError, storeFailure } from './image-error.ts';
+import { ImageError, cacheFailure } from './image-error.ts';
 import { packsIn } from './image-layout.ts';
 import { imageSteps, type ImageRange, type StepPart, type VerifiedStep } from './image-steps.ts';
 import type { ChunkTest } from './select-chunks.ts';
 import type { Compute } from './threads/compute.ts';
 
 export interface BlockReaderDeps {
-  readonly store: Pick<PackStore, 'present' | 'readable' | 'readChunks' | 'dropChunks' | 'chunkFiles'>;
+  readonly cache: Pick<PackCache, 'present' | 'readable' | 'readChunks' | 'dropChunks' | 'chunkFiles'>;
   readonly logger: Logger;
   /** Threads that hash. Default: the calling thread. */
   readonly compute?: Pick<Compute, 'digests' | 'digestRanges' | 'blocks'> | undefined;
@@ -24,7 +24,7 @@ export interface BlockReaderOptions extends AbortOptions {
 }
 
 /**
- * Resolves to the start of the range, as far as the store has it: at most 1 MiB of data, or a run of zeros of any
+ * Resolves to the start of the range, as far as the cache has it: at most 1 MiB of data, or a run of zeros of any
  * length. Undefined if the first chunk is absent. Each chunk was compared with its digest, by this call or on arrival.
  * @throws ImageError IMAGE_CHUNK_BAD if chunks were damaged or lost, which are absent afterwards; IMAGE_CACHE_FAILED,
  * IMAGE_BAD_MANIFEST; the errors of `descriptorOf`; the signal's reason
@@ -36,17 +36,17 @@ export type BlockReader = (range: ImageRange) => Promise<VerifiedStep | undefine
  * packs, so the reader goes on after the image was deleted.
  */
 export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, options: BlockReaderOptions): BlockReader {
-  const { store } = deps;
+  const { cache } = deps;
   const { ranges, descriptorOf, allocate, signal } = options;
-  const isOld = selectOldChunks(store, packsIn(manifest, ranges));
+  const isOld = selectOldChunks(cache, packsIn(manifest, ranges));
 
   const wasHere = ({ descriptor, firstChunk, count }: StepPart): boolean =>
     chunksFrom(firstChunk, count).some((chunk) => isOld(descriptor.id, chunk));
   const readPart = async (part: StepPart, block: Uint8Array): Promise<void> => {
     const { descriptor, firstChunk, count, at, length } = part;
     const into = block.subarray(at, at + length);
-    await store.readChunks(descriptor.id, firstChunk, count, { into, signal }).catch((cause: unknown) => {
-      if (errorCode(cause) !== 'CACHE_CHUNK_ABSENT') throw storeFailure('an image was read', cause, signal);
+    await cache.readChunks(descriptor.id, firstChunk, count, { into, signal }).catch((cause: unknown) => {
+      if (errorCode(cause) !== 'CACHE_CHUNK_ABSENT') throw cacheFailure('an image was read', cause, signal);
       throw badChunks(descriptor, chunksFrom(firstChunk, count), cause);
     });
     if (wasHere(part)) await verify(deps, part, into, { signal });
@@ -56,7 +56,7 @@ export function openBlockReader(deps: BlockReaderDeps, manifest: Manifest, optio
     const { value: step } = await imageSteps(manifest, descriptorOf, range).next();
     if (!step) throw new TypeError(`image ${manifest.id} has no byte ${range.from}`);
     if (step.parts.length === 0) return cutTo(range, { offset: step.offset, length: step.length, bytes: undefined });
-    const parts = presentStart(step.parts, (pack) => store.readable(pack));
+    const parts = presentStart(step.parts, (pack) => cache.readable(pack));
     const last = parts.at(-1);
     if (!last) return undefined;
     const bytes = allocate(last.at + last.length);
@@ -102,7 +102,7 @@ async function findBadChunks(
   return findDiffering(descriptor, numbers, digests);
 }
 
-/** Deletes the chunks from the store that do not match their digests, and throws if there are any. */
+/** Deletes the chunks from the cache that do not match their digests, and throws if there are any. */
 async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, options: AbortOptions) {
   const bad = await findBadChunks(deps, part, bytes);
   if (bad.length === 0) return;
@@ -112,7 +112,7 @@ async function verify(deps: BlockReaderDeps, part: StepPart, bytes: Uint8Array, 
 
 /** Logs damaged chunks, and makes them absent. @throws ImageError IMAGE_CACHE_FAILED */
 export async function dropDamaged(
-  { store, logger }: BlockReaderDeps,
+  { cache, logger }: BlockReaderDeps,
   descriptor: PackDescriptor,
   chunks: readonly number[],
   { signal }: AbortOptions,
@@ -120,17 +120,17 @@ export async function dropDamaged(
   logger.warn('chunks in the cache are damaged', { pack: descriptor.id, chunks });
   const dropped = createChunkSet(descriptor.chunkCount);
   for (const chunk of chunks) addChunk(dropped, chunk);
-  await store.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
-    throw storeFailure('damaged chunks were deleted', error, signal);
+  await cache.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
+    throw cacheFailure('damaged chunks were deleted', error, signal);
   });
 }
 
-/** Selects the chunks that may be in the store now. All others are compared with their digests when they arrive. */
-export function selectOldChunks(store: Pick<PackStore, 'present'>, packs: readonly PackId[]): ChunkTest {
-  const sets = new Map(packs.map((pack) => [pack, store.present(pack)]));
+/** Selects the chunks that may be in the cache now. All others are compared with their digests when they arrive. */
+export function selectOldChunks(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): ChunkTest {
+  const sets = new Map(packs.map((pack) => [pack, cache.present(pack)]));
   return (pack, chunk) => {
     const set = sets.get(pack);
-    // A pack that the store did not list may have been discarded, and can return with its old chunks.
+    // A pack that the cache did not list may have been discarded, and can return with its old chunks.
     return set === undefined || hasChunk(set, chunk);
   };
 }

@@ -40,8 +40,8 @@ export type ImageErrorCode =
 
 export class ImageError extends CodedError<ImageErrorCode> {}
 
-/** Turns an error of the store into an ImageError. An abort and an ImageError stay as they are. */
-export function storeFailure(doing: string, cause: unknown, signal: AbortSignal | undefined): unknown {
+/** Turns an error of the cache into an ImageError. An abort and an ImageError stay as they are. */
+export function cacheFailure(doing: string, cause: unknown, signal: AbortSignal | undefined): unknown {
   if (signal?.aborted || cause instanceof ImageError) return cause;
   const code = errorCode(cause);
   if (code === 'CACHE_DISK_FULL' || code === 'ENOSPC') {
@@ -57,6 +57,6 @@ export function storeFailure(doing: string, cause: unknown, signal: AbortSignal 
   if (!isCodedError(cause) && code === undefined) return cause; // a bug: keep its stack
   return new ImageError('IMAGE_CACHE_FAILED', `the cache failed while ${doing}: ${messageOf(cause)}`, {
     cause,
-    details: { storeCode: code },
+    details: { cacheCode: code },
   });
 }

@@ -1,6 +1,6 @@
 // Finds which packs and chunks a range needs, and where each chunk lies in the image.
 import { addRun, chunkNeeds, createChunkSet, hasChunk } from '@quarry/content';
-import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { ImageError } from './image-error.ts';
 import { checkUse, extentAtOffset, imageSteps, type ImageRange, type ImageStep } from './image-steps.ts';
 
@@ -16,14 +16,14 @@ export function packsIn(manifest: Manifest, ranges: readonly ImageRange[]): read
  * Without one, all chunks count of each extent that the range touches.
  */
 export function isAllPresent(
-  store: Pick<PackStore, 'present'>,
+  cache: Pick<PackCache, 'present'>,
   manifest: Manifest,
   range: ImageRange,
   descriptorOf: (pack: PackId) => PackDescriptor | undefined = () => undefined,
 ): boolean {
   const present = new Map<PackId, ChunkSet | undefined>();
   for (const { pack, offset, firstChunk, count } of extentsIn(manifest, range)) {
-    if (!present.has(pack)) present.set(pack, store.present(pack));
+    if (!present.has(pack)) present.set(pack, cache.present(pack));
     const offsets = descriptorOf(pack)?.offsets;
     const offsetOf = (chunk: number): number => offset + (offsets?.[chunk] ?? 0) - (offsets?.[firstChunk] ?? 0);
     let first = firstChunk;

@@ -1,7 +1,7 @@
 import { chunkLength, packMisuse } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
-import { ImageError, storeFailure } from './image-error.ts';
+import { ImageError, cacheFailure } from './image-error.ts';
 import { imageDefaults } from './options.ts';
 
 /** Bytes [from, to) of an image. */
@@ -143,19 +143,19 @@ export function checkExtent(
 }
 
 /**
- * Looks up descriptors in the store, and keeps the most recently used ones in memory.
- * @throws ImageError IMAGE_UNKNOWN_PARTS if the store does not know the pack, and as checkUse
+ * Looks up descriptors in the cache, and keeps the most recently used ones in memory.
+ * @throws ImageError IMAGE_UNKNOWN_PARTS if the cache does not know the pack, and as checkUse
  */
 export function createDescriptorCache(
-  deps: { readonly store: Pick<PackStore, 'findPack'> },
+  deps: { readonly cache: Pick<PackCache, 'findPack'> },
   manifest: Manifest,
   options: AbortOptions = {},
 ): (pack: PackId) => Promise<PackDescriptor> {
   const { signal } = options;
   const kept = new Map<PackId, PackDescriptor>();
   const load = async (pack: PackId): Promise<PackDescriptor> => {
-    const descriptor = await deps.store.findPack(pack, { signal }).catch((error: unknown) => {
-      throw storeFailure('a pack was looked up', error, signal);
+    const descriptor = await deps.cache.findPack(pack, { signal }).catch((error: unknown) => {
+      throw cacheFailure('a pack was looked up', error, signal);
     });
     const details = { manifest: manifest.id, pack };
     if (!descriptor) {

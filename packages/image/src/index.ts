@@ -1,8 +1,8 @@
 /**
  * image: images to packs and back. Uses only ports.
- * - ingest/ cuts an image into chunks, stores them and publishes the image.
- * - file/ creates the files of images: in the store, and at a path that a user names.
- * - block-reader.ts reads the chunks of a range from the store, and verifies them.
+ * - ingest/ cuts an image into chunks, caches them and publishes the image.
+ * - file/ creates the files of images: in the cache, and at a path that a user names.
+ * - block-reader.ts reads the chunks of a range from the cache, and verifies them.
  * - range-reader.ts does the same, and leaves the bytes in their files.
  * - threads/ hashes and writes on other threads.
  */
@@ -10,9 +10,9 @@ export { openBlockReader, selectOldChunks } from './block-reader.ts';
 export type { BlockReader, BlockReaderDeps } from './block-reader.ts';
 export { checkDestination, checkRoom } from './file/destination.ts';
 export { createPartFile, type PartFile } from './file/part-file.ts';
-export { beginStoreFile, linkStoreFile, type StoreFileOptions } from './file/store-file.ts';
+export { beginCacheFile, linkCacheFile, type CacheFileOptions } from './file/cache-file.ts';
 export { digestRangesOf, imageChunks, type ImageChunk } from './image-chunks.ts';
-export { ImageError, storeFailure, type ImageErrorCode } from './image-error.ts';
+export { ImageError, cacheFailure, type ImageErrorCode } from './image-error.ts';
 export { dataBytesOf, hasRun, isAllPresent, packsIn, rangeNeeds } from './image-layout.ts';
 export { createDescriptorCache, extentAtOffset, imageSteps, rangeOf } from './image-steps.ts';
 export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-steps.ts';
@@ -33,7 +33,7 @@ export {
 } from './remove-image.ts';
 export { bytesInRanges, chunksInImage, chunksInSets, findAbsentRanges, selectRanges } from './select-chunks.ts';
 export type { ChunkTest } from './select-chunks.ts';
-export { readStoredImage, writeStoredImage, type StoredImageDeps } from './stored-image.ts';
+export { readCachedImage, writeCachedImage, type CachedImageDeps } from './cached-image.ts';
 export { createCompute, type Compute, type ComputeOptions } from './threads/compute.ts';
 export type { DataPart, HashPart } from './threads/hash-tasks.ts';
 export { createImageHasher, type ImageHasher } from './threads/image-hasher.ts';

@@ -5,13 +5,13 @@ const MIB = 1024 * KIB;
 export const imageDefaults = {
   /** Small buffers of a source are gathered into blocks of this many bytes. */
   blockBytes: (2 * MIB) as number,
-  /** An ingest asks the store for the chunks of about this many bytes at once. */
+  /** An ingest asks the cache for the chunks of about this many bytes at once. */
   batchBytes: (4 * MIB) as number,
   /** Batches that are being hashed or looked up while the one before them is placed. */
   batchesUnderWay: 2,
   /** How much of a source is read before it is cut and hashed. */
   maxReadAheadBytes: (4 * MIB) as number,
-  /** How much an ingest may have handed to the store that is not written yet. */
+  /** How much an ingest may have handed to the cache that is not written yet. */
   maxUnwrittenBytes: (12 * MIB) as number,
   /** Threads that hash and write, at most, however many cores there are: four keep up with any disk. */
   maxThreads: 4,
@@ -39,7 +39,7 @@ export const imageDefaults = {
   rangesPerTask: 64,
   /** Chunks that are located in files, checked and passed on together: about 16 MiB. */
   chunksPerBatch: 256,
-  /** A read takes at most this many bytes from the store at once. */
+  /** A read takes at most this many bytes from the cache at once. */
   stepBytes: (1 * MIB) as number,
   /**
    * Descriptors (143 KB each at most) that a reader keeps in memory. An image that alternates between more packs than

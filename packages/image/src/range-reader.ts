@@ -1,10 +1,10 @@
-// From a manifest and the store to verified ranges of files. No byte of the image passes this thread.
+// From a manifest and the cache to verified ranges of files. No byte of the image passes this thread.
 import { findDiffering, hasChunk } from '@quarry/content';
 import type { ChunkSet, Manifest, OpenChunks, PackDescriptor, PackId } from '@quarry/content';
 import { errorCode, type AbortOptions, type FileRange } from '@quarry/runtime';
 import { dropDamaged, type BlockReaderDeps } from './block-reader.ts';
 import { digestRangesOf, imageChunks, type ImageChunk } from './image-chunks.ts';
-import { storeFailure } from './image-error.ts';
+import { cacheFailure } from './image-error.ts';
 import type { ImageRange } from './image-steps.ts';
 import { imageDefaults } from './options.ts';
 import type { ChunkTest } from './select-chunks.ts';
@@ -29,11 +29,11 @@ export interface RangeReaderOptions extends AbortOptions {
 const MAX_PACKS = 8;
 
 /**
- * Opens the start of the ranges, as far as the store has it: about 16 MiB of data, or a run of zeros of any length. It
+ * Opens the start of the ranges, as far as the cache has it: about 16 MiB of data, or a run of zeros of any length. It
  * can span several ranges. Undefined if the first chunk is absent, or if it has found damaged or lost chunks, which are
  * absent afterwards. The caller references the packs.
  * @throws ImageError IMAGE_CACHE_FAILED, IMAGE_BAD_MANIFEST; the errors of `descriptorOf`; the signal's reason;
- * TypeError if the store has no files
+ * TypeError if the cache has no files
  */
 export async function openBatch(
   deps: BlockReaderDeps,
@@ -65,13 +65,13 @@ export async function openBatch(
 }
 
 /** One run of zeros, or the chunks before the first one that is absent or does not fit into the batch. */
-async function presentStart({ store }: BlockReaderDeps, chunks: AsyncIterable<ImageChunk>): Promise<ImageChunk[]> {
+async function presentStart({ cache }: BlockReaderDeps, chunks: AsyncIterable<ImageChunk>): Promise<ImageChunk[]> {
   const start: ImageChunk[] = [];
   const present = new Map<PackId, ChunkSet | undefined>();
   for await (const next of chunks) {
     if (!next.descriptor) return start.length > 0 ? start : [next];
     const { id } = next.descriptor;
-    if (!present.has(id)) present.set(id, store.readable(id));
+    if (!present.has(id)) present.set(id, cache.readable(id));
     const set = present.get(id);
     if (!set || !hasChunk(set, next.chunk) || present.size > MAX_PACKS) break;
     start.push(next);
@@ -82,16 +82,16 @@ async function presentStart({ store }: BlockReaderDeps, chunks: AsyncIterable<Im
 
 /** Undefined if a chunk has become absent. */
 async function openPack(
-  { store }: BlockReaderDeps,
+  { cache }: BlockReaderDeps,
   { id }: PackDescriptor,
   chunks: readonly ImageChunk[],
   { signal }: AbortOptions,
 ): Promise<OpenChunks | undefined> {
-  if (!store.chunkFiles) throw new TypeError('this cache has no files');
+  if (!cache.chunkFiles) throw new TypeError('this cache has no files');
   const numbers = chunks.map(({ chunk }) => chunk);
-  return await store.chunkFiles.open(id, numbers, { signal }).catch((cause: unknown) => {
+  return await cache.chunkFiles.open(id, numbers, { signal }).catch((cause: unknown) => {
     if (errorCode(cause) === 'CACHE_CHUNK_ABSENT') return undefined;
-    throw storeFailure('an image was read', cause, signal);
+    throw cacheFailure('an image was read', cause, signal);
   });
 }
 
@@ -105,7 +105,7 @@ async function verify(
   const areOld = chunks.map(({ chunk }) => isOld(descriptor.id, chunk));
   const numbers = chunks.filter((_, i) => areOld[i]).map(({ chunk }) => chunk);
   const digests = await digestRangesOf(deps.compute)(ranges.filter((_, i) => areOld[i])).catch((cause: unknown) => {
-    throw storeFailure('an image was read', cause, signal);
+    throw cacheFailure('an image was read', cause, signal);
   });
   const damaged = findDiffering(descriptor, numbers, digests);
   if (damaged.length > 0) await dropDamaged(deps, descriptor, damaged, { signal });

@@ -6,7 +6,7 @@ import type {
   ImageRef,
   ManifestId,
   PackId,
-  PackStore,
+  PackCache,
 } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
@@ -18,7 +18,7 @@ export interface RemovedImage {
   readonly records: number;
   /** Deleted packs. Current readers can still finish reading them. */
   readonly packs: readonly PackId[];
-  /** Size of the deleted packs in the store. */
+  /** Size of the deleted packs in the cache. */
   readonly bytes: number;
   /** Packs that were kept only because they are pinned. */
   readonly pinnedPacks: readonly PackId[];
@@ -33,7 +33,7 @@ export interface RemovedImage {
  * So a host keeps those in a base file of Nova, and a seeder keeps their descriptors. `removeUnnamedPacks` ends both.
  */
 export async function removeImage(
-  deps: { readonly store: Pick<PackStore, 'access' | 'discard' | 'evict'>; readonly catalog: ImageCatalog },
+  deps: { readonly cache: Pick<PackCache, 'access' | 'discard' | 'evict'>; readonly catalog: ImageCatalog },
   ref: ImageRef,
   options: {
     readonly which?: ((record: ImageRecord) => boolean) | undefined;
@@ -41,7 +41,7 @@ export async function removeImage(
     readonly signal?: AbortSignal | undefined;
   } = {},
 ): Promise<RemovedImage> {
-  const { store, catalog } = deps;
+  const { cache, catalog } = deps;
   const { signal, keepsPublic = false, which = () => true } = options;
   const going = (await catalog.findRecords(ref, { signal })).filter((record) => which(record));
   const images: ManifestId[] = [];
@@ -50,11 +50,11 @@ export async function removeImage(
     if ((await catalog.countRecords(id, { signal })) <= naming.length) images.push(id);
   const unused = new Set(await packsUsedOnlyBy(catalog, going, { signal }));
   const isUsed = (pack: PackId): boolean => !unused.has(pack);
-  const only = new Set(keepsPublic ? publicPacksIn(store, unused) : []);
-  const discarded = await store.discard(unused.difference(only), { images, isUsed, signal });
+  const only = new Set(keepsPublic ? publicPacksIn(cache, unused) : []);
+  const discarded = await cache.discard(unused.difference(only), { images, isUsed, signal });
   const records = await catalog.removeRecords(ref, { signal, where: which });
-  const evicted = only.size > 0 ? await store.evict(0, { only, keepsPublicDescriptors: true, signal }) : undefined;
-  const evictedPacks = [...only].filter((pack) => !store.access(pack));
+  const evicted = only.size > 0 ? await cache.evict(0, { only, keepsPublicDescriptors: true, signal }) : undefined;
+  const evictedPacks = [...only].filter((pack) => !cache.access(pack));
   return {
     records,
     packs: [...discarded.removedPacks, ...discarded.referencedPacks, ...evictedPacks],
@@ -63,8 +63,8 @@ export async function removeImage(
   };
 }
 
-function publicPacksIn(store: Pick<PackStore, 'access'>, packs: Iterable<PackId>): PackId[] {
-  return [...packs].filter((pack) => store.access(pack)?.kind === 'open');
+function publicPacksIn(cache: Pick<PackCache, 'access'>, packs: Iterable<PackId>): PackId[] {
+  return [...packs].filter((pack) => cache.access(pack)?.kind === 'open');
 }
 
 interface UnnamedOptions extends AbortOptions {
@@ -81,12 +81,12 @@ interface UnnamedOptions extends AbortOptions {
  */
 export async function removeUnnamedPacks(
   {
-    store,
+    cache,
     catalog,
-  }: { readonly store: Pick<PackStore, 'access' | 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
+  }: { readonly cache: Pick<PackCache, 'access' | 'evict' | 'inventory'>; readonly catalog: ImageCatalog },
   { isPurge = false, findObsolete, signal }: UnnamedOptions = {},
 ): Promise<EvictionReport> {
-  const packs = Array.from(store.inventory(), ({ pack }) => pack);
+  const packs = Array.from(cache.inventory(), ({ pack }) => pack);
   const unnamed = new Set<PackId>();
   const obsolete = new Set<PackId>();
   let hasChanged = false;
@@ -99,15 +99,15 @@ export async function removeUnnamedPacks(
   try {
     const found = await withoutThoseInUse(catalog, packs, { signal });
     if (!hasChanged) for (const pack of found) unnamed.add(pack);
-    const report = await store.evict(0, {
+    const report = await cache.evict(0, {
       only: unnamed,
       keepsPublicDescriptors: !isPurge,
       includesLinked: isPurge,
       signal,
     });
-    const selected = (await findObsolete?.(publicPacksIn(store, found))) ?? [];
+    const selected = (await findObsolete?.(publicPacksIn(cache, found))) ?? [];
     if (!hasChanged) for (const pack of selected) obsolete.add(pack);
-    if (obsolete.size > 0) await store.evict(0, { only: obsolete, signal });
+    if (obsolete.size > 0) await cache.evict(0, { only: obsolete, signal });
     return report;
   } finally {
     forget();

@@ -1,6 +1,6 @@
 /** Selects chunks of a manifest that is cut every 64 KiB, as each guest view is. That needs no descriptors. */
 import { addRun, createChunkSet, hasChunk, limits } from '@quarry/content';
-import type { ChunkSet, Manifest, PackId, PackStore } from '@quarry/content';
+import type { ChunkSet, Manifest, PackId, PackCache } from '@quarry/content';
 import { extentAtOffset, rangeOf, type ImageRange } from './image-steps.ts';
 
 /** Whether a chunk belongs to a selection. `chunk` is its number within the pack. */
@@ -42,13 +42,13 @@ export function selectRanges(manifest: Manifest, test: ChunkTest, ranges?: reado
   return selected;
 }
 
-/** Like `selectRanges`, for the chunks that the store lacks now. */
+/** Like `selectRanges`, for the chunks that the cache lacks now. */
 export function findAbsentRanges(
-  store: Pick<PackStore, 'present'>,
+  cache: Pick<PackCache, 'present'>,
   manifest: Manifest,
   ranges?: readonly ImageRange[],
 ): ImageRange[] {
-  const isPresent = chunksInSets(new Map(manifest.packs.map((pack) => [pack, store.present(pack)])));
+  const isPresent = chunksInSets(new Map(manifest.packs.map((pack) => [pack, cache.present(pack)])));
   return selectRanges(manifest, (pack, chunk) => !isPresent(pack, chunk), ranges);
 }
 

@@ -1,6 +1,6 @@
 import { cdc64k, createManifestBuilder, limits, publicDomain } from '@quarry/content';
-import type { ManifestBuilder, PackStore } from '@quarry/content';
-import { createMemoryPackStore } from '@quarry/content/memory';
+import type { ManifestBuilder, PackCache } from '@quarry/content';
+import { createMemoryPackCache } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { ChunkPacker } from '../src/ingest/chunk-packer.ts';
 import { createCompute } from '../src/threads/compute.ts';
@@ -28,12 +28,12 @@ function createListingBuilder(): ManifestBuilder & { readonly places: string[] }
   };
 }
 
-/** Answers as the store does, but only when `gate` opens. */
-function slowToAnswer(store: PackStore, gate: () => Promise<void>): PackStore {
+/** Answers as the cache does, but only when `gate` opens. */
+function slowToAnswer(cache: PackCache, gate: () => Promise<void>): PackCache {
   return {
-    ...store,
+    ...cache,
     async findChunks(digests, requested) {
-      const answer = await store.findChunks(digests, requested);
+      const answer = await cache.findChunks(digests, requested);
       await gate();
       return answer;
     },
@@ -41,16 +41,16 @@ function slowToAnswer(store: PackStore, gate: () => Promise<void>): PackStore {
 }
 
 describe('a chunk packer', () => {
-  test('stores a chunk once although its pack was finished between question and answer', async () => {
-    const store = createMemoryPackStore();
+  test('caches a chunk once although its pack was finished between question and answer', async () => {
+    const cache = createMemoryPackCache();
     let questions = 0;
     const untilFinished = async (): Promise<void> => {
       questions += 1;
       if (questions === 1) return;
-      while (store.usage().packs === 0) await new Promise((resolve) => setImmediate(resolve));
+      while (cache.usage().packs === 0) await new Promise((resolve) => setImmediate(resolve));
       await new Promise((resolve) => setImmediate(resolve));
     };
-    const packer = new ChunkPacker({ store: slowToAnswer(store, untilFinished), compute }, options);
+    const packer = new ChunkPacker({ cache: slowToAnswer(cache, untilFinished), compute }, options);
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) packer.add([chunk(number)]);
     await packer.endBatch(() => {});
     packer.add([chunk(7)]); // asked for while its pack is not yet begun
@@ -59,13 +59,13 @@ describe('a chunk packer', () => {
     await packer.endBatch(() => {});
     const builder = createListingBuilder();
     expect(await packer.finish(builder)).toMatchObject({ newPacks: 1, newBytes: 8 * 4096, repeatedBytes: 16 });
-    const [pack] = [...store.inventory()].map((each) => each.pack.slice(0, 8));
+    const [pack] = [...cache.inventory()].map((each) => each.pack.slice(0, 8));
     expect(builder.places.slice(4096)).toEqual([`${pack} 7`, `${pack} 8`]);
   });
 
   test('goes on from pack to pack, and finds again what lies in each of them', async () => {
-    const store = createMemoryPackStore();
-    const packer = new ChunkPacker({ store, compute }, options);
+    const cache = createMemoryPackCache();
+    const packer = new ChunkPacker({ cache, compute }, options);
     const numbers = [...Array.from({ length: 9000 }, (_, i) => i), 3, 5000, 8999, 4095, 4096];
     for (const [i, number] of numbers.entries()) {
       packer.add([chunk(number)]);
@@ -80,7 +80,7 @@ describe('a chunk packer', () => {
   });
 
   test('says when the bytes of a batch are no longer needed, also of one that has nothing new', async () => {
-    const packer = new ChunkPacker({ store: createMemoryPackStore(), compute }, options);
+    const packer = new ChunkPacker({ cache: createMemoryPackCache(), compute }, options);
     const written: string[] = [];
     for (const [name, number] of [
       ['new', 1],

@@ -14,12 +14,12 @@ const image = diskImage(40, 1);
 
 /** The packs of a node with their present chunks, and its records. */
 async function holdings(node: TestNode): Promise<unknown> {
-  const packs = [...node.store.inventory()].map(
+  const packs = [...node.cache.inventory()].map(
     ({ pack, present }) => `${pack} ${Buffer.from(present.bits).toString('hex')}`,
   );
   const records: string[] = [];
   for await (const { ref, manifest } of node.catalog.listRecords()) records.push(`${ref} ${manifest}`);
-  return { packs: packs.sort(), records, usage: node.store.usage() };
+  return { packs: packs.sort(), records, usage: node.cache.usage() };
 }
 
 function ingest(
@@ -94,7 +94,7 @@ describe('an ingest that has to be confirmed', () => {
       const options = { discardOnFailure, signal: controller.signal };
       await expect(ingest(failing, streamOf(image), options)).rejects.toThrow(/told|no key/);
       if (discardOnFailure) expect(await holdings(node)).toEqual(before);
-      else expect(node.store.usage().packs).toBeGreaterThan(0);
+      else expect(node.cache.usage().packs).toBeGreaterThan(0);
     },
   );
 
@@ -106,7 +106,7 @@ describe('an ingest that has to be confirmed', () => {
       confirm: async () => expect((await removeImage(node, anyRef)).packs).toHaveLength(1),
     });
     expect((await readImage(node, manifest)).equals(snapshot)).toBe(true);
-    expect(node.store.usage().packs).toBe(2);
+    expect(node.cache.usage().packs).toBe(2);
   });
 
   test.for(['before it begins', 'in the middle', 'because it is too large'])(
@@ -157,24 +157,24 @@ describe('removing an image', () => {
     await ingestBytes(node, image);
     const { manifest } = await ingestBytes(node, image, { ref: imageRef('the same') });
     expect(await removeImage(node, anyRef)).toMatchObject({ records: 1, packs: [] });
-    await node.store.pin(manifest.packs, 'golden');
+    await node.cache.pin(manifest.packs, 'golden');
     expect(await removeImage(node, imageRef('the same'))).toMatchObject({
       records: 1,
       packs: [],
       pinnedPacks: manifest.packs,
     });
-    expect(node.store.usage().packs).toBe(1);
+    expect(node.cache.usage().packs).toBe(1);
   });
 
   test('keeps the version that is not meant', async () => {
     const [node, other] = [createTestNode(), createTestNode()];
     await ingestBytes(node, image);
     const { manifest, record } = await ingestBytes(
-      { ...other, store: node.store, catalog: node.catalog },
+      { ...other, cache: node.cache, catalog: node.catalog },
       diskImage(8, 2),
     );
     expect((await removeImage(node, anyRef, { which: (one) => one.manifest !== manifest.id })).packs).toHaveLength(1);
     expect(await node.catalog.findRecords(anyRef)).toEqual([record]);
-    expect(node.store.usage().packs).toBe(1);
+    expect(node.cache.usage().packs).toBe(1);
   });
 });

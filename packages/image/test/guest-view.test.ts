@@ -22,7 +22,7 @@ describe('the ingest of a guest view', () => {
     expect(manifest).toMatchObject({ imageBytes: raw.length, hash: undefined, cutter: { name: 'fixed-64k' } });
   });
 
-  it.each([publicDomain, domain('project:a')])('stores nothing for a raw image of the domain %s', async (owner) => {
+  it.each([publicDomain, domain('project:a')])('caches nothing for a raw image of the domain %s', async (owner) => {
     const raw = randomBytes(3 * 65_536);
     raw.writeUInt16BE(0x55aa, 510);
     const [node, viewOf] = [createTestNode(), keyOf(raw)];

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, limits, publicDomain, verifyImageRecord } from '@quarry/content';
-import type { PackStage, PackStore } from '@quarry/content';
+import type { PackStage, PackCache } from '@quarry/content';
 import { extentsOf } from '@quarry/content/conformance';
-import { createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryPackCache } from '@quarry/content/memory';
 import { CodedError, createBufferAllocator } from '@quarry/runtime';
 import fc from 'fast-check';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -32,7 +32,7 @@ describe('an ingested image', () => {
         const { manifest, report } = await ingestBytes(node, image, { lengths });
         expect((await readImage(node, manifest)).equals(image)).toBe(true);
         expect(report.zeroBytes + report.knownBytes + report.repeatedBytes + report.newBytes).toBe(image.length);
-        expect(report.newBytes).toBe(node.store.usage().presentBytes);
+        expect(report.newBytes).toBe(node.cache.usage().presentBytes);
       }),
       { numRuns: propertyRuns(40) },
     );
@@ -135,10 +135,10 @@ describe('an ingested image', () => {
     const other = createTestNode();
     const whole = await ingestBytes(other, Buffer.concat([head, a, b, c]), { ref: imageRef('abc') });
     const [pack] = whole.manifest.packs;
-    const descriptor = pack && (await other.store.findPack(pack));
+    const descriptor = pack && (await other.cache.findPack(pack));
     if (!descriptor) throw new Error('the pack is there');
-    const stage = await node.store.stagePack();
-    await stage.append([await other.store.readChunks(descriptor.id, 0, 4)]);
+    const stage = await node.cache.stagePack();
+    await stage.append([await other.cache.readChunks(descriptor.id, 0, 4)]);
     await stage.finish(descriptor);
     const { manifest } = await ingestBytes(node, Buffer.concat([diskImage(1, 9), a, b, c]));
     expect([...extentsOf(manifest)].map(({ length }) => length / CHUNK)).toEqual([1, 3]);
@@ -163,11 +163,11 @@ describe('an ingested image', () => {
       ingestImage(on, { ref: anyRef, domain: domain('project:a'), bytes: streamOf(image) });
     const { manifest } = await ingestOn(node);
     const [pack] = manifest.packs;
-    const descriptor = pack && (await node.store.findPack(pack));
+    const descriptor = pack && (await node.cache.findPack(pack));
     expect(manifest.packs).toHaveLength(1);
     expect(manifest.secrets).toEqual(new Map([[pack, descriptor?.secret]]));
     expect((await ingestOn(node)).manifest).toEqual(manifest);
-    const again = await ingestOn({ ...node, store: createMemoryPackStore() });
+    const again = await ingestOn({ ...node, cache: createMemoryPackCache() });
     expect(again.manifest).toEqual(manifest);
     expect((await ingestOn(other)).manifest.packs).not.toEqual(manifest.packs);
   });
@@ -178,8 +178,8 @@ describe('an ingested image', () => {
     const other = createTestNode();
     const { manifest } = await ingestBytes(other, image);
     for (const pack of manifest.packs) {
-      const descriptor = await other.store.findPack(pack);
-      if (descriptor) await node.store.addPack(descriptor);
+      const descriptor = await other.cache.findPack(pack);
+      if (descriptor) await node.cache.addPack(descriptor);
     }
     const again = await ingestBytes(node, image);
     expect(again.report).toMatchObject({ knownBytes: 0, newBytes: image.length });
@@ -248,7 +248,7 @@ describe('an ingest with several threads', () => {
     const node = createTestNode();
     const threads = createCompute({ maxThreads: 1 });
     await threads.warmUp();
-    const { store, staged } = countingStages(node.store);
+    const { cache, staged } = countingStages(node.cache);
     let calls = 0;
     const digests: Compute['digests'] = (chunks) => {
       calls += 1;
@@ -261,10 +261,10 @@ describe('an ingest with several threads', () => {
     const compute = Object.create(threads, { digests: { value: digests } }) as Compute;
     const given = { ref: anyRef, domain: publicDomain, bytes: streamOf(image, [100_000]), imageBytes: image.length };
     const code = 'IMAGE_THREAD_FAILED';
-    await expect(ingestImage({ ...node, store, compute }, given)).rejects.toMatchObject({ name: 'ImageError', code });
+    await expect(ingestImage({ ...node, cache, compute }, given)).rejects.toMatchObject({ name: 'ImageError', code });
     expect(staged()).toBe(0);
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
-    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
+    expect(await node.cache.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
   });
 });
 
@@ -276,7 +276,7 @@ describe('an ingest that cannot succeed', () => {
     expect(await node.catalog.findRecords(anyRef)).toEqual([]);
     expect(staged()).toBe(0);
     // Nothing is referenced any more: all of it can go.
-    expect(await node.store.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
+    expect(await node.cache.evict(0)).toMatchObject({ keptBytes: 0, protectedBytes: 0 });
   }
 
   test.for([
@@ -295,8 +295,8 @@ describe('an ingest that cannot succeed', () => {
     ['a size beyond the format', 'IMAGE_TOO_LARGE', { bytes: streamOf(image), imageBytes: limits.maxImageBytes + 1 }],
   ] as const)('because of %s says %s and publishes nothing', async ([, code, given]) => {
     const node = createTestNode();
-    const { store, staged } = countingStages(node.store);
-    await expect(ingestImage({ ...node, store }, { ...source, ...given })).rejects.toMatchObject({
+    const { cache, staged } = countingStages(node.cache);
+    await expect(ingestImage({ ...node, cache }, { ...source, ...given })).rejects.toMatchObject({
       name: 'ImageError',
       code,
     });
@@ -308,8 +308,8 @@ describe('an ingest that cannot succeed', () => {
     async (step) => {
       const node = createTestNode();
       const full = new CodedError('CACHE_DISK_FULL', 'no space left', { canRetry: true });
-      const { store, staged } = countingStages(node.store, (call) => (call === step ? full : undefined));
-      await expect(ingestImage({ ...node, store }, { ...source, bytes: streamOf(image) })).rejects.toMatchObject({
+      const { cache, staged } = countingStages(node.cache, (call) => (call === step ? full : undefined));
+      await expect(ingestImage({ ...node, cache }, { ...source, bytes: streamOf(image) })).rejects.toMatchObject({
         code: 'IMAGE_NO_SPACE',
         cause: full,
       });
@@ -320,11 +320,11 @@ describe('an ingest that cannot succeed', () => {
 
   test('because it was aborted rejects with the reason, even while the source hangs', async () => {
     const node = createTestNode();
-    const { store, staged } = countingStages(node.store);
+    const { cache, staged } = countingStages(node.cache);
     const controller = new AbortController();
     const reason = new Error('enough');
     const ingest = ingestImage(
-      { ...node, store },
+      { ...node, cache },
       { ...source, bytes: hanging(image, () => controller.abort(reason)) },
       { signal: controller.signal },
     );
@@ -355,11 +355,11 @@ async function* hanging(bytes: Uint8Array, onHang: () => void): AsyncGenerator<U
   yield await new Promise<never>(() => setImmediate(onHang));
 }
 
-/** The store with its open stages counted, and failures where `fail` wants them. */
+/** The cache with its open stages counted, and failures where `fail` wants them. */
 function countingStages(
-  store: PackStore,
+  cache: PackCache,
   fail: (call: 'stagePack' | 'append' | 'finish' | 'sync') => Error | undefined = () => undefined,
-): { readonly store: PackStore; readonly staged: () => number } {
+): { readonly cache: PackCache; readonly staged: () => number } {
   let open = 0;
   const check = (call: Parameters<typeof fail>[0]): void => {
     const error = fail(call);
@@ -382,17 +382,17 @@ function countingStages(
   });
   return {
     staged: () => open,
-    store: {
-      ...store,
+    cache: {
+      ...cache,
       async stagePack(options) {
         check('stagePack');
-        const stage = wrap(await store.stagePack(options));
+        const stage = wrap(await cache.stagePack(options));
         open += 1;
         return stage;
       },
       async sync() {
         check('sync');
-        await store.sync();
+        await cache.sync();
       },
     },
   };

@@ -1,6 +1,6 @@
 import { chunkDigest, digestOf, limits, publicDomain } from '@quarry/content';
 import type { PackId } from '@quarry/content';
-import { createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryPackCache } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { PackWriter } from '../src/ingest/pack-writer.ts';
 import { createCompute } from '../src/threads/compute.ts';
@@ -16,9 +16,9 @@ function chunk(number: number): { readonly key: string; readonly bytes: Buffer; 
 
 describe('a pack writer', () => {
   test('fills packs one after another, in the order in which chunks are added', async () => {
-    const store = createMemoryPackStore();
+    const cache = createMemoryPackCache();
     const held: PackId[] = [];
-    const writer = new PackWriter({ store, compute }, { ...options, onPack: (pack) => held.push(pack) });
+    const writer = new PackWriter({ cache, compute }, { ...options, onPack: (pack) => held.push(pack) });
     const count = 2 * limits.maxChunksPerPack + 100;
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
@@ -29,37 +29,37 @@ describe('a pack writer', () => {
     }
     const ids = await writer.finish();
     expect(held).toEqual(ids);
-    expect(await Promise.all(ids.map(async (id) => (await store.findPack(id))?.chunkCount))).toEqual([4096, 4096, 100]);
+    expect(await Promise.all(ids.map(async (id) => (await cache.findPack(id))?.chunkCount))).toEqual([4096, 4096, 100]);
     for (const number of [0, 4095, 4096, 8191, 8192, count - 1]) {
       const pack = ids[Math.floor(number / 4096)] as PackId;
       const { bytes, digest } = chunk(number);
-      const descriptor = await store.findPack(pack);
+      const descriptor = await cache.findPack(pack);
       expect(descriptor && Buffer.from(chunkDigest(descriptor, number % 4096))).toEqual(Buffer.from(digest));
-      expect(Buffer.from(await store.readChunks(pack, number % 4096, 1))).toEqual(bytes);
+      expect(Buffer.from(await cache.readChunks(pack, number % 4096, 1))).toEqual(bytes);
     }
   });
 
-  test.each([1, 4095, 4096, 4097])('stores all of %i chunks', async (count) => {
-    const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
+  test.each([1, 4095, 4096, 4097])('caches all of %i chunks', async (count) => {
+    const cache = createMemoryPackCache();
+    const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < count; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes);
     }
     await writer.finish();
-    expect(store.usage().presentBytes).toBe(count * 8);
+    expect(cache.usage().presentBytes).toBe(count * 8);
   });
 
-  test('knows a chunk until it is told that the store does', async () => {
-    const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
+  test('knows a chunk until it is told that the cache does', async () => {
+    const cache = createMemoryPackCache();
+    const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes);
     }
     const ids = await writer.finish();
     expect(writer.finishedPacks).toBe(1);
-    expect(await store.findChunks(chunk(7).digest, { domains: [publicDomain] })).toEqual([{ pack: ids[0], chunk: 7 }]);
+    expect(await cache.findChunks(chunk(7).digest, { domains: [publicDomain] })).toEqual([{ pack: ids[0], chunk: 7 }]);
     expect(writer.find('7')).toEqual({ packNumber: 0, chunk: 7 });
     writer.forget(0);
     expect(writer.find('7')).toBeDefined();
@@ -68,7 +68,7 @@ describe('a pack writer', () => {
   });
 
   test('tells when what was added is written, in order', async () => {
-    const writer = new PackWriter({ store: createMemoryPackStore(), compute }, { ...options, onPack: () => {} });
+    const writer = new PackWriter({ cache: createMemoryPackCache(), compute }, { ...options, onPack: () => {} });
     const written: string[] = [];
     writer.whenWritten(() => written.push('nothing'));
     expect(written).toEqual(['nothing']);
@@ -83,21 +83,21 @@ describe('a pack writer', () => {
   });
 
   test('leaves finished packs and drops the one that is not full when it is discarded', async () => {
-    const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
+    const cache = createMemoryPackCache();
+    const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     for (let number = 0; number < limits.maxChunksPerPack + 5; number += 1) {
       const { key, bytes, digest } = chunk(number);
       writer.add(key, digest, bytes);
     }
     while (writer.finishedPacks === 0) await new Promise((resolve) => setImmediate(resolve));
     await writer.discard();
-    expect(store.usage()).toMatchObject({ packs: 1, presentBytes: 8 * limits.maxChunksPerPack });
+    expect(cache.usage()).toMatchObject({ packs: 1, presentBytes: 8 * limits.maxChunksPerPack });
   });
 
   test('with nothing added makes no pack', async () => {
-    const store = createMemoryPackStore();
-    const writer = new PackWriter({ store, compute }, { ...options, onPack: () => {} });
+    const cache = createMemoryPackCache();
+    const writer = new PackWriter({ cache, compute }, { ...options, onPack: () => {} });
     expect(await writer.finish()).toEqual([]);
-    expect(store.usage().packs).toBe(0);
+    expect(cache.usage().packs).toBe(0);
   });
 });

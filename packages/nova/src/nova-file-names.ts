@@ -3,7 +3,7 @@ import { novaLazyDirectory } from '@quarry/files/protocol';
 import { createFileNames, within, type Clock, type FileNames } from '@quarry/runtime';
 import type { NameChange, Placer } from './placer/placer.ts';
 
-/** A placer that hangs must not stop the store's work on other files for ever. */
+/** A placer that hangs must not stop the cache's work on other files for ever. */
 const CALL_MS = 60_000;
 
 /** Has the placer change the names in `_base/quarry`, and changes all others in this process. Paths are absolute. */

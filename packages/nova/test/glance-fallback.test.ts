@@ -6,7 +6,7 @@ import { findGuestView, openImageFile } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage, publishView } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { noise } from '../../image/test/support/any-image.ts';
 import { connect, createKnowingPeer } from '../../image/test/support/fetch-node.ts';
@@ -55,10 +55,10 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   const host = await createNovaHost();
   const { instancesPath, baseDirectory } = host.nova;
   mkdirSync(join(baseDirectory, 'quarry'), { recursive: true });
-  const directory = join(instancesPath, 'store');
-  const store = await createDiskStore({ ...seeder, clock: systemClock }, { directory, reserveBytes: 0 });
+  const directory = join(instancesPath, 'cache');
+  const cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory, reserveBytes: 0 });
   const placer = openPlacer(host.nova, placerDeps);
-  onTestFinished(() => Promise.all([placer.close(), store.close()]).then(() => host.remove()));
+  onTestFinished(() => Promise.all([placer.close(), cache.close()]).then(() => host.remove()));
 
   const counts = { requests: 0, limitedBytes: 0 };
   const origin: GlanceOrigin = {
@@ -71,7 +71,7 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
     },
   };
   const take = async (bytes: number) => void (counts.limitedBytes += bytes);
-  const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], peers);
+  const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], peers);
   const settings = { instancesPath, isLazy: false, readTimeoutMs: 1000 };
   const usual = preparerDepsOf(node, { placer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
   const reads = { openOriginRead: async () => ({ take, release() {} }) };
@@ -101,7 +101,7 @@ test.for([true, false])('a disk takes one request within the limit. The cache ha
     expect((await readBatches(batches)).equals(disk)).toBe(true);
   });
   expect(counts).toEqual(ONE_COPY);
-  if (!hasRoom) expect(deps.store.usage().storedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
+  if (!hasRoom) expect(deps.cache.usage().cachedBytes).toBeLessThanOrEqual(fileBytes.length - disk.length);
 });
 
 test('the base file of a private image takes one request within the limit', async () => {
@@ -113,7 +113,7 @@ test('the base file of a private image takes one request within the limit', asyn
 test('after a failure of the placer, the cache has all that the ordinary download needs', async () => {
   const { deps, prepare, counts, file } = await start();
   await expect(prepare(() => Promise.reject(new Error('refused')))).rejects.toThrow('refused');
-  expect([counts, findAbsentRanges(deps.store, file)]).toEqual([ONE_COPY, []]);
+  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
 });
 
 test('a read of Glance goes on to its end after its fetch has ended', async () => {
@@ -121,10 +121,10 @@ test('a read of Glance goes on to its end after its fetch has ended', async () =
   const fallback = openGlanceFallback(deps, wanted, { signal });
   await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.view);
   const leaving = new AbortController();
-  deps.store.onPresent(() => leaving.abort(new Error('the placer has died')));
+  deps.cache.onPresent(() => leaving.abort(new Error('the placer has died')));
   await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');
   await fallback[Symbol.asyncDispose]();
-  expect([counts, findAbsentRanges(deps.store, file)]).toEqual([ONE_COPY, []]);
+  expect([counts, findAbsentRanges(deps.cache, file)]).toEqual([ONE_COPY, []]);
 });
 
 test.for([

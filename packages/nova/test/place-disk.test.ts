@@ -18,7 +18,7 @@ import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { findAbsentRanges, ingestImage } from '@quarry/image';
 import { createSeededRandom, systemClock } from '@quarry/runtime';
-import { createDiskStore, type DiskStore } from '@quarry/store';
+import { createDiskCache, type DiskCache } from '@quarry/cache';
 import fc from 'fast-check';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { describeWith } from '../../../test/setup/describe-with.ts';
@@ -98,7 +98,7 @@ test('each cluster of two disks is shared, zeroed or data, as its bytes are', ()
 describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   let host: NovaHost;
   let placer: PlacerProcess;
-  let store: DiskStore;
+  let cache: DiskCache;
   let seeder: TestNode;
   const pathOf = (name: string): string => join(host.nova.instancesPath, name);
   const qemuImg = (...args: string[]): string =>
@@ -108,12 +108,12 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     host = await createNovaHost();
     placer = openPlacer(host.nova, placerDeps);
     seeder = createTestNode();
-    store = await createDiskStore({ ...seeder, clock: systemClock }, { directory: pathOf('store'), reserveBytes: 0 });
+    cache = await createDiskCache({ ...seeder, clock: systemClock }, { directory: pathOf('cache'), reserveBytes: 0 });
     mkdirSync(lazyMountPath(join(host.nova.baseDirectory, 'quarry')), { recursive: true });
     await Promise.all([host.spawn(), host.lock(snapshot)]);
   });
   afterEach(async () => {
-    await Promise.all([placer.close(), store.close()]);
+    await Promise.all([placer.close(), cache.close()]);
     await host.remove();
   });
 
@@ -140,7 +140,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   }
 
   /**
-   * Prepares the disk on a host with an empty store. Resolves to the bytes that it has fetched for the snapshot. With
+   * Prepares the disk on a host with an empty cache. Resolves to the bytes that it has fetched for the snapshot. With
    * `lazy`, plain files stand for those that FUSE would show.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
@@ -148,7 +148,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const view = await publish(snapshot, disk);
     const contents = new Map([[view.manifest.id, disk]]);
     if (original) contents.set((await publish(originalId, original)).manifest.id, original);
-    const node = connect({ ...createTestNode(), store: store.packs, catalog: store.images }, [seeder], [seeder]);
+    const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
     const usual = preparerDepsOf(node, {
       placer,
       lazyFiles: {
@@ -232,7 +232,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     writeFileSync(host.base(originalId), original);
     const beforePass = async (manifest: Manifest): Promise<void> => {
       const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
-      await expect.poll(() => findAbsentRanges(store.packs, manifest)).toEqual(unknown);
+      await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual(unknown);
     };
     expect(await prepare(disk, { ...conditions, ...(isSigned && { original }), beforePass })).toBe(2 * MIB);
     expectAsNova(disk);
@@ -243,9 +243,9 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const disk = Buffer.concat([original, noise(MIB, 22)]);
     writeFileSync(host.base(originalId), original);
     const beforePass = async (manifest: Manifest): Promise<void> => {
-      await expect.poll(() => findAbsentRanges(store.packs, manifest)).toEqual([{ from: 0, to: MIB }]);
-      const names = readdirSync(pathOf('store'), { recursive: true, encoding: 'utf8' });
-      const path = join(pathOf('store'), names.find((name) => name.endsWith('.pack')) ?? '');
+      await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual([{ from: 0, to: MIB }]);
+      const names = readdirSync(pathOf('cache'), { recursive: true, encoding: 'utf8' });
+      const path = join(pathOf('cache'), names.find((name) => name.endsWith('.pack')) ?? '');
       writeFileSync(path, Buffer.alloc(statSync(path).size, 1));
     };
     await prepare(disk, { isLazy: true, beforePass });
@@ -257,7 +257,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     writeFileSync(host.base(originalId), disk.subarray(0, MIB));
     const error = new PlacerError('PLACER_DISK_FULL', 'ENOSPC: no space left on device, write');
     await expect(prepare(disk, { error })).rejects.toBe(error);
-    expect(store.packs.usage().presentBytes).toBe(0);
+    expect(cache.packs.usage().presentBytes).toBe(0);
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
   });
 
@@ -312,7 +312,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     const preparing = prepare(noise(MIB, 15), { original: noise(2 * MIB, 16), isLazy });
     await expect(preparing).rejects.toThrow('smaller than its base image');
     expect(readdirSync(host.nova.baseDirectory, { recursive: true })).toEqual(['quarry', 'quarry/lazy']);
-    expect([...store.packs.inventory()]).toEqual([]);
+    expect([...cache.packs.inventory()]).toEqual([]);
   });
 
   test.for([

@@ -19,7 +19,7 @@ test.each([
 test.for([false, true])('a preparation of two hours ends early only if the cache is lost: %s', async (isLost) => {
   const clock = createVirtualClock();
   const { signal } = new AbortController();
-  const deps = { clock, planMs: 60_000, storeLoss: () => (isLost ? AbortSignal.abort() : signal) };
+  const deps = { clock, planMs: 60_000, cacheLoss: () => (isLost ? AbortSignal.abort() : signal) };
   const work = { place: (options: Abortable) => clock.sleep(7_200_000, options), onFailed() {} };
   const running = runPreparation(deps, { signal } as RunOptions, work);
   await clock.advance(7_200_000);

@@ -33,10 +33,10 @@ test('the files of Quarry, and downloads that an earlier daemon may have served,
   await host.spawn();
   await symlink('quarry/lazy/a', host.base(snapshot));
   await writeFile(host.base(original), 'a whole base file');
-  const inStore = join(host.nova.baseDirectory, 'in-store');
-  await link(host.base(original), inStore);
+  const inCache = join(host.nova.baseDirectory, 'in-cache');
+  await link(host.base(original), inCache);
   expect(await messagesOf(use)).toEqual([]);
-  await rm(inStore);
+  await rm(inCache);
   nowMs = (await stat(join(host.disk, '..'))).birthtimeMs;
   expect(await messagesOf(watch())).toEqual([]);
 });

@@ -123,7 +123,7 @@ test('a key reaches only approved hosts in the group of the host that has shelve
         await world.clock.advance(610_000);
       }
       if (kind === 'drain') node.state.isDraining = true;
-      if (kind === 'evict') await node.store.evict(0);
+      if (kind === 'evict') await node.cache.evict(0);
       if (kind === 'remove') expelled.add(node.peer); // it stays connected, as if it had changed code
       await world.clock.advance(pauseMs);
     }

@@ -43,7 +43,7 @@ test('a deleted view stays until the last lazy file is released, whatever restar
       if (action === 'keep') pins[name].push(daemons[name].keep());
       if (action === 'release') pins[name].pop()?.release();
       if (action === 'restart seeder') await seeder.stop().then(() => seeder.start());
-      if (action === 'evict') await seeder.store.evict(0);
+      if (action === 'evict') await seeder.cache.evict(0);
       if (action === 'delete') await seeder.delete(view);
       if (action === 'restart host' && name === 'b' && pins.b.length > 0) {
         const stopped = daemons.b.stop();
@@ -62,7 +62,7 @@ test('a deleted view stays until the last lazy file is released, whatever restar
     expect(seeder.has(view)).toBe(pins.b.length > 0);
     for (const pin of pins.b) pin.release();
     await clock.advance(5000);
-    expect([seeder.content(), (await seeder.store.pins()).size]).toEqual([{}, 0]);
+    expect([seeder.content(), (await seeder.cache.pins()).size]).toEqual([{}, 0]);
   });
   await fc.assert(property, { numRuns: propertyRuns(40) });
 });
@@ -88,7 +88,7 @@ test('a host learns soon that no seeder keeps its private view, and reports only
   const pin = startDaemon(a).keep();
   await clock.advance(2000);
   expect(await pin.isKept()).toBe(false);
-  await seeder.store.evict(0);
+  await seeder.cache.evict(0);
   await seeder.start();
   await clock.advance(600_000);
   expect([await pin.isKept(), counts.reports]).toEqual([false, 0]);
@@ -99,8 +99,8 @@ test('a host learns soon that no seeder keeps its private view, and reports only
   expect([await pin.isKept(), counts.reports]).toEqual([true, 0]);
 
   await seeder.stop();
-  for (const reason of (await seeder.store.pins()).keys()) await seeder.store.unpin(reason);
-  await seeder.store.evict(0);
+  for (const reason of (await seeder.cache.pins()).keys()) await seeder.cache.unpin(reason);
+  await seeder.cache.evict(0);
   await seeder.start();
   await clock.advance(60_000);
   expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
@@ -108,9 +108,9 @@ test('a host learns soon that no seeder keeps its private view, and reports only
 
 test('a view is not kept if the seeder evicts a chunk of it while it saves the pin', async () => {
   const { seeder, a, isKept } = await start();
-  const pin = seeder.store.pin.bind(seeder.store);
-  seeder.store.pin = async (...args) => {
-    await seeder.store.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
+  const pin = seeder.cache.pin.bind(seeder.cache);
+  seeder.cache.pin = async (...args) => {
+    await seeder.cache.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
     await pin(...args);
   };
   expect(await isKept(a)).toBe(false);

@@ -67,8 +67,8 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
         await node.stop();
         await node.start();
       } else if (action === 'evict') {
-        await node.store.evict(0);
-        drop((pin) => packsOf(pin.owner, pin.image).some((pack) => !node.store.present(pack)));
+        await node.cache.evict(0);
+        drop((pin) => packsOf(pin.owner, pin.image).some((pack) => !node.cache.present(pack)));
       } else if (action === 'wait') {
         await clock.advance(130_000);
         drop(({ untilMs }) => untilMs <= clock.wallMs());
@@ -77,7 +77,7 @@ test('a host keeps exactly the images whose pins have not ended, whatever happen
       const listed = await seeder.request(node, { isListing: true });
       expect(listed.map((pin) => `${pin.owner} ${pin.image}`).sort()).toEqual([...expected.keys()].sort());
       for (const pin of listed) expect(pin).toMatchObject({ state: 'complete', presentBytes: pin.wantedBytes });
-      expect((await node.store.pins()).size).toBe(expected.size);
+      expect((await node.cache.pins()).size).toBe(expected.size);
       for (const pin of expected.values()) if (pin.owner !== 'shelve') expect(node.has(pin.image)).toBe(true);
     }
     await Promise.all([seeder.stop(), node.stop()]);
@@ -133,7 +133,7 @@ test('an end survives a restart: the latest one of a prefetch, and the last one 
 test('a host fetches a damaged chunk of a pinned image again', async () => {
   const { seeder, node, clock } = await start();
   await seeder.request(node, { add: [wanted('prefetch', web)] });
-  await node.store.dropChunks(packId(4), { chunkCount: 4, bits: Uint8Array.of(2) });
+  await node.cache.dropChunks(packId(4), { chunkCount: 4, bits: Uint8Array.of(2) });
   await clock.advance(100);
   expect(node.has(web)).toBe(true);
 });
@@ -182,7 +182,7 @@ describe('space', () => {
       const { seeder, node } = await start();
       node.state.maxPinnedBytes = maxPacks * PACK_BYTES;
       const answers = await seeder.request(node, { add: chosen.map((image) => wanted('prefetch', image)) });
-      const kept = new Set(Array.from((await node.store.pins()).values()).flat());
+      const kept = new Set(Array.from((await node.cache.pins()).values()).flat());
       expect(kept.size).toBeLessThanOrEqual(maxPacks);
       expect(Object.keys(node.content())).toHaveLength(kept.size);
       for (const { image } of answers.filter(({ state }) => state !== 'complete')) {
@@ -193,15 +193,15 @@ describe('space', () => {
     await fc.assert(property, { numRuns: propertyRuns(30) });
   });
 
-  test('a full store evicts other images first, then ends weak pins, and never those of an operator', async () => {
+  test('a full cache evicts other images first, then ends weak pins, and never those of an operator', async () => {
     const { seeder, node, clock } = await start();
     await seeder.request(node, { add: [wanted('shelve', mail)] });
     await node.download(base);
     await node.pins().pinLocal(nameOfPin(wanted('operator', base)));
     await node.download(await imageOf('recent', [2, 3]));
-    await node.store.evict(4 * PACK_BYTES);
+    await node.cache.evict(4 * PACK_BYTES);
     expect(Object.keys(node.content())).toEqual(['0', '1', '5', '6']);
-    await node.store.evict(0);
+    await node.cache.evict(0);
     await clock.advance(0);
     expect(Object.keys(node.content())).toEqual(['0', '1']);
     expect(node.pins().list()).toMatchObject([{ owner: 'operator' }]);
@@ -237,7 +237,7 @@ test('a weak pin on a seeder ends when the chunks of a pack are evicted, althoug
   const world = createWorld();
   const seeder = await world.add('seeder');
   await seeder.request(seeder, { add: [wanted('prefetch', await imageOf('evicted', [4]))] });
-  await seeder.store.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
+  await seeder.cache.dropChunks(packId(4), fullChunkSet(PACK_CHUNKS));
   await world.clock.advance(1000);
-  expect([(await seeder.store.pins()).size, seeder.state.storedChunks]).toEqual([0, PACK_CHUNKS]);
+  expect([(await seeder.cache.pins()).size, seeder.state.cachedChunks]).toEqual([0, PACK_CHUNKS]);
 });

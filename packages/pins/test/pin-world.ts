@@ -1,13 +1,13 @@
 /**
- * Hosts with real pins and real messages, on a virtual clock. Their stores are in memory, and their swarm takes each
+ * Hosts with real pins and real messages, on a virtual clock. Their caches are in memory, and their swarm takes each
  * chunk from a library of all packs.
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, guestViewRef, imageRef } from '@quarry/content';
 import { publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
-import type { ChunkSet, ImageRecord, Manifest, PackId, PackStore, PeerId, Signer } from '@quarry/content';
+import type { ChunkSet, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { listImage } from '@quarry/download';
 import type { FoundManifest, SignAnswer, SignRequest } from '@quarry/download';
 import { createDownloadTable } from '@quarry/download/records';
@@ -78,12 +78,12 @@ export function wanted(owner: PinOwner, { record }: { readonly record: ImageReco
   return { owner, record, lifeMs };
 }
 
-export async function writeChunks(store: PackStore, pack: PackId | number, chunks: Iterable<number>): Promise<void> {
+export async function writeChunks(cache: PackCache, pack: PackId | number, chunks: Iterable<number>): Promise<void> {
   const sample = sampleOf(pack);
-  await store.addPack(sample.descriptor);
+  await cache.addPack(sample.descriptor);
   const { chunksPerPiece } = sample.descriptor;
   for (const chunk of chunks)
-    await store.writePiece(sample.piece(Math.floor(chunk / chunksPerPiece), 1 << (chunk % chunksPerPiece)));
+    await cache.writePiece(sample.piece(Math.floor(chunk / chunksPerPiece), 1 << (chunk % chunksPerPiece)));
 }
 
 function isValid(record: ImageRecord): boolean {
@@ -119,7 +119,7 @@ export type Host = Awaited<ReturnType<World['add']>>;
 export function createWorld() {
   const clock = createVirtualClock();
   const handlers = new Map<string, CallHandler>();
-  const stores = new Map<PeerId, PackStore>();
+  const caches = new Map<PeerId, PackCache>();
   const members = new Map<PeerId, Member>();
   const tombstones = new Set<string>();
   /** A host that is not named here is in the default group. Undefined: it waits for approval. */
@@ -138,25 +138,25 @@ export function createWorld() {
   async function add(name: string, options: { zone?: string; address?: string } & Partial<PinsDeps> = {}) {
     const peer = name as PeerId;
     const isSeeder = name.startsWith('seeder');
-    const store = createMemoryPackStore();
+    const cache = createMemoryPackCache();
     const catalog = createMemoryImageCatalog();
     const state = {
       maxPinnedBytes: Infinity,
       maxWithBasesBytes: Infinity,
       freeBytes: Infinity,
       isDraining: false,
-      /** What a download does before it stores chunks. */
+      /** What a download does before it caches chunks. */
       beforeFetch: async (_signal: AbortSignal | undefined): Promise<void> => {},
       /** Whether only Glance has the chunks. */
       isSourceLost: false,
       noSourceReports: 0,
-      storedChunks: 0,
+      cachedChunks: 0,
       outlived: [] as readonly string[],
     };
     const fetchChunks = async (pack: PackId, chunks: ChunkSet) => {
       const count = [...chunksOf(chunks)].length;
-      await writeChunks(store, pack, chunksOf(chunks));
-      state.storedChunks += count;
+      await writeChunks(cache, pack, chunksOf(chunks));
+      state.cachedChunks += count;
     };
     const swarm: PinsDeps['swarm'] = {
       findRecords: async (ref) => signing.views.filter((view) => view.ref === ref),
@@ -190,7 +190,7 @@ export function createWorld() {
       },
     };
     const deps: PinsDeps = {
-      store,
+      cache,
       catalog,
       swarm,
       network,
@@ -203,7 +203,7 @@ export function createWorld() {
       trustsPeer: (other) => other === peer || other.startsWith('seeder'),
       hostList,
       isExpelled,
-      deleteCopy: async (image) => void (await removeImage({ store, catalog }, image)),
+      deleteCopy: async (image) => void (await removeImage({ cache, catalog }, image)),
       openBaseFile: async () => undefined,
       recordKey: async () => {},
       isSigned: isValid,
@@ -225,7 +225,7 @@ export function createWorld() {
       return openPins(deps, lifecycle);
     };
     let opened = await open();
-    stores.set(peer, store);
+    caches.set(peer, cache);
     onTestFinished(() => lifecycle.close());
     const leave = (): void => {
       handlers.delete(peer);
@@ -233,7 +233,7 @@ export function createWorld() {
     };
     return {
       peer,
-      store,
+      cache,
       catalog,
       state,
       hostList,
@@ -253,18 +253,18 @@ export function createWorld() {
       async start(): Promise<void> {
         opened = await run(open());
       },
-      /** Stores a whole image, as a download does. */
+      /** Caches a whole image, as a download does. */
       async download(image: FoundManifest): Promise<void> {
         await listImage({ catalog }, image, {});
-        for (const pack of image.manifest.packs) await writeChunks(store, pack, Array(PACK_CHUNKS).keys());
+        for (const pack of image.manifest.packs) await writeChunks(cache, pack, Array(PACK_CHUNKS).keys());
       },
       async delete({ record }: FoundManifest): Promise<void> {
         await run(opened.pins.endWith([record], { isWholeImage: true }));
-        await removeImage({ store, catalog }, record.ref);
+        await removeImage({ cache, catalog }, record.ref);
       },
-      has: ({ manifest }: FoundManifest): boolean => manifest.packs.every((pack) => isWhole(store, pack)),
+      has: ({ manifest }: FoundManifest): boolean => manifest.packs.every((pack) => isWhole(cache, pack)),
       /** The present chunks of each pack, by its number. */
-      content: (): Record<number, number[]> => contentOf(store),
+      content: (): Record<number, number[]> => contentOf(cache),
     };
   }
 
@@ -282,10 +282,10 @@ export function createWorld() {
 
   /** As the tracker reports them. Each pack is one segment. */
   const holdings = async (packs: readonly { readonly pack: PackId }[]) => {
-    const wholeOf = (store: PackStore) =>
-      new Map(packs.flatMap(({ pack }) => (isWhole(store, pack) ? [[pack, store.present(pack) as ChunkSet]] : [])));
+    const wholeOf = (cache: PackCache) =>
+      new Map(packs.flatMap(({ pack }) => (isWhole(cache, pack) ? [[pack, cache.present(pack) as ChunkSet]] : [])));
     return new Map(
-      [...members.keys()].map((peer) => [peer, { whole: wholeOf(stores.get(peer) as PackStore), partial: [] }]),
+      [...members.keys()].map((peer) => [peer, { whole: wholeOf(caches.get(peer) as PackCache), partial: [] }]),
     );
   };
   const peersOf = (role: string): PeerId[] =>
@@ -295,15 +295,15 @@ export function createWorld() {
   return { clock, add, run, members, groups, expelled, copyHosts, peersOf, tombstones, holdings, handlers, signing };
 }
 
-function isWhole(store: PackStore, pack: PackId): boolean {
-  const present = store.present(pack);
+function isWhole(cache: PackCache, pack: PackId): boolean {
+  const present = cache.present(pack);
   return present !== undefined && [...chunksOf(present)].length === PACK_CHUNKS;
 }
 
-function contentOf(store: PackStore): Record<number, number[]> {
+function contentOf(cache: PackCache): Record<number, number[]> {
   const content: Record<number, number[]> = {};
   for (const [seed, { descriptor }] of library.entries()) {
-    const chunks = [...chunksOf(store.present(descriptor.id) ?? { chunkCount: 0, bits: new Uint8Array() })];
+    const chunks = [...chunksOf(cache.present(descriptor.id) ?? { chunkCount: 0, bits: new Uint8Array() })];
     if (chunks.length > 0) content[seed] = chunks;
   }
   return content;

@@ -269,7 +269,7 @@ describe('the seeder', () => {
     const { nodes, shelve, hostsOf, clock } = await start(['a', 'b']);
     await clock.advance(30_000);
     await shelve(nodes[0], web);
-    for (const node of nodes) await node.store.evict(0);
+    for (const node of nodes) await node.cache.evict(0);
     await clock.advance(5 * MINUTE_MS);
     expect(hostsOf(web)).toEqual([]);
   });
@@ -448,7 +448,7 @@ describe('the count', async () => {
     // Nova then gets the file from the host, and converts it.
     expect(await count(reading('view'))).toEqual(needing(0));
     expect(await count(reading('file', 'view'))).toEqual(needing(0));
-    await node.store.evict(0);
+    await node.cache.evict(0);
     await node.download(compressedView);
     expect(await count(reading('file'))).toEqual(needing(2));
     expect(await count(reading('view'))).toEqual(ready);
@@ -471,17 +471,17 @@ describe('the count', async () => {
 
   test('has the whole file for one missing chunk, unless a seeder has it', async () => {
     const { seeder, node, count } = await startCounting();
-    await node.store.evict(0, { only: new Set([packId(4)]) });
+    await node.cache.evict(0, { only: new Set([packId(4)]) });
     expect(await count({})).toEqual(needing(2));
     expect(await count({ seeders: () => [seeder.peer] })).toEqual(needing(0));
   });
 
   test('believes a whole copy about its base image, but not about its changes', async () => {
     const { node, count } = await startCounting();
-    await node.store.evict(0, { only: new Set([packId(0)]) });
+    await node.cache.evict(0, { only: new Set([packId(0)]) });
     expect(await count({})).toEqual(needing(2));
     expect(await count({ hasWholeCopy: () => true })).toEqual(ready);
-    await node.store.evict(0);
+    await node.cache.evict(0);
     expect(await count({ hasWholeCopy: () => true })).toEqual(needing(2));
   });
 
@@ -515,7 +515,7 @@ describe('the count', async () => {
       return (await forecast({ snapshots, explain: () => ({ reason: 'no-room' }) }))?.forecasts[0]?.unready?.reason;
     };
     expect([await reasonAt(29), await reasonAt(31)]).toEqual([undefined, undefined]);
-    await node.store.evict(0);
+    await node.cache.evict(0);
     expect([await reasonAt(29), await reasonAt(31)]).toEqual(['no-room', 'old']);
   });
 

@@ -23,7 +23,7 @@ async function start() {
     expectWholeCopy: async (): Promise<void> => {
       expect(status()).toMatchObject({ state: 'complete', reason: '', presentBytes: 3 * PACK_BYTES });
       expect(Object.keys(host.content())).toEqual(['0', '4', '5', '6']);
-      expect([...(await host.store.pins()).values()]).toEqual([[4, 5, 6, 0].map(packId)]);
+      expect([...(await host.cache.pins()).values()]).toEqual([[4, 5, 6, 0].map(packId)]);
       expect(await host.catalog.findRecords(view.record.ref)).toHaveLength(1);
     },
   };

@@ -186,7 +186,7 @@ test('more room is no remedy for a snapshot that was read before, and has left a
   expect(copies.explain(ref).reason).toBe('no-room');
   await setRoom(1);
   expect(hostsOf(ref)).toEqual(['n1']);
-  await seeder.store.evict(0);
+  await seeder.cache.evict(0);
   await setRoom(0.5);
   expect(copies.explain(ref).reason).toBe('read-before');
 });

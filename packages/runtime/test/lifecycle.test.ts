@@ -5,7 +5,7 @@ describe('a lifecycle', () => {
   test('closes what was opened last first, one after another', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
-    for (const name of ['store', 'swarm', 'server']) {
+    for (const name of ['cache', 'swarm', 'server']) {
       lifecycle.onClose(name, async () => {
         seen.push(`${name} begins`);
         await Promise.resolve();
@@ -13,7 +13,7 @@ describe('a lifecycle', () => {
       });
     }
     await lifecycle.close();
-    expect(seen).toEqual(['server begins', 'server ends', 'swarm begins', 'swarm ends', 'store begins', 'store ends']);
+    expect(seen).toEqual(['server begins', 'server ends', 'swarm begins', 'swarm ends', 'cache begins', 'cache ends']);
   });
 
   test('aborts its signal before the first closer runs, with the reason given', async () => {
@@ -38,7 +38,7 @@ describe('a lifecycle', () => {
   test('runs every closer although one fails, and names each that did', async () => {
     const lifecycle = createLifecycle();
     let closed = 0;
-    lifecycle.onClose('store', () => void (closed += 1));
+    lifecycle.onClose('cache', () => void (closed += 1));
     lifecycle.onClose('swarm', () => Promise.reject(new Error('socket stuck')));
     lifecycle.onClose('server', () => {
       throw new Error('port stuck');
@@ -55,28 +55,28 @@ describe('a lifecycle', () => {
   test('closes what is opened while it is closing, before `close` resolves', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
-    lifecycle.onClose('store', () => void seen.push('store'));
+    lifecycle.onClose('cache', () => void seen.push('cache'));
     lifecycle.onClose('server', async () => {
       await Promise.resolve();
       lifecycle.onClose('late connection', () => void seen.push('late connection'));
     });
     await lifecycle.close();
-    expect(seen).toEqual(['late connection', 'store']);
+    expect(seen).toEqual(['late connection', 'cache']);
   });
 
   test('closes what the listeners of its signal open, with the rest', async () => {
     const lifecycle = createLifecycle();
     const seen: string[] = [];
-    lifecycle.onClose('store', () => void seen.push('store'));
+    lifecycle.onClose('cache', () => void seen.push('cache'));
     lifecycle.signal.addEventListener('abort', () => lifecycle.onClose('log', () => void seen.push('log')));
     await lifecycle.close();
-    expect(seen).toEqual(['log', 'store']);
+    expect(seen).toEqual(['log', 'cache']);
   });
 
   test('closes once although a listener of its signal closes it too', async () => {
     const lifecycle = createLifecycle();
     let closed = 0;
-    lifecycle.onClose('store', () => void (closed += 1));
+    lifecycle.onClose('cache', () => void (closed += 1));
     let inner: Promise<void> | undefined;
     lifecycle.signal.addEventListener('abort', () => void (inner = lifecycle.close()));
     const outer = lifecycle.close();

@@ -102,7 +102,7 @@ test('images that always fail wait for all others, whatever their priority', () 
   expect(table.next(1e9, IDLE)?.owner).toBe('modest');
 });
 
-test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared, and comes to rest (%i)', (seed) => {
+test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full cache is shared, and comes to rest (%i)', (seed) => {
   const sizes = createSeededRandom(seed).bytes(200);
   const sized = (images: readonly ListedImage[], at: number): ListedImage[] =>
     images.map((image, i) => ({ ...image, imageBytes: 1 + (sizes[at + i] ?? 0) }));
@@ -110,7 +110,7 @@ test.for(Array.from({ length: 30 }, (_, seed) => seed))('a full store is shared,
   const others = sized([...imagesOf('modest', 3), ...imagesOf('operator', 3, { visibility: 'public' })], 160);
   const tooLarge = listedImage('too-large', { imageBytes: 9000 });
   const table = createWatchTable(emptyState, selectAll);
-  /** Lists and reads with a store of 5,000 bytes. Returns the number of reads. */
+  /** Lists and reads with a cache of 5,000 bytes. Returns the number of reads. */
   const pass = (images: readonly ListedImage[]): number => {
     table.list(images, { isWhole: true, wallMs: 0 });
     let reads = 0;

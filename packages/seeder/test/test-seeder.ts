@@ -1,15 +1,15 @@
 import { mkdir, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { ImageRef, Origin, PackStore, PackWant, PeerId, VerifiedPiece } from '@quarry/content';
+import type { ImageRef, Origin, PackCache, PackWant, PeerId, VerifiedPiece } from '@quarry/content';
 import { createDownloadTable } from '@quarry/download/records';
 import { createCompute } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { silentLogger, systemClock } from '@quarry/runtime';
 import type { LogFields } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { readImage } from '../../image/test/support/read-image.ts';
-import { createStoreBackedSwarm } from '../../image/test/support/store-backed-swarm.ts';
+import { createCacheBackedSwarm } from '../../image/test/support/cache-backed-swarm.ts';
 import { createTestNode, type TestNode } from '../../image/test/support/test-node.ts';
 import { createSigning } from '../src/signing/index.ts';
 import type { SigningDeps } from '../src/signing/signing-port.ts';
@@ -24,7 +24,7 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker'>>;
+type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'viewMaker'>>;
 
 const SECOND_MS = 1000;
 /** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */
@@ -36,7 +36,7 @@ export function createTestSeeder(settings: Settings = {}) {
     ...createTestNode(),
     ...settings,
   };
-  const { store, catalog, clock } = node;
+  const { cache, catalog, clock } = node;
   const hosts: Host[] = [];
   const lines: { readonly message: string; readonly fields: LogFields | undefined }[] = [];
   const log = (message: string, fields?: LogFields): void => void lines.push({ message, fields });
@@ -51,7 +51,7 @@ export function createTestSeeder(settings: Settings = {}) {
 
   // Like the real swarm, this one checks only ids, digests, and the domain of a manifest.
   const swarm: SigningDeps['swarm'] = {
-    ...createStoreBackedSwarm(store, hosts),
+    ...createCacheBackedSwarm(cache, hosts),
     async requestManifest(peer, record, { signal }) {
       await waitFor(hostOf(peer), 'manifest', signal);
       const manifest = await hostOf(peer)?.catalog.findManifest(record.manifest);
@@ -59,12 +59,12 @@ export function createTestSeeder(settings: Settings = {}) {
     },
     async requestDescriptor(peer, pack, { signal }) {
       await waitFor(hostOf(peer), 'descriptor', signal);
-      return await hostOf(peer)?.store.findPack(pack);
+      return await hostOf(peer)?.cache.findPack(pack);
     },
-    async fetch(wants, { signal, onBytes, onUnstored } = {}) {
+    async fetch(wants, { signal, onBytes, onUncached } = {}) {
       traffic.wants.push(...wants);
       const receive = async (piece: VerifiedPiece): Promise<void> => {
-        const host = hosts.find((one) => one.store.present(piece.descriptor.id));
+        const host = hosts.find((one) => one.cache.present(piece.descriptor.id));
         await waitFor(host, 'chunks', signal);
         for (let leftBytes = piece.bytes.length; leftBytes > 0; ) {
           signal?.throwIfAborted();
@@ -75,29 +75,29 @@ export function createTestSeeder(settings: Settings = {}) {
           if (host?.bytesPerSecond) await clock.advance((SECOND_MS * bytes) / host.bytesPerSecond);
         }
       };
-      if (onUnstored) {
+      if (onUncached) {
         const pieces: VerifiedPiece[] = [];
-        const report = await createStoreBackedSwarm(store, hosts).fetch(wants, {
-          onUnstored: (one) => void pieces.push(one),
+        const report = await createCacheBackedSwarm(cache, hosts).fetch(wants, {
+          onUncached: (one) => void pieces.push(one),
         });
         for (const piece of pieces) {
           await receive(piece);
           // The real swarm reuses the memory, too.
           const bytes = new Uint8Array(new SharedArrayBuffer(piece.bytes.length));
           bytes.set(piece.bytes);
-          void Promise.resolve(onUnstored({ ...piece, bytes })).then(() => bytes.fill(0xff));
+          void Promise.resolve(onUncached({ ...piece, bytes })).then(() => bytes.fill(0xff));
         }
         return report;
       }
-      const writePiece: PackStore['writePiece'] = (piece, options) =>
-        receive(piece).then(() => store.writePiece(piece, options));
-      const pacing = new Proxy(store, {
-        get(_, name: keyof PackStore) {
-          const member = name === 'writePiece' ? writePiece : store[name];
-          return typeof member === 'function' ? member.bind(store) : member;
+      const writePiece: PackCache['writePiece'] = (piece, options) =>
+        receive(piece).then(() => cache.writePiece(piece, options));
+      const pacing = new Proxy(cache, {
+        get(_, name: keyof PackCache) {
+          const member = name === 'writePiece' ? writePiece : cache[name];
+          return typeof member === 'function' ? member.bind(cache) : member;
         },
       });
-      return createStoreBackedSwarm(pacing, hosts).fetch(wants, { signal });
+      return createCacheBackedSwarm(pacing, hosts).fetch(wants, { signal });
     },
   };
   const deps = {
@@ -130,20 +130,20 @@ export function createTestSeeder(settings: Settings = {}) {
       return host;
     },
     manifestOf,
-    /** The bytes of the signed image, from the store. */
+    /** The bytes of the signed image, from the cache. */
     read: async (ref: ImageRef): Promise<Buffer> => readImage(deps, await manifestOf(ref)),
   };
 }
 
 export type DiskSeeder = Awaited<ReturnType<typeof openDiskSeeder>>;
 
-/** A seeder with a store on disk. Its origin has the files in `directory`. */
+/** A seeder with a cache on disk. Its origin has the files in `directory`. */
 export async function openDiskSeeder(settings: Settings) {
   const root = await mkdtemp(join(tmpdir(), 'quarry-seeder-'));
   const directory = join(root, 'images');
   await mkdir(directory);
   const base = { clock: systemClock, logger: silentLogger };
-  const disk = await createDiskStore(base, { directory: join(root, 'store'), keepsDescriptors: true });
+  const disk = await createDiskCache(base, { directory: join(root, 'cache'), keepsDescriptors: true });
   const files = createDirectoryOrigin(base, { directory });
   const originUse = { readBytes: 0 };
   const origin: Origin = {
@@ -156,7 +156,7 @@ export async function openDiskSeeder(settings: Settings) {
     },
   };
   return {
-    ...createTestSeeder({ ...settings, store: disk.packs, catalog: disk.images }),
+    ...createTestSeeder({ ...settings, cache: disk.packs, catalog: disk.images }),
     directory,
     origin,
     originUse,

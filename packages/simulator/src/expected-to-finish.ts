@@ -118,7 +118,7 @@ function mustFinish(storm: Storm, facts: Facts, unshelve: StormUnshelve): boolea
     const holder = facts.hosts[other];
     if (holder === undefined || holder.isLiar || holder.isTorn) return [];
     const reaches = canReach(other === host ? [] : [...holder.outages, ...cutsBetween(facts, host, other)]);
-    return reaches ? [{ other, runs: storedRuns(storm, facts, other, other === host ? atMs : atMs + SOON_MS) }] : [];
+    return reaches ? [{ other, runs: cachedRuns(storm, facts, other, other === host ? atMs : atMs + SOON_MS) }] : [];
   });
   const runs = holders.flatMap((holder) => holder.runs);
   return (storm.images[unshelve.image]?.runs ?? []).every((run) => isCovered(run, runs));
@@ -172,22 +172,22 @@ function areShort(outages: readonly Interval[], sinceMs: number): boolean {
 }
 
 /** The data that a host has without fetching it: from the start, or from a shelve while it lived. */
-function storedRuns(storm: Storm, facts: Facts, host: number, byMs: number): StormRun[] {
-  const stored = storm.holdings.filter((holding) => holding.host === host).map((holding) => holding.run);
+function cachedRuns(storm: Storm, facts: Facts, host: number, byMs: number): StormRun[] {
+  const cached = storm.holdings.filter((holding) => holding.host === host).map((holding) => holding.run);
   const outages = facts.hosts[host]?.outages ?? [];
   for (const shelve of storm.shelves) {
     if (shelve.host !== host || shelve.atMs > byMs) continue;
     if (outages.some(({ fromMs, untilMs }) => shelve.atMs >= fromMs && shelve.atMs <= untilMs)) continue;
-    stored.push(...(storm.images[shelve.image]?.runs ?? []));
+    cached.push(...(storm.images[shelve.image]?.runs ?? []));
   }
-  return stored;
+  return cached;
 }
 
 function isCovered(run: StormRun, by: readonly StormRun[]): boolean {
   const end = run.firstChunk + run.chunkCount;
   let chunk = run.firstChunk;
   for (const { firstChunk, chunkCount } of by
-    .filter((stored) => stored.pack === run.pack)
+    .filter((cached) => cached.pack === run.pack)
     .toSorted((a, b) => a.firstChunk - b.firstChunk)) {
     if (firstChunk > chunk) break;
     chunk = Math.max(chunk, firstChunk + chunkCount);

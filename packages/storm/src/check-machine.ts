@@ -24,7 +24,7 @@ function packagesFor({ content }: Storm, { until }: StormMode): Readonly<Record<
   };
 }
 
-/** Estimates the disk space: the images in Glance, the file of each unshelve, and what Quarry stores for them. */
+/** Estimates the disk space: the images in Glance, the file of each unshelve, and what Quarry caches for them. */
 function diskBytesFor(storm: Storm, { until }: StormMode): number {
   const sizes = storm.images.map(({ runs }) => limits.fixedChunkBytes * chunksOf(runs));
   const stored = new Map(

@@ -52,7 +52,7 @@ describe('a fetch', () => {
         for (let chunk = first; chunk < chunkCount; chunk += step) addChunk(chunks, chunk);
         await clock.sleep(atMs);
         // The stream of an earlier fetch may have brought a whole segment, with chunks that no fetch wanted then.
-        addAll(all, minus(chunks, host.store.present(pack.descriptor.id) ?? createChunkSet(chunkCount)));
+        addAll(all, minus(chunks, host.cache.present(pack.descriptor.id) ?? createChunkSet(chunkCount)));
         const { bytesBySource } = await host.fetcher.fetch([{ pack: pack.descriptor.id, chunks }]);
         seederBytes += bytesBySource.seeder;
       });
@@ -64,7 +64,7 @@ describe('a fetch', () => {
 
   test('reads a segment that no host has from the origin, once for the cluster', async () => {
     const { nodes, settle, origin, originFor } = await startStorm(false);
-    const fetches = nodes.map(({ fetcher, store }) => fetcher.fetch(wholePack, { origin: originFor({ store }) }));
+    const fetches = nodes.map(({ fetcher, cache }) => fetcher.fetch(wholePack, { origin: originFor({ cache }) }));
     expect(await settle(fetches, 10_000)).toEqual(nodes.map(() => complete));
     expect(origin.pieces).toBe(PIECES);
   });
@@ -74,7 +74,7 @@ describe('a fetch', () => {
       fc.asyncProperty(fc.integer({ min: 0, max: 900 }), async (ms) => {
         const { seeder, nodes, settle, origin, originFor, clock } = await startStorm();
         clock.after(ms, () => seeder.kill());
-        const fetches = nodes.map(({ fetcher, store }) => fetcher.fetch(wholePack, { origin: originFor({ store }) }));
+        const fetches = nodes.map(({ fetcher, cache }) => fetcher.fetch(wholePack, { origin: originFor({ cache }) }));
         expect(await settle(fetches, 20_000)).toEqual(nodes.map(() => complete));
         expect(seeder.sentPieces + origin.pieces).toBeLessThanOrEqual(1.3 * PIECES);
       }),
@@ -147,7 +147,7 @@ describe('a fetch', () => {
   test('fails with the error of a full disk', async () => {
     const { first, settle } = await startStorm();
     const full = new CodedError('CACHE_DISK_FULL', 'the disk is full');
-    first.store.writePiece = () => Promise.reject(full);
+    first.cache.writePiece = () => Promise.reject(full);
     expect(await settle([first.fetcher.fetch(wholePack)], 2000)).toEqual([full]);
   });
 });
@@ -164,7 +164,7 @@ test('the tracker knows which hosts have a pack, and forgets a pack that a host 
   };
   await settle([first.fetcher.fetch(wholePack)], 5000);
   expect(await holders()).toEqual(['a', 's']);
-  await first.store.evict(0);
+  await first.cache.evict(0);
   await clock.advance(100);
   expect(await holders()).toEqual(['s']);
 });

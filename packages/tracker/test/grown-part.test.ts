@@ -6,7 +6,7 @@ test('a holder of a part is tried again when it has received more of the segment
   const { start, clock, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
   const [holder, host] = [await start('a'), await start('b')];
-  await holder.store.writePiece(pack.piece(0, 1));
+  await holder.cache.writePiece(pack.piece(0, 1));
   await clock.advance(4000);
   const fetch = watch(host.fetcher.fetch(chunksFrom(4, 2)));
   await clock.advance(4000);

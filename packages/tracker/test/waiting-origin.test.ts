@@ -8,7 +8,7 @@ import { chunksFrom, watch } from './support/watch-fetch.ts';
 test('a fetch from a seeder does not wait behind reads of the origin that wait for the limit', async () => {
   const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
-  for (const piece of [30, 31]) await seeder.store.writePiece(pack.piece(piece, 15));
+  for (const piece of [30, 31]) await seeder.cache.writePiece(pack.piece(piece, 15));
   await clock.advance(4000);
   const origin: OriginSource = { fill: (_pack, _chunks, options) => clock.sleep(1e9, options) };
   watch(host.fetcher.fetch(chunksFrom(0, 112), { origin }));
@@ -21,7 +21,7 @@ test('a fetch from a seeder does not wait behind reads of the origin that wait f
 test('fetches that wait behind others of the same host do not give up; one without a source still does', async () => {
   const { start, clock } = createFetchCluster();
   const [seeder, host] = [await start('s', { role: 'seeder' }), await start('a')];
-  for (let piece = 0; piece < 30; piece += 1) await seeder.store.writePiece(pack.piece(piece, 15));
+  for (let piece = 0; piece < 30; piece += 1) await seeder.cache.writePiece(pack.piece(piece, 15));
   seeder.sends = 12_000;
   await clock.advance(4000);
   const queued = new Set<number>();
@@ -37,11 +37,11 @@ test('fetches that wait behind others of the same host do not give up; one witho
 test('a fetch with an origin does not make the tracker ask that origin for the chunks of another fetch', async () => {
   const { start, clock, networks, originFor } = createFetchCluster();
   await start('s', { role: 'seeder' });
-  const { fetcher, store } = await start('a');
+  const { fetcher, cache } = await start('a');
   await clock.advance(4000);
   let messages = 0;
   networks.onSend = (from) => void (messages += Number(from === 'a'));
-  watch(fetcher.fetch(chunksFrom(0, 120), { origin: originFor({ store }) }));
+  watch(fetcher.fetch(chunksFrom(0, 120), { origin: originFor({ cache }) }));
   watch(fetcher.fetch(chunksFrom(120, 8)));
   await clock.advance(5000);
   expect(messages).toBeLessThan(100);

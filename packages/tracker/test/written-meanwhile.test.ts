@@ -10,7 +10,7 @@ test('a fetch ends when something else writes the segments of its stalled stream
   await clock.advance(4000);
   const fetch = watch(host.fetcher.fetch(chunksFrom(0, 16)));
   await clock.advance(500);
-  for (const piece of pack.pieces()) await host.store.writePiece(piece);
+  for (const piece of pack.pieces()) await host.cache.writePiece(piece);
   await clock.advance(10_000);
   expect([fetch.state, host.fetcher.figures().streams]).toEqual(['done', 0]);
 });

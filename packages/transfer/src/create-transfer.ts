@@ -19,8 +19,8 @@ const SEED_BYTES = 32;
 
 /** Resolves when the data port listens. Rejects with SWARM_BAD_ADDRESS if an address is wrong or in use. */
 export async function createTransfer(deps: TransferDeps, options: TransferOptions): Promise<TransferService> {
-  const { store, network, identity, admits, quota, clock, logger } = deps;
-  const files = store.chunkFiles;
+  const { cache, network, identity, admits, quota, clock, logger } = deps;
+  const files = cache.chunkFiles;
   if (!files) throw new TypeError('transfers need a cache with files');
   const announced = (options.announce ?? []).map(parseEndpoint);
   let listen = options.listen.map(parseEndpoint);
@@ -52,14 +52,14 @@ export async function createTransfer(deps: TransferDeps, options: TransferOption
   const clients = createClientTable(threads, clock);
   const shared = { self, files, threads, arrivals, traffic, clock, logger };
   const client = createSegmentClient({ ...shared, network });
-  const server = createSegmentServer({ ...shared, clients, store, admits, quota });
+  const server = createSegmentServer({ ...shared, clients, cache, admits, quota });
 
   const updateQuota = (): void => {
     for (const counters of allCounters) counters[IS_QUOTA_LIMITED] = Number(quota?.isLimited() ?? false);
   };
   const listeners = [
-    store.onPresent((pack) => arrivals.notify(pack)),
-    store.onAbsent((pack) => server.recall(pack)),
+    cache.onPresent((pack) => arrivals.notify(pack)),
+    cache.onAbsent((pack) => server.recall(pack)),
     quota?.onChange(updateQuota),
   ];
   const removeListeners = (): void => listeners.splice(0).forEach((remove) => remove?.());

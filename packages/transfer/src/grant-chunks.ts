@@ -9,7 +9,7 @@ import type { GrantedSegment } from './thread-protocol.ts';
 import type { TrafficTable } from './traffic.ts';
 import type { TransferDeps } from './transfer-service.ts';
 
-export interface GrantDeps extends Pick<TransferDeps, 'store' | 'admits' | 'clock' | 'logger'> {
+export interface GrantDeps extends Pick<TransferDeps, 'cache' | 'admits' | 'clock' | 'logger'> {
   readonly self: PeerId;
   readonly files: ChunkFiles;
   readonly arrivals: Arrivals;
@@ -39,25 +39,25 @@ export interface Answer {
   returnGrant?: (() => void) | undefined;
 }
 
-type StoredSegment = Omit<GrantedSegment, 'arriving'>;
+type CachedSegment = Omit<GrantedSegment, 'arriving'>;
 
 /** Waits until the next chunk can be answered, and sends a grant. Resolves when the thread has returned the grant. */
 export async function grantChunks(deps: GrantDeps, answer: Answer, answered: number): Promise<void> {
-  const { store } = deps;
+  const { cache } = deps;
   const { chunks, request } = answer;
   const { descriptor, isFinal } = await untilAnswerable(deps, answer, chunks[answered] ?? 0);
-  const send = (segment: StoredSegment | undefined, recalled?: AbortSignal): Promise<void> =>
+  const send = (segment: CachedSegment | undefined, recalled?: AbortSignal): Promise<void> =>
     sendGrant(deps, answer, segment, recalled);
-  const present = descriptor && store.present(request.pack);
+  const present = descriptor && cache.present(request.pack);
   if (!descriptor || !present) return await send(undefined);
 
   const run = segmentChunks(descriptor.chunkCount, request.segment);
   const segment = { layout: layoutOf(descriptor, run), isChecked: request.isChecked, isFinal, file: undefined };
-  const stored = chunks.slice(answered).filter((chunk) => hasChunk(present, run.first + chunk));
-  if (stored.length === 0) return await send(segment);
+  const cached = chunks.slice(answered).filter((chunk) => hasChunk(present, run.first + chunk));
+  if (cached.length === 0) return await send(segment);
   const read = (file: ChunkFile, { signal }: { readonly signal: AbortSignal }) => send({ ...segment, file }, signal);
   if (await deps.files.read(request.pack, run, read)) return;
-  await dropDamaged(deps, answer, stored);
+  await dropDamaged(deps, answer, cached);
   await send({ ...segment, isFinal: true });
 }
 
@@ -65,12 +65,12 @@ export async function grantChunks(deps: GrantDeps, answer: Answer, answered: num
 function sendGrant(
   { arrivals, clock }: GrantDeps,
   answer: Answer,
-  stored: StoredSegment | undefined,
+  cached: CachedSegment | undefined,
   recalled: AbortSignal | undefined,
 ): Promise<void> {
   if (answer.ended.signal.aborted) return Promise.resolve();
   const { id, chunks, request, client, counted } = answer;
-  const relayed = stored && arrivals.streams.get(segmentKey(request.pack, request.segment))?.relayed;
+  const relayed = cached && arrivals.streams.get(segmentKey(request.pack, request.segment))?.relayed;
   const returned = Promise.withResolvers<void>();
   const recall = (): void => client.thread.send({ kind: 'recall', id });
   const recallFile = (): Promise<void> => {
@@ -86,7 +86,7 @@ function sendGrant(
     recalled?.removeEventListener('abort', recall);
     returned.resolve();
   };
-  const segment = stored && { ...stored, arriving: relayed?.file };
+  const segment = cached && { ...cached, arriving: relayed?.file };
   const grant = { chunks, linkBytesPerSecond: request.linkBytesPerSecond, counters: counted.counters, segment };
   client.thread.send({ kind: 'grant', id, grant });
   if (recalled?.aborted) recall();
@@ -103,20 +103,20 @@ async function untilAnswerable(
   answer: Answer,
   chunk: number,
 ): Promise<{ readonly descriptor: PackDescriptor | undefined; readonly isFinal: boolean }> {
-  const { store, arrivals, clock } = deps;
+  const { cache, arrivals, clock } = deps;
   const { peer, request, chunks } = answer;
   const { pack, segment } = request;
   const graceMs = request.skipsMissing ? 0 : GRACE_MS;
   for (;;) {
     if (!deps.admits(peer)) throw new RangeError('the peer is not admitted');
-    const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await store.findPack(pack))) : undefined;
+    const descriptor = mayRead(deps, answer) ? (answer.descriptor ?? (await cache.findPack(pack))) : undefined;
     let isArriving = false;
     if (descriptor) {
       answer.descriptor = descriptor;
       const { first, count } = segmentChunks(descriptor.chunkCount, segment);
       if (segment >= segmentCount(descriptor.chunkCount) || (chunks.at(-1) ?? 0) >= count)
         throw new RangeError('it names chunks that do not exist');
-      const present = store.present(pack);
+      const present = cache.present(pack);
       const stream = present && arrivals.streams.get(segmentKey(pack, segment));
       const isWanted = stream?.relayed?.file.target.isWanted;
       isArriving = stream !== undefined && hasChunk(stream.chunks, first + chunk) && isWanted?.[chunk] !== 0;
@@ -134,15 +134,15 @@ async function untilAnswerable(
   }
 }
 
-function mayRead({ store, self }: GrantDeps, { peer, request }: Answer): boolean {
-  const access = store.access(request.pack);
+function mayRead({ cache, self }: GrantDeps, { peer, request }: Answer): boolean {
+  const access = cache.access(request.pack);
   if (access?.kind !== 'secret') return access?.kind === 'open';
   return checkPackProof(request.proof, access.secret, { requester: peer, server: self });
 }
 
 /** Makes chunks of the answer's segment absent. They are counted from the start of the segment. */
 export async function dropDamaged(
-  { store, logger }: GrantDeps,
+  { cache, logger }: GrantDeps,
   answer: Answer,
   chunks: readonly number[],
 ): Promise<void> {
@@ -154,7 +154,7 @@ export async function dropDamaged(
   if (!answer.hasDamage)
     logger.warn('deleted chunks from the cache that are damaged, or whose file has changed', { pack: request.pack });
   answer.hasDamage = true;
-  await store.dropChunks(request.pack, damaged).catch((error: unknown) => {
+  await cache.dropChunks(request.pack, damaged).catch((error: unknown) => {
     logger.warn('could not save that damaged chunks are absent', { pack: request.pack, error: errorCode(error) });
   });
 }

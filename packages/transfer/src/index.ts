@@ -4,7 +4,7 @@
  * The protocol
  *   segment-messages (the request), records (the answer), thread/pair-keys (the TLS handshake)
  * The main thread
- *   segment-client      gets the write target of a segment from the store, and chooses the route
+ *   segment-client      gets the write target of a segment from the cache, and chooses the route
  *   run-job             gives one request to a thread. `probe-source` does that for a probe
  *   segment-server      keeps the running answers. `client-table` and `connection-table` limit their connections
  *   grant-chunks        checks the access of a request, and opens the file. `arrivals` lets it wait for a stream

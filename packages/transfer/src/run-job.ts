@@ -41,7 +41,7 @@ export interface Stream extends Arrival {
   /** The job that a thread runs now. */
   job: { readonly id: number; readonly thread: TransferThread } | undefined;
   firstByteMs: number | undefined;
-  /** Time in which the store flushed the chunks and updated its index. */
+  /** Time in which the cache flushed the chunks and updated its index. */
   commitMs: number;
 }
 
@@ -125,7 +125,7 @@ export async function runJob(
     arrivals.notify(pack);
   });
   signal.removeEventListener('abort', abort);
-  // The store may close the file after this call, and its descriptor may then name another file.
+  // The cache may close the file after this call, and its descriptor may then name another file.
   await Promise.all([...relayed.recalls].map((recall) => recall()));
   if (outcome === 'unreachable') setRecent(state.unreachable, peer, true, MAX_PEERS);
   else if (!port && firstByteMs !== undefined) state.unreachable.delete(peer);

@@ -139,7 +139,7 @@ async function runStream(deps: ClientDeps, state: ClientState, stream: Stream): 
       deps.logger.warn('a peer sent a damaged chunk. It must check its chunks from now on', { peer: source.peer });
       setRecent(state.suspects, source.peer, true, MAX_PEERS);
     } else if (outcome === 'recalled') {
-      // The store recalls a target if it is complete, or closes, or if another stream replaces this one.
+      // The cache recalls a target if it is complete, or closes, or if another stream replaces this one.
       if (deps.arrivals.streams.get(stream.key) !== stream) break;
     } else return outcome === 'broken' ? 'corrupt' : outcome;
   }

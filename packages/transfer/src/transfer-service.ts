@@ -1,4 +1,4 @@
-import type { PackStore, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
+import type { PackCache, PeerId, SegmentSource, SendQuota, Transfer } from '@quarry/content';
 import type { HostsByAddress, Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 
@@ -13,7 +13,7 @@ export interface TransferService extends Transfer {
   probe(source: SegmentSource, options: Abortable): Promise<ProbeResult>;
   /** Closes all connections and streams of a peer now. Call it when `admits` has become false for the peer. */
   disconnect(peer: PeerId): void;
-  /** Running streams end as `aborted`. Call it before the store and the network are closed. */
+  /** Running streams end as `aborted`. Call it before the cache and the network are closed. */
   close(): Promise<void>;
 }
 
@@ -26,7 +26,7 @@ export interface TransferService extends Transfer {
 export type ProbeResult = 'unknown' | 'ok' | 'fallback' | 'stalled' | 'unreachable';
 
 export interface TransferDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   /** Carries the data if the data port of a source cannot be reached. */
   readonly network: Pick<Network, 'dial' | 'hostOf' | 'openBytes' | 'handleBytes'>;
   /** An `Identity`. The raw key begins with the 32 bytes of the Ed25519 seed. */

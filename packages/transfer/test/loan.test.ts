@@ -1,4 +1,4 @@
-// The main thread's parts with a real store. The test plays two transfer threads, so it decides when they answer.
+// The main thread's parts with a real cache. The test plays two transfer threads, so it decides when they answer.
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fullChunkSet } from '@quarry/content';
 import type { ChunkFiles } from '@quarry/content';
@@ -22,18 +22,18 @@ function playedThread(index: number) {
 test.each(['has returned it', 'has died'])('an arriving file stays open until a relaying thread %s', async (how) => {
   const host = await startHost({ listen: [] });
   onTestFinished(() => host.close());
-  const { peer, store, clock } = host;
+  const { peer, cache, clock } = host;
   const writing = playedThread(0);
   const relaying = playedThread(1);
   const threads = { first: () => writing, choose: () => writing, noteStream() {}, shouldLeave: () => false };
   const parts = { threads, arrivals: createArrivals(clock), traffic: createTrafficTable(() => false) };
-  const deps = { ...host.deps, ...parts, self: peer, files: store.chunkFiles as ChunkFiles };
+  const deps = { ...host.deps, ...parts, self: peer, files: cache.chunkFiles as ChunkFiles };
   const clients = createClientTable(threads, clock);
   const client = createSegmentClient(deps);
   const server = createSegmentServer({ ...deps, clients });
 
   const { descriptor } = newPack();
-  await store.addPack(descriptor);
+  await cache.addPack(descriptor);
   const source = { peer, addresses: [], dataAddresses: ['127.0.0.1:1'] };
   const wanted = { source, descriptor, segment: 0, chunks: fullChunkSet(descriptor.chunkCount) };
   const { done } = client.receive(wanted, new AbortController());

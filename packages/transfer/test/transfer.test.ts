@@ -1,4 +1,4 @@
-// Real hosts with real stores, threads and sockets. They are shared, because a thread needs time to start.
+// Real hosts with real caches, threads and sockets. They are shared, because a thread needs time to start.
 import { once } from 'node:events';
 import { readFile, stat, symlink, truncate } from 'node:fs/promises';
 import { connect, createServer } from 'node:net';
@@ -27,7 +27,7 @@ import {
 import type { RawClient, RawServer } from './support/raw-peer.ts';
 import { newClusterKey, newCredentials, newPack, range, startHost, until } from './support/test-host.ts';
 import type { TestHost } from './support/test-host.ts';
-import { sampleImage } from '../../store/test/sample-image.ts';
+import { sampleImage } from '../../cache/test/sample-image.ts';
 
 const ALL = range(0, 8);
 const NO_LIMITS = { uploadBytesPerSecond: Infinity, downloadBytesPerSecond: Infinity };
@@ -197,11 +197,11 @@ describe('segments', () => {
     // Chunks 3 and 7 lie in the pack's own file. Chunk 3 has the position there that would follow chunk 2 in the image.
     const image = sampleImage('with-a-gap', [[pack, 0, 3], 500, [pack, 4, 3]]);
     await a.put(pack);
-    await b.store.beginImage?.(image);
+    await b.cache.beginImage?.(image);
     await fetchFrom(a, pack);
     await (await c.receive(b, pack)).done;
     expect(await c.chunksOf(pack)).toEqual(ALL);
-    const path = await b.store.linkImage?.(image);
+    const path = await b.cache.linkImage?.(image);
     expect((await readFile(path ?? '')).equals(image.bytes)).toBe(true);
   });
 });
@@ -274,8 +274,8 @@ describe('streams that are still running', () => {
     const source = await stalledSource(frameOf(pack.run(0, 4)));
     const stream = await b.receive(source, pack);
     await until(() => stream.receivedBytes() > 0);
-    await b.store.writePiece(pack.piece(0, 0b0010));
-    await b.store.writePiece(pack.piece(1, 0b0010));
+    await b.cache.writePiece(pack.piece(0, 0b0010));
+    await b.cache.writePiece(pack.piece(1, 0b0010));
     expect(await b.chunksOf(pack)).toEqual([0, 1, 2, 3, 5]);
     (await source.socket).write(frameOf(pack.run(4, 4)));
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
@@ -285,11 +285,11 @@ describe('streams that are still running', () => {
   test('an image file is linked although a stalled stream has a part of it', async () => {
     const pack = newPack();
     const image = sampleImage('overtaken', [pack]);
-    await b.store.beginImage?.(image);
+    await b.cache.beginImage?.(image);
     const stream = await b.receive(await stalledSource(chunks(pack, 0, 1)), pack);
     await until(() => stream.receivedBytes() > 0);
     await b.put(pack);
-    await b.store.linkImage?.(image);
+    await b.cache.linkImage?.(image);
     expect(await stream.done).toMatchObject({ outcome: 'complete' });
   });
 
@@ -298,7 +298,7 @@ describe('streams that are still running', () => {
     const source = await stalledSource(chunks(pack, 0, 3));
     const [parent, child] = [await b.receive(source, pack), await c.receive(b, pack)];
     await until(() => child.receivedBytes() > 0);
-    await b.store.discard([pack.descriptor.id]);
+    await b.cache.discard([pack.descriptor.id]);
     (await source.socket).write(chunks(pack, 3, 8));
     await parent.done;
     expect(await b.afterWaiting(child.done)).toMatchObject({ outcome: 'absent', plainBytes: pack.run(0, 3).length });
@@ -313,11 +313,11 @@ describe('streams that are still running', () => {
   test('a full disk rejects the stream, and no chunk becomes present', async () => {
     const pack = newPack();
     await a.put(pack);
-    await b.store.addPack(pack.descriptor);
+    await b.cache.addPack(pack.descriptor);
     await symlink('/dev/full', b.pathOf(pack));
     await expect(fetchFrom(a, pack)).rejects.toMatchObject({ code: 'CACHE_DISK_FULL' });
     expect(await b.chunksOf(pack)).toEqual([]);
-    await b.store.discard([pack.descriptor.id]);
+    await b.cache.discard([pack.descriptor.id]);
   });
 });
 
@@ -334,7 +334,7 @@ describe('damage', () => {
     await expect.poll(() => a.chunksOf(pack)).toEqual(good);
   });
 
-  test('a liar must check its chunks, is then corrupt, and its lies reach neither store nor child', async () => {
+  test('a liar must check its chunks, is then corrupt, and its lies reach neither cache nor child', async () => {
     const pack = newPack();
     const wrong = Buffer.alloc(pack.chunk(2).length);
     const liar = await rawServer(({ isChecked }, socket) =>
@@ -492,7 +492,7 @@ describe('access', () => {
     const client = await rawClient(a);
     client.socket.write(encodeRequest({ pack: pack.descriptor.id }));
     await client.read(4);
-    const evict = async () => (await a.store.evict(0, { only: new Set([pack.descriptor.id]) })).evictedPacks;
+    const evict = async () => (await a.cache.evict(0, { only: new Set([pack.descriptor.id]) })).evictedPacks;
     expect(await evict()).toBe(0);
     await a.clock.advance(10_000);
     await until(evict);

@@ -15,7 +15,7 @@ seeded_image() {
 is_lazy() { on "$1" test -L "$(base_of "$2")"; }
 is_complete() { on "$1" test ! -L "$(base_of "$2")" -a -f "$(base_of "$2")"; }
 is_from_quarry() { [ -n "$(on "$1" find $INSTANCES/_base/quarry -xdev -samefile "$(base_of "$2")")" ]; }
-# The store keeps no name of a file whose chunks it had before. Only the log then shows that Quarry has written it.
+# The cache keeps no name of a file whose chunks it had before. Only the log then shows that Quarry has written it.
 was_placed() { node_log "$1" @0 | grep "$2.*placed a base file" > /dev/null; }
 
 # check_base HOST IMAGE FILE: waits for the complete base file. Fails unless Quarry has placed it, and it has the
@@ -34,10 +34,10 @@ fetch_base() {
   delete_server "$id"
 }
 
-# Removes all images from Nova's cache and from Quarry's store. The host must have no instances.
+# Removes all images from Nova's cache and from Quarry's cache. The host must have no instances.
 empty_caches() {
   stop_node "$1"
-  on "$1" rm -rf /var/lib/quarry/store
+  on "$1" rm -rf /var/lib/quarry/cache
   on "$1" find $INSTANCES/_base -xdev -ignore_readdir_race '(' -type f -o -type l ')' -delete
   start_node "$1"
   wait_for_node "$1"

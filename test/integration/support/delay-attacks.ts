@@ -25,7 +25,7 @@ export interface Scene {
   /** The seeder and the honest nodes. */
   readonly daemons: readonly Member[];
   /** All daemons have this image. */
-  readonly stored: GlanceImage;
+  readonly cached: GlanceImage;
   /** The nodes are about to download this image. */
   readonly wanted: GlanceImage;
   /** Speed of the link of an honest host. */
@@ -40,7 +40,7 @@ const RETRY_MS = 20;
 
 export const attacks: Readonly<Record<string, Attack>> = {
   async 'reads from all hosts over many connections, and calls it urgent'(scene) {
-    const { host, ports, pack, descriptor } = await spy(scene, scene.stored);
+    const { host, ports, pack, descriptor } = await spy(scene, scene.cached);
     const answerBytes = chunkOffset(descriptor, 8);
     let reads = 0;
     for (const port of ports)
@@ -56,7 +56,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
   },
 
   async 'asks all hosts for packs that they lack, in the smallest pieces'(scene) {
-    const { host, ports } = await spy(scene, scene.stored);
+    const { host, ports } = await spy(scene, scene.cached);
     let answers = 0;
     for (const port of ports)
       repeat(scene, 12, async () => {
@@ -97,7 +97,7 @@ export const attacks: Readonly<Record<string, Attack>> = {
   },
 
   async 'begins handshakes on all ports, from ever new addresses and with new keys'(scene) {
-    const { host, ports } = await spy(scene, scene.stored);
+    const { host, ports } = await spy(scene, scene.cached);
     const invented = await inventCredentials(host.credentials);
     const openings = [
       ...scene.daemons.map(({ address }) => ({ port: Number(address.split('/')[4]), bytes: noiseOpening() })),

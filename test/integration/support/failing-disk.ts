@@ -1,5 +1,5 @@
 /**
- * Makes the calls of a real store fail: those to the file system, and those to LevelDB. Load it into a daemon with
+ * Makes the calls of a real cache fail: those to the file system, and those to LevelDB. Load it into a daemon with
  * `--import`. The header `X-Fault` of a request to the gateway sets the next fault, and QUARRY_FAULT the first one.
  * The threads of the daemon share that plan. Each fault that is reached adds a line to the file QUARRY_FAULT_LOG.
  */
@@ -12,8 +12,8 @@ import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worke
 const CODES = ['ENOSPC', 'EIO', 'EMFILE', 'EROFS', 'HANG', 'THROW'];
 const TEXTS = ['No space left on device', 'Input/output error', 'Too many open files', 'Read-only file system'];
 const [CODE, CALLS, FIRST, COUNT] = [0, 1, 2, 3];
-/** A daemon that runs from its sources also loads files from `packages/store`. */
-const STORE_PATH = /(?<!\/packages)\/store(\/|$)/;
+/** A daemon that runs from its sources also loads files from `packages/cache`. */
+const CACHE_PATH = /(?<!\/packages)\/cache(\/|$)/;
 
 type Call = (...args: unknown[]) => unknown;
 
@@ -32,10 +32,10 @@ function setPlan(text = 'EIO 0 0'): void {
   if (code === 'THROW') void Promise.reject(new Error('a task rejects'));
 }
 
-function isInStore(target: unknown): boolean {
+function isInCache(target: unknown): boolean {
   const fd = (target as { fd?: number } | undefined)?.fd ?? target;
   try {
-    return STORE_PATH.test(typeof fd === 'number' ? fs.readlinkSync(`/proc/self/fd/${fd}`) : String(target));
+    return CACHE_PATH.test(typeof fd === 'number' ? fs.readlinkSync(`/proc/self/fd/${fd}`) : String(target));
   } catch {
     return false; // the file is closed
   }
@@ -46,7 +46,7 @@ function patch(owner: object, names: string, style: 'path' | 'handle' | 'callbac
     const real = Reflect.get(owner, name) as Call;
     function faulty(this: unknown, ...args: unknown[]): unknown {
       const run = (): unknown => real.apply(this, args);
-      if (style !== 'level' && !isInStore(style === 'handle' ? this : args[0])) return run();
+      if (style !== 'level' && !isInCache(style === 'handle' ? this : args[0])) return run();
       const at = Atomics.add(plan, CALLS, 1) - Atomics.load(plan, FIRST);
       const index = Atomics.load(plan, CODE);
       if (at < 0 || at >= Atomics.load(plan, COUNT)) return run();

@@ -1,13 +1,13 @@
-// A host in this process with a real store, network, tracker, quota, transfer and fetcher. It has no daemon around it.
+// A host in this process with a real cache, network, tracker, quota, transfer and fetcher. It has no daemon around it.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { PackStore, PeerId } from '@quarry/content';
+import type { PackCache, PeerId } from '@quarry/content';
 import { certify, createIdentity, createLibp2pNetwork } from '@quarry/network';
 import type { ClusterKey } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { createFetcher, createQuotaClient, openTracker, serveQuota, serveSegments } from '@quarry/tracker';
 import type { Fetcher, QuotaClient, TrackerClient } from '@quarry/tracker';
 import { createTransfer } from '@quarry/transfer';
@@ -17,7 +17,7 @@ export interface FetchingHost {
   readonly peer: PeerId;
   readonly addresses: readonly string[];
   readonly directory: string;
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly client: TrackerClient;
   readonly quota: QuotaClient;
   readonly transfer: TransferService;
@@ -38,9 +38,9 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   const role = seeder ? 'node' : 'seeder';
   const directory = await mkdtemp(join(tmpdir(), 'quarry-fetching-'));
   lifecycle.onClose('directory', () => rm(directory, { recursive: true, force: true }));
-  const disk = await createDiskStore(base, { directory, reserveBytes: 0, reservePart: 0 });
-  lifecycle.onClose('store', () => disk.close());
-  const store = disk.packs;
+  const disk = await createDiskCache(base, { directory, reserveBytes: 0, reservePart: 0 });
+  lifecycle.onClose('cache', () => disk.close());
+  const cache = disk.packs;
   const identity = await createIdentity(systemRandom);
   const peer = identity.peerId;
   const credentials = await certify(identity, { role, name: role, zone: '' }, clusterKey);
@@ -62,13 +62,13 @@ export async function startFetchingHost(options: HostOptions, lifecycle: Lifecyc
   const quota = createQuotaClient(client, base, { role, limit: { bytesPerSecond: Infinity, reads: Infinity } });
   lifecycle.onClose('quota', () => quota.close());
   const rules = { admits: () => true, isOtherZone: () => false, quota: quota.sendQuota };
-  const transferDeps = { ...base, ...rules, ...credentials, store, network };
+  const transferDeps = { ...base, ...rules, ...credentials, cache, network };
   const transfer = await createTransfer(transferDeps, { listen, announce });
   lifecycle.onClose('transfer', () => transfer.close());
-  const fetcher = createFetcher({ ...base, client, network, transfer, store, ban() {} }, { giveUpMs: 120_000 });
+  const fetcher = createFetcher({ ...base, client, network, transfer, cache, ban() {} }, { giveUpMs: 120_000 });
   lifecycle.onClose('fetcher', () => fetcher.close());
   serveSegments(tracker, { network });
   serveQuota(tracker, { limit: quota.limit });
   opened.start();
-  return { peer, addresses: network.addresses(), directory, store, client, quota, transfer, fetcher };
+  return { peer, addresses: network.addresses(), directory, cache, client, quota, transfer, fetcher };
 }

@@ -27,7 +27,7 @@ export async function startGatewayNode(
   return { ...member, url: `http://${address}` };
 }
 
-/** Resolves when the node lists these images, also as offers. A node stores a snapshot after it has answered Nova. */
+/** Resolves when the node lists these images, also as offers. A node caches a snapshot after it has answered Nova. */
 export function knows(node: Member, images: readonly string[]): Promise<void> {
   return lists(node, images, () => true);
 }

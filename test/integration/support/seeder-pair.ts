@@ -13,7 +13,7 @@ export interface SeederPlace {
   /** Resolves when the seeder has signed the images, and a guest view of each image of Glance. */
   start(what: readonly string[]): Promise<Member>;
   /** Deletes all that the stopped seeder has stored, except its identity. */
-  loseStore(): Promise<void>;
+  loseCache(): Promise<void>;
 }
 
 const IDENTITY_FILE = 'identity.key';
@@ -40,7 +40,7 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
       });
       return seeder;
     },
-    async loseStore() {
+    async loseCache() {
       for (const entry of await readdir(directory))
         if (entry !== IDENTITY_FILE) await rm(join(directory, entry), { recursive: true });
     },

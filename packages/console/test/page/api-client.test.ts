@@ -6,8 +6,8 @@ const answering = (body: string, status = 200): ApiClient =>
   createApiClient({ fetch: async () => new Response(body, { status }), token: () => '' });
 
 test('a read that fails after its status was sent rejects with the message of the daemon', async () => {
-  const failed = answering('{"event":"error","error":{"message":"the store is damaged","codes":["CACHE_IO"]}}\n');
-  const refusal = { kind: 'refused', message: 'the store is damaged' };
+  const failed = answering('{"event":"error","error":{"message":"the cache is damaged","codes":["CACHE_IO"]}}\n');
+  const refusal = { kind: 'refused', message: 'the cache is damaged' };
   await expect(failed.get('/v1/images')).rejects.toMatchObject(refusal);
   await expect(failed.post('/v1/purge', {})).rejects.toMatchObject(refusal);
 });

@@ -55,10 +55,10 @@ export function boundOf(workload: Workload): Bound {
 }
 
 function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
-  const everStored = everStoredBy(workload);
+  const everCached = everCachedBy(workload);
   const union = (hosts: readonly number[]): PackSets => {
     const sets: PackSets = new Map();
-    for (const host of hosts) addPackSets(sets, everStored[host] ?? new Map());
+    for (const host of hosts) addPackSets(sets, everCached[host] ?? new Map());
     return sets;
   };
   const gate = (bytesPerSecond: number): Gate => createGate(bytesPerSecond, workload.packs);
@@ -72,7 +72,7 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
   const origin = gate(originRate);
   const anywhere = union([...workload.hosts.keys()]);
   const swarm = createFluidQueue(allUplinks);
-  const holders = soleHolders(workload, everStored).map(({ host, sole }) => ({
+  const holders = soleHolders(workload, everCached).map(({ host, sole }) => ({
     sole,
     uplink: gate(workload.hosts[host]?.upBytesPerSecond ?? Infinity),
   }));
@@ -82,7 +82,7 @@ function partsOf(workload: Workload, demands: readonly Demand[]): BoundParts {
   for (const { unshelve, host, atMs, missing } of demands) {
     if (!isAwaited[unshelve]) continue;
     arrivalMs = Math.max(arrivalMs, atMs);
-    const needed = minusPackSets(missing, everStored[host] ?? new Map());
+    const needed = minusPackSets(missing, everCached[host] ?? new Map());
     const fresh = hosts[host]?.pass(atMs, needed) ?? 0;
     swarm.add(atMs, fresh);
     if (fresh === 0) continue;
@@ -125,11 +125,11 @@ function createGate(bytesPerSecond: number, packs: readonly WorkloadPack[]): Gat
 }
 
 /** For each host, what it has at the start or shelves at any time. */
-function everStoredBy(workload: Workload): PackSets[] {
-  const stored = holdingsOf(workload);
+function everCachedBy(workload: Workload): PackSets[] {
+  const cached = holdingsOf(workload);
   for (const { host, image } of workload.shelves)
-    addPackSets(stored[host] ?? new Map(), packSetsOf(workload.images[image]?.runs ?? [], workload.packs));
-  return stored;
+    addPackSets(cached[host] ?? new Map(), packSetsOf(workload.images[image]?.runs ?? [], workload.packs));
+  return cached;
 }
 
 /** A link that sends all requested data in order, without gaps and at its full rate. */
@@ -158,16 +158,16 @@ interface SoleHolder {
   readonly sole: PackSets;
 }
 
-/** The hosts with data that no other host has. Excludes hosts with faults. `stored`: the data of each host. */
-function soleHolders(workload: Workload, stored: readonly PackSets[]): SoleHolder[] {
+/** The hosts with data that no other host has. Excludes hosts with faults. `cached`: the data of each host. */
+function soleHolders(workload: Workload, cached: readonly PackSets[]): SoleHolder[] {
   const once: PackSets = new Map();
   const twice: PackSets = new Map();
-  for (const sets of stored) {
+  for (const sets of cached) {
     addPackSets(twice, commonPackSets(sets, once));
     addPackSets(once, sets);
   }
   const touched = new Set(workload.faults.flatMap(hostsOf));
-  return stored.flatMap((sets, host) => {
+  return cached.flatMap((sets, host) => {
     if (touched.has(host)) return [];
     const sole = minusPackSets(sets, twice);
     return sole.size === 0 ? [] : [{ host, sole }];

@@ -22,9 +22,9 @@ export interface Demand {
 /** The demand of all unshelves whose host is alive, in the order of their arrival. */
 export function demandOf(workload: Workload): Demand[] {
   const images = workload.images.map((image) => packSetsOf(image.runs, workload.packs));
-  const stored = holdingsOf(workload);
-  const storedAnywhere: PackSets = new Map();
-  for (const sets of stored) addPackSets(storedAnywhere, sets);
+  const cached = holdingsOf(workload);
+  const cachedAnywhere: PackSets = new Map();
+  for (const sets of cached) addPackSets(cachedAnywhere, sets);
   const requested: PackSets[] = workload.hosts.map(() => new Map());
   const requestedAnywhere: PackSets = new Map();
   const shelves = workload.shelves.toSorted((a, b) => a.atMs - b.atMs);
@@ -36,13 +36,13 @@ export function demandOf(workload: Workload): Demand[] {
     for (; shelved < shelves.length; shelved += 1) {
       const shelve = shelves[shelved] as (typeof shelves)[number];
       if (shelve.atMs > atMs) break;
-      addPackSets(stored[shelve.host] ?? new Map(), images[shelve.image] ?? new Map());
-      addPackSets(storedAnywhere, images[shelve.image] ?? new Map());
+      addPackSets(cached[shelve.host] ?? new Map(), images[shelve.image] ?? new Map());
+      addPackSets(cachedAnywhere, images[shelve.image] ?? new Map());
     }
     if (isDead(workload, host, atMs)) continue;
-    const missing = minusPackSets(images[image] ?? new Map(), stored[host] ?? new Map());
+    const missing = minusPackSets(images[image] ?? new Map(), cached[host] ?? new Map());
     const fresh = minusPackSets(missing, requested[host] ?? new Map());
-    const unique = minusPackSets(minusPackSets(fresh, storedAnywhere), requestedAnywhere);
+    const unique = minusPackSets(minusPackSets(fresh, cachedAnywhere), requestedAnywhere);
     addPackSets(requested[host] ?? new Map(), fresh);
     addPackSets(requestedAnywhere, unique);
     demands.push({ unshelve, host, atMs, missing, fresh, unique });
@@ -52,11 +52,11 @@ export function demandOf(workload: Workload): Demand[] {
 
 /** For each host, what it has at the start. A host that is dead all the time has nothing. */
 export function holdingsOf(workload: Workload): PackSets[] {
-  const stored: PackSets[] = workload.hosts.map(() => new Map());
+  const cached: PackSets[] = workload.hosts.map(() => new Map());
   const lost = lostHosts(workload);
   for (const { host, run } of workload.holdings)
-    if (!lost.has(host)) addPackRun(stored[host] ?? new Map(), run, workload.packs);
-  return stored;
+    if (!lost.has(host)) addPackRun(cached[host] ?? new Map(), run, workload.packs);
+  return cached;
 }
 
 /** The hosts that die at the start and never restart. */

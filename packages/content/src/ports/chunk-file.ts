@@ -29,24 +29,26 @@ export interface ChunkFile {
 export interface WriteTarget extends ChunkFile {
   /** For each chunk: 1 if it may be written. */
   readonly isWanted: Uint8Array;
-  /** One counter. Each change wakes the thread of the store. */
+  /** One counter. Each change wakes the thread of the cache. */
   readonly announcements: Int32Array;
 }
 
 /**
  * Chunks of one pack, in files that are open only for reading. The descriptors can be sent to another process. They
- * stay valid until the disposal, whatever the store does, and the store never writes other bytes to these ranges.
+ * stay valid until the disposal, whatever the cache does, and the cache never writes other bytes to these ranges.
  */
 export interface OpenChunks extends AsyncDisposable {
   /** One range for each chunk. Its digest was not checked. */
   readonly ranges: readonly FileRange[];
-  /** Whether the store has lost none of the chunks since they were opened. A copy counts only if this holds after it. */
+  /**
+   * Whether the cache has lost none of the chunks since they were opened. A copy counts only if this holds after it.
+   */
   isIntact(): boolean;
 }
 
 /**
- * Lets another thread read and write the files of a store. A file remains open, and its pack is not removed, until the
- * result of the callback has settled. The signal of the callback aborts when the store needs the file back.
+ * Lets another thread read and write the files of a cache. A file remains open, and its pack is not removed, until the
+ * result of the callback has settled. The signal of the callback aborts when the cache needs the file back.
  */
 export interface ChunkFiles {
   /**
@@ -54,7 +56,7 @@ export interface ChunkFiles {
    * missing or has changed. Rejects with CACHE_PACK_UNKNOWN.
    */
   read(pack: PackId, run: PieceRun, use: (file: ChunkFile, recall: Abortable) => Promise<void>): Promise<boolean>;
-  /** Opens chunks in any order. Rejects as `PackStore.readChunks`, and works for the same packs. */
+  /** Opens chunks in any order. Rejects as `PackCache.readChunks`, and works for the same packs. */
   open(pack: PackId, chunks: readonly number[], options?: AbortOptions): Promise<OpenChunks>;
   /**
    * Calls `write` with a target for the absent chunks of a run that are in `chunks`, unless there are none.

@@ -52,7 +52,7 @@ export interface Swarm {
     options?: AbortOptions & { readonly secret?: Uint8Array | undefined },
   ): Promise<PackDescriptor | undefined>;
   /**
-   * Downloads the wanted chunks into the store, from peers and seeders, or from `origin` if they do not have them.
+   * Downloads the wanted chunks into the cache, from peers and seeders, or from `origin` if they do not have them.
    * The tracker chooses one source for each segment, and another one if that stalls. Concurrent fetches of this node
    * share segments: the most urgent one that lacks a chunk counts it with its source, and the others as `local`.
    * Resolves when all chunks are present. Rejects with SWARM_NO_SOURCE, which lists the missing chunks, after
@@ -64,11 +64,11 @@ export interface Swarm {
       /** Default: `normal`. */
       readonly priority?: FetchPriority | undefined;
       /**
-       * With this callback, an urgent fetch does not use the store. All its chunks arrive in memory and go to the
+       * With this callback, an urgent fetch does not use the cache. All its chunks arrive in memory and go to the
        * callback. Their memory is shared, and is reused when the callback has returned and its promise has settled.
        * Each want must then have its descriptor.
        */
-      readonly onUnstored?: ((piece: VerifiedPiece) => Promise<void> | void) | undefined;
+      readonly onUncached?: ((piece: VerifiedPiece) => Promise<void> | void) | undefined;
       readonly origin?: OriginSource | undefined;
       readonly onProgress?: (progress: FetchProgress) => void;
       /**
@@ -193,7 +193,7 @@ export type FetchPriority = 'urgent' | 'normal' | 'readAhead' | 'background';
 export interface PackWant {
   readonly pack: PackId;
   readonly chunks: ChunkSet;
-  /** Default: the descriptor in the store. */
+  /** Default: the descriptor in the cache. */
   readonly descriptor?: PackDescriptor | undefined;
 }
 
@@ -206,7 +206,7 @@ export interface PieceWant {
 /** The origin of one fetch. It has all chunks that the fetch wants. */
 export interface OriginSource {
   /**
-   * Resolves when these chunks are verified and in the store. Other chunks of the fetch may arrive on the way. Rejects
+   * Resolves when these chunks are verified and in the cache. Other chunks of the fetch may arrive on the way. Rejects
    * with the origin's errors, also after a stall, or with the signal's reason.
    */
   fill(

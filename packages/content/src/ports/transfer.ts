@@ -6,7 +6,7 @@ import type { PackDescriptor } from '../pack-descriptor.ts';
 /**
  * Moves segments between hosts, and decides nothing. Rules for every implementation:
  * - A chunk is compared with its digest before it is written, and before it is passed on.
- * - This host serves the chunks that are present in its store, and those that `receive` has verified so far. A request
+ * - This host serves the chunks that are present in its cache, and those that `receive` has verified so far. A request
  *   for chunks that are still arriving waits for them, also if their stream is replaced by another one.
  * - A stream has no timeout. The tracker replaces slow sources.
  * - A chunk becomes present soon after it was written, and does not wait for the end of its stream.
@@ -15,7 +15,7 @@ import type { PackDescriptor } from '../pack-descriptor.ts';
 export interface Transfer {
   /** Where other hosts connect for data: `host:port`, or `:port` for the host of the libp2p addresses. May be empty. */
   addresses(): readonly string[];
-  /** Only one stream for each segment may run at a time. The pack must be in the store, with a reference. */
+  /** Only one stream for each segment may run at a time. The pack must be in the cache, with a reference. */
   receive(request: SegmentRequest, options: Abortable): SegmentStream;
 }
 
@@ -26,8 +26,8 @@ export interface SegmentRequest {
   /** A set of the whole pack. Chunks outside of the segment, and chunks that are present, are not requested. */
   readonly chunks: ChunkSet;
   /**
-   * Shared memory that receives the chunks one after another, instead of the store. Such a stream does not use the
-   * store at all, and may run beside other streams of its segment. The memory is valid if the outcome is `complete`.
+   * Shared memory that receives the chunks one after another, instead of the cache. Such a stream does not use the
+   * cache at all, and may run beside other streams of its segment. The memory is valid if the outcome is `complete`.
    */
   readonly into?: Uint8Array | undefined;
   /** A reader waits for the first chunks. The stream comes first in the limits of both hosts, and in the quota. */
@@ -52,8 +52,8 @@ export interface SegmentStream {
   /** Makes the running stream urgent. See `SegmentRequest.isUrgent`. */
   prioritise?(): void;
   /**
-   * Resolves when the stream has ended and its chunks are present in the store, also after an abort. Rejects only with
-   * errors of this host's store, such as CACHE_DISK_FULL.
+   * Resolves when the stream has ended and its chunks are present in the cache, also after an abort. Rejects only with
+   * errors of this host's cache, such as CACHE_DISK_FULL.
    */
   readonly done: Promise<SegmentResult>;
 }
@@ -66,7 +66,7 @@ export interface SegmentResult {
    * - `corrupt`: the source sent wrong bytes although it was asked to check them, or broke the protocol.
    */
   readonly outcome: 'complete' | 'absent' | 'failed' | 'corrupt' | 'aborted';
-  /** Plain size of the chunks that this stream has added to the store. */
+  /** Plain size of the chunks that this stream has added to the cache. */
   readonly plainBytes: number;
   /** Bytes that crossed the link. Fewer than `plainBytes` if the source compressed them. */
   readonly wireBytes: number;

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
 import { imageRef, manifestId } from '../../src/ids.ts';
 import type { ImageRecord } from '../../src/image-record.ts';
-import { expectCode } from './pack-store/subject.ts';
+import { expectCode } from './pack-cache/subject.ts';
 import { sampleManifest, sampleRecord } from './sample-image.ts';
 
 export interface ImageCatalogSubject {

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { imageRef } from '../../src/ids.ts';
 import type { ImageRef } from '../../src/ids.ts';
 import type { Origin, OriginImage } from '../../src/ports/origin.ts';
-import { expectBytes, expectCode } from './pack-store/subject.ts';
+import { expectBytes, expectCode } from './pack-cache/subject.ts';
 
 /** An origin without images. */
 export interface OriginSubject {

@@ -2,7 +2,7 @@ import type { ImageRef, ManifestId } from '../../src/ids.ts';
 import type { ImageRecord } from '../../src/image-record.ts';
 import type { Manifest } from '../../src/manifest.ts';
 import type { ImageCatalog } from '../../src/ports/image-catalog.ts';
-import { MemoryStoreError } from './memory-store-error.ts';
+import { MemoryCacheError } from './memory-cache-error.ts';
 
 export interface MemoryImageCatalog extends ImageCatalog {
   close(): Promise<void>;
@@ -17,7 +17,7 @@ export function createMemoryImageCatalog(): MemoryImageCatalog {
   let isClosed = false;
 
   const enter = (signal?: AbortSignal): void => {
-    if (isClosed) throw new MemoryStoreError('CACHE_CLOSED', 'the memory catalog is closed: open another');
+    if (isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the memory catalog is closed: open another');
     signal?.throwIfAborted();
   };
   const dropUnnamed = (id: ManifestId): void => {

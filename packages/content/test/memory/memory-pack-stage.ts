@@ -1,10 +1,10 @@
 import { chunkOffset, packBytes, pieceChunks } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
-import type { PackStage } from '../../src/ports/pack-store.ts';
-import { MemoryStoreError } from './memory-store-error.ts';
+import type { PackStage } from '../../src/ports/pack-cache.ts';
+import { MemoryCacheError } from './memory-cache-error.ts';
 
 export interface MemoryPackStageDeps {
-  /** Throws if the store is closed or the signal has aborted. */
+  /** Throws if the cache is closed or the signal has aborted. */
   readonly enter: (signal?: AbortSignal) => void;
   /** Receives all pieces of the pack. */
   readonly keep: (descriptor: PackDescriptor, pieces: readonly Uint8Array[]) => void;
@@ -47,7 +47,7 @@ export function createMemoryPackStage(deps: MemoryPackStageDeps): PackStage {
       attempt(signal, () => {
         const expectedBytes = packBytes(descriptor);
         if (stagedBytes !== expectedBytes) {
-          throw new MemoryStoreError(
+          throw new MemoryCacheError(
             'CACHE_STAGE_MISMATCH',
             `pack ${descriptor.id} has ${expectedBytes} bytes, and ${stagedBytes} were staged for it`,
             { details: { pack: descriptor.id, expectedBytes, stagedBytes } },

@@ -4,9 +4,9 @@ import { digestEquals, digestOf } from '../../src/digest.ts';
 import { chunkDigest, chunkLength, maskedBytes, pieceChunks } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
 import type { VerifiedPiece } from '../../src/verified-piece.ts';
-import { MemoryStoreError } from './memory-store-error.ts';
+import { MemoryCacheError } from './memory-cache-error.ts';
 
-/** One pack of a memory store. */
+/** One pack of a memory cache. */
 export interface MemoryPack {
   readonly descriptor: PackDescriptor;
   readonly present: ChunkSet;
@@ -17,7 +17,7 @@ export interface MemoryPack {
   write(piece: Pick<VerifiedPiece, 'piece' | 'mask' | 'bytes'>): number;
   /**
    * Copies the chunks one after another into `into`.
-   * @throws MemoryStoreError CACHE_CHUNK_ABSENT
+   * @throws MemoryCacheError CACHE_CHUNK_ABSENT
    */
   read(chunks: readonly number[], into: Uint8Array): void;
   /** Returns the number of removed chunks. */
@@ -33,7 +33,7 @@ export function createMemoryPack(descriptor: PackDescriptor, usedAt: number): Me
 
   const checkPresent = (chunk: number): void => {
     if (hasChunk(present, chunk)) return;
-    throw new MemoryStoreError('CACHE_CHUNK_ABSENT', `chunk ${chunk} of pack ${descriptor.id} is not here: fetch it`, {
+    throw new MemoryCacheError('CACHE_CHUNK_ABSENT', `chunk ${chunk} of pack ${descriptor.id} is not here: fetch it`, {
       details: { pack: descriptor.id, chunk },
     });
   };

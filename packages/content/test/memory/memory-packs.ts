@@ -2,12 +2,12 @@ import { hasChunk, pieceMask } from '../../src/chunk-set.ts';
 import type { Domain, PackId } from '../../src/ids.ts';
 import { chunkDigest, fullPieceMask } from '../../src/pack-descriptor.ts';
 import type { PackDescriptor } from '../../src/pack-descriptor.ts';
-import type { ChunkLocation } from '../../src/ports/pack-store.ts';
+import type { ChunkLocation } from '../../src/ports/pack-cache.ts';
 import { createMemoryPack } from './memory-pack.ts';
 import type { MemoryPack } from './memory-pack.ts';
-import { MemoryStoreError } from './memory-store-error.ts';
+import { MemoryCacheError } from './memory-cache-error.ts';
 
-/** The packs of a memory store, and the references and pins that keep them. */
+/** The packs of a memory cache, and the references and pins that keep them. */
 export class MemoryPacks {
   readonly packs: Map<PackId, MemoryPack> = new Map();
   /** Packs that were discarded while they were referenced. */
@@ -28,14 +28,14 @@ export class MemoryPacks {
   }
 
   enter(signal?: AbortSignal): void {
-    if (this.isClosed) throw new MemoryStoreError('CACHE_CLOSED', 'the memory store is closed: open another');
+    if (this.isClosed) throw new MemoryCacheError('CACHE_CLOSED', 'the memory cache is closed: open another');
     signal?.throwIfAborted();
   }
 
   getPack(id: PackId): MemoryPack {
     const pack = this.packs.get(id);
     if (pack) return pack;
-    throw new MemoryStoreError('CACHE_PACK_UNKNOWN', `pack ${id} was never added to this store: add it first`, {
+    throw new MemoryCacheError('CACHE_PACK_UNKNOWN', `pack ${id} was never added to this cache: add it first`, {
       details: { pack: id },
     });
   }

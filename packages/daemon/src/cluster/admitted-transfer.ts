@@ -12,7 +12,7 @@ const refused: SegmentResult = {
 
 /**
  * Reads only from hosts that this one admits: the tracker does not know the bans of each host. Also counts the streams
- * that the store could not write.
+ * that the cache could not write.
  */
 export function admittedTransfer(
   transfer: Transfer,

@@ -1,5 +1,5 @@
 import type { MemberFigures, OwnState } from '@quarry/summaries';
-import type { PackStore, PeerId } from '@quarry/content';
+import type { PackCache, PeerId } from '@quarry/content';
 import type { DownloadTable } from '@quarry/download/records';
 import { createRequestLimit } from '@quarry/network/messages';
 import type { Abortable, Clock } from '@quarry/runtime';
@@ -64,14 +64,14 @@ export function createMemberReports(deps: { readonly clock: Clock; readonly trus
 /** A few numbers about this node, for the console here and on other nodes. */
 export function createMemberFigures({
   clock,
-  store,
+  cache,
   swarm,
   rates,
   ...deps
 }: {
   readonly clock: Clock;
-  readonly store: Pick<PackStore, 'usage'>;
-  readonly storeMaxBytes: number;
+  readonly cache: Pick<PackCache, 'usage'>;
+  readonly cacheMaxBytes: number;
   /** The state set by an operator. */
   readonly operator: () => Pick<ControlSummary, 'isPaused' | 'isDraining'>;
   readonly swarm: { figures(): Pick<SwarmFigures, 'leaving'> };
@@ -88,8 +88,8 @@ export function createMemberFigures({
       state,
       version,
       atMs: clock.wallMs(),
-      presentBytes: store.usage().presentBytes,
-      maxBytes: deps.storeMaxBytes,
+      presentBytes: cache.usage().presentBytes,
+      maxBytes: deps.cacheMaxBytes,
       sentBytesPerSecond: rates.rate('sentBytes'),
       receivedBytesPerSecond: rates.rate('receivedBytes'),
       originBytesPerSecond: rates.rate('originEgressBytes'),

@@ -1,5 +1,5 @@
 /** Connects the parts that work with other hosts: the tracker, its client, the transfer and the calls. */
-import type { ImageCatalog, PackStore, PeerId, Signer } from '@quarry/content';
+import type { ImageCatalog, PackCache, PeerId, Signer } from '@quarry/content';
 import { createClusterImages, type Trust } from '@quarry/download';
 import { hostsByAddress, SwarmError } from '@quarry/network';
 import type { ClusterKey, Credentials, Libp2pNetwork } from '@quarry/network';
@@ -40,7 +40,7 @@ export interface SwarmDeps extends Credentials {
   readonly signer: Signer;
   /** Undefined on a node. */
   readonly clusterKey: ClusterKey | undefined;
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   /** The limits at the start. */
   readonly rates: SwarmRates;
@@ -208,7 +208,7 @@ async function openParts(
   dataProblem: () => Member['dataProblem'],
   lifecycle: Lifecycle,
 ) {
-  const { config, self, network, signer, store, catalog, admits, clock, random, logger } = deps;
+  const { config, self, network, signer, cache, catalog, admits, clock, random, logger } = deps;
   const base = { clock, random, logger };
   let rates = deps.rates;
   const limitOf = () => ({ bytesPerSecond: rates.originBytesPerSecond, reads: rates.originReads });
@@ -253,7 +253,7 @@ async function openParts(
     {
       ...base,
       ...keys,
-      store,
+      cache,
       network,
       admits,
       isOtherZone,
@@ -271,11 +271,11 @@ async function openParts(
   const sources = admittedTransfer(transfer, admits);
   const { observe } = deps;
   const fetcher = createFetcher(
-    { clock, logger, client, network, transfer: sources, store, ban, observe },
+    { clock, logger, client, network, transfer: sources, cache, ban, observe },
     { giveUpMs: config.limits.giveUpMs },
   );
   lifecycle.onClose('running downloads', () => fetcher.close());
-  const imageDeps = { network, tracker: client, fetcher, store, catalog, signer, ban };
+  const imageDeps = { network, tracker: client, fetcher, cache, catalog, signer, ban };
   const images = createClusterImages({ ...base, ...imageDeps, trust: deps.trust });
   lifecycle.onClose('the images of the cluster', () => images.close());
   const issuer = deps.clusterKey && { publicKey: signer.publicKey, authority: deps.clusterKey };

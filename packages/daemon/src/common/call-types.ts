@@ -105,7 +105,7 @@ interface SeededImage {
   readonly image: ImageRef;
   readonly name: string;
   readonly imageBytes: number;
-  /** Bytes that the store did not have before. */
+  /** Bytes that the cache did not have before. */
   readonly newBytes: number;
   readonly durationMs: number;
 }
@@ -138,13 +138,13 @@ export interface DaemonStatus {
   readonly origin: string;
   /** Items that the last listings of image directories and of the origin skipped. */
   readonly skipped: readonly SkippedItem[];
-  readonly store: {
+  readonly cache: {
     readonly directory: string;
     readonly packs: number;
     /** Plain bytes of chunks. */
     readonly presentBytes: number;
     /** Size on disk. `maxBytes` limits it. */
-    readonly storedBytes: number;
+    readonly cachedBytes: number;
     readonly maxBytes: number;
     readonly pinnedPacks: number;
   };

@@ -1,6 +1,6 @@
 /**
  * The standard output and error of a daemon, which never waits for their readers. No write uses the thread pool: a
- * thread that hangs would prevent the exit, and a store whose disk hangs would silence the log.
+ * thread that hangs would prevent the exit, and a cache whose disk hangs would silence the log.
  */
 import { spawn } from 'node:child_process';
 import { fstatSync, readSync, writeSync } from 'node:fs';

@@ -7,7 +7,7 @@ export interface PinLimits {
   readonly recentMs: number;
 }
 
-/** The part of the store that pins may fill. The rest is for new images. */
+/** The part of the cache that pins may fill. The rest is for new images. */
 export const MAX_PINNED_PART = 0.8;
 
 /** The configuration must have the settings of all features. */

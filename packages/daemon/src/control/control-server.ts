@@ -32,8 +32,8 @@ interface ControlDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** The result is aborted while the store cannot be used. */
-  readonly storeLoss?: (() => AbortSignal) | undefined;
+  /** The result is aborted while the cache cannot be used. */
+  readonly cacheLoss?: (() => AbortSignal) | undefined;
 }
 
 const DISK_ANSWER_MS = 1000;
@@ -56,7 +56,7 @@ export async function openControl(config: Config, deps: ControlDeps, lifecycle: 
         unlink(`${socket}.probe`).catch(() => {}),
         options,
       );
-    if (deps.storeLoss?.().aborted) await within(deps.clock, DISK_ANSWER_MS, undefined, tryDisk);
+    if (deps.cacheLoss?.().aborted) await within(deps.clock, DISK_ANSWER_MS, undefined, tryDisk);
     await serveControl(routes, socket, lifecycle);
   } catch (error) {
     if (!isDiskFault(error) && !isTimeout(error)) throw error;

@@ -16,8 +16,8 @@ interface GatewayImagesDeps extends Omit<DownloadDeps, 'compute'>, IngestDeps {
   readonly noteCaller: (ref: ImageRef, tokens: GlanceTokens) => void;
   /** Deletes an image on this host, and reports the deletion to the seeders. */
   readonly forget: (image: GlanceImage) => Promise<void>;
-  /** The result is aborted while the store cannot be used. */
-  readonly storeLoss?: (() => AbortSignal) | undefined;
+  /** The result is aborted while the cache cannot be used. */
+  readonly cacheLoss?: (() => AbortSignal) | undefined;
   readonly stayWithinBudget: () => Promise<void>;
   /** Both are called every `INGEST_TICK_MS` while an upload is cut. */
   readonly growHeap: () => void;
@@ -39,7 +39,7 @@ const SEARCH_MS = 1000;
 const INGEST_TICK_MS = 5000;
 
 export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { readonly stallMs: number }): ImageService {
-  const { store, catalog, compute } = deps;
+  const { cache, catalog, compute } = deps;
   const reads = failingOpen(deps.reads, deps.logger);
   const parts = { ...deps, reads };
   const numbers = { stallMs: stallMs / STALLS, originStallMs: stallMs, cutMs: 10 * stallMs, searchMs: SEARCH_MS };
@@ -53,7 +53,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         { offset, length },
         {
           ...options,
-          storeLoss: deps.storeLoss,
+          cacheLoss: deps.cacheLoss,
           find: (abortOptions) =>
             findManifest(parts, image, { ...abortOptions, searchMs: deps.isLonely() ? SEARCH_MS : 0 }),
         },
@@ -72,10 +72,10 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       };
       tick();
       try {
-        deps.storeLoss?.().throwIfAborted();
+        deps.cacheLoss?.().throwIfAborted();
         // The original image must not be evicted while the chunks of its snapshot are looked up.
         const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
-        if (original) reference = store.reference(original.packs);
+        if (original) reference = cache.reference(original.packs);
         const { ref, domain, baseImage } = image;
         const remotePacks =
           baseImage && deps.hasSeeder()
@@ -112,7 +112,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   };
 }
 
-/** Adds the descriptors of an image's public guest view to the store, and returns these packs. */
+/** Adds the descriptors of an image's public guest view to the cache, and returns these packs. */
 async function findViewPacks(
   deps: DownloadDeps,
   image: ImageRef,

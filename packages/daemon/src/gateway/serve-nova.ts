@@ -39,7 +39,7 @@ export function serveNova(
         growHeap: cluster.growHeap,
         stayWithinBudget: images.stayWithinBudget,
         reportUpload(ref) {
-          images.storeBudget.noteUpload();
+          images.cacheBudget.noteUpload();
           swarm.reportUpload(ref);
         },
         noteCaller: cluster.swarm.noteCaller,

@@ -1,6 +1,6 @@
 /** Finds images, and deletes them. */
 import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
 import type { PinService } from '@quarry/pins';
@@ -12,7 +12,7 @@ import type { Metrics } from '../metrics/metrics.ts';
 import { LEASE_MS } from './decide-leases.ts';
 
 interface ImageLifecycleDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   /** Packs are then kept although they belong to no known image: downloads find them again. */
   readonly hasLostRecords: () => boolean;
@@ -58,7 +58,7 @@ export interface ImageLifecycle {
 const SWEEP_EVERY_MS = 600_000;
 
 export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
-  const { store, catalog, swarm, pins, logger, metrics } = deps;
+  const { cache, catalog, swarm, pins, logger, metrics } = deps;
   const closing = new AbortController();
 
   /** Two deletions at once would each keep the packs that their images share. */
@@ -78,7 +78,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     let bytes = 0;
     // A pin may have stored the view since the records were read.
     for (const one of viewRef ? [image, viewRef] : [image]) {
-      const removed = await removeImage({ store, catalog }, one, { which: goes, keepsPublic });
+      const removed = await removeImage({ cache, catalog }, one, { which: goes, keepsPublic });
       packs += removed.packs.length;
       bytes += removed.bytes;
     }

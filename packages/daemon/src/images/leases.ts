@@ -16,8 +16,8 @@ export interface LeasesDeps extends LeaseCallsDeps {
   readonly seeders: () => readonly SeederAddress[];
   /** Whether Nova or an operator is receiving the image. */
   readonly isInUse: (ref: ImageRef) => boolean;
-  /** The catalog of a failing store can be empty, although the images are still on the disk. */
-  readonly isStoreFailing: () => boolean;
+  /** The catalog of a failing cache can be empty, although the images are still on the disk. */
+  readonly isCacheFailing: () => boolean;
   /** Never rejects. */
   readonly save: (state: LeaseState) => Promise<void>;
   readonly logger: Logger;
@@ -94,8 +94,8 @@ export class Leases {
   }
 
   async #round({ isRegular }: { readonly isRegular: boolean }): Promise<void> {
-    const { trust, seeders, isInUse, isStoreFailing, save, clock, logger } = this.#deps;
-    const mayMissImages = isStoreFailing();
+    const { trust, seeders, isInUse, isCacheFailing, save, clock, logger } = this.#deps;
+    const mayMissImages = isCacheFailing();
     const images = await listPrivateImages(this.#deps, this.#options);
     if (images.size === 0 && (mayMissImages || !isRegular)) return;
     const undecided = new Set(images.values().flatMap((record) => leasedImagesOf(record, trust)));

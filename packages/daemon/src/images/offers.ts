@@ -15,7 +15,7 @@ import type { Leases } from './leases.ts';
 export interface OffersDeps extends DownloadDeps {
   readonly signer: Signer;
   readonly leases: Pick<Leases, 'noteAccepted'>;
-  readonly storeBudget: { noteUpload(): void };
+  readonly cacheBudget: { noteUpload(): void };
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
 }
 
@@ -90,7 +90,7 @@ async function runOffer(deps: OffersDeps, offer: Offer, { signal }: Abortable): 
 
 /** Repeats an offer until it has ended. While a seeder works on it, its chunks stay, even beyond the cache's size. */
 async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { signal }: Abortable): Promise<void> {
-  const { store, catalog, clock } = deps;
+  const { cache, catalog, clock } = deps;
   const manifest = await catalog.findManifest(record.manifest, { signal });
   const round = async (): Promise<Outcome> => {
     if (manifest && record.domain !== publicDomain) await addPublicPacks(deps, manifest, { signal });
@@ -100,10 +100,10 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
     return outcome === 'signed' && !(await takeSigned(deps, request, { signal })) ? 'refused' : outcome;
   };
   for (let pauseMs = FIRST_PAUSE_MS; ; ) {
-    const reference = store.reference(manifest?.packs ?? []);
+    const reference = cache.reference(manifest?.packs ?? []);
     try {
       const outcome = await inTurn(round);
-      if (outcome === 'signed' || outcome === 'working') deps.storeBudget.noteUpload();
+      if (outcome === 'signed' || outcome === 'working') deps.cacheBudget.noteUpload();
       if (outcome === 'signed' || outcome === 'gone') return;
       if (outcome === 'working') deps.leases.noteAccepted(key);
       else reference.release();
@@ -119,12 +119,12 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
  * Whether a seeder can check Glance's hash with the chunks of this host, and those of the base image. If not, an offer
  * would only make it read the store. The host then waits until the seeder has signed the image for another reason.
  */
-function canSend({ store, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
+function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
   // Only the guest view of a raw image has the size, and the bytes, of the file in Glance.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
-  const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : store.present(pack));
+  const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));
   return isAllPresent({ present }, manifest, rangeOf(manifest.imageBytes));
 }
 
@@ -153,7 +153,7 @@ async function askSeeders(
 }
 
 /**
- * Stores the signed record. If the seeder has signed another manifest, this host copies its chunks into those packs,
+ * Caches the signed record. If the seeder has signed another manifest, this host copies its chunks into those packs,
  * so that it is a source all the same. Resolves to false if that is not possible now.
  */
 async function takeSigned(
@@ -185,7 +185,7 @@ async function takeSigned(
     return true;
   } catch (error) {
     signal.throwIfAborted();
-    logger.warn('cannot store the signed manifest of an image. Quarry tries again later', { image: key.ref, error });
+    logger.warn('cannot cache the signed manifest of an image. Quarry tries again later', { image: key.ref, error });
     return false;
   }
 }

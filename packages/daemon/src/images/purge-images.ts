@@ -1,5 +1,5 @@
 import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleViewRef } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { AbortOptions } from '@quarry/runtime';
 import type { AffectedImages, PurgeReport, PurgeRequest } from '../common/call-types.ts';
@@ -7,7 +7,7 @@ import { DaemonError } from '../common/daemon-error.ts';
 import type { ImageLabels } from './image-names.ts';
 
 interface PurgeDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   /** Forgets an image on this host, and the packs that nothing else is made of. */
   readonly forget: (ref: ImageRef) => Promise<{ readonly packs: number; readonly bytes: number }>;
@@ -31,7 +31,7 @@ export async function previewPurge(
 
 /** @throws DaemonError DAEMON_BAD_REQUEST, DAEMON_IMAGE_NOT_FOUND where no record fits */
 export async function purgeImages(
-  { store, catalog, forget, publishTombstone }: PurgeDeps,
+  { cache, catalog, forget, publishTombstone }: PurgeDeps,
   { what, isClusterWide }: PurgeRequest,
   { signal }: AbortOptions,
 ): Promise<PurgeReport> {
@@ -46,7 +46,7 @@ export async function purgeImages(
     bytes += removed.bytes;
   }
   // Chunks of an earlier record, or of a read that failed, belong to no image that could be named.
-  const unnamed = await removeUnnamedPacks({ store, catalog }, { isPurge: what === 'all', signal });
+  const unnamed = await removeUnnamedPacks({ cache, catalog }, { isPurge: what === 'all', signal });
   packs += unnamed.evictedPacks;
   bytes += unnamed.evictedBytes;
   let notified = 0; // after it is gone here: what is tombstoned this node forgets as well
@@ -85,19 +85,19 @@ export function isGroup(what: string): boolean {
 }
 
 export interface AffectedDeps {
-  readonly store: Pick<PackStore, 'findPack' | 'present'>;
+  readonly cache: Pick<PackCache, 'findPack' | 'present'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
   readonly labels: Pick<ImageLabels, 'of'>;
 }
 
 /** Lists the images that use some of these packs, the most affected one first. `among` defaults to all records. */
 export async function affectedImages(
-  { store, catalog, labels }: AffectedDeps,
+  { cache, catalog, labels }: AffectedDeps,
   packs: Iterable<PackId>,
   { signal, among }: AbortOptions & { readonly among?: readonly ImageRecord[] },
 ): Promise<AffectedImages> {
   const bytesOf = new Map<PackId, number>();
-  for (const pack of packs) bytesOf.set(pack, await presentPackBytes(store, pack));
+  for (const pack of packs) bytesOf.set(pack, await presentPackBytes(cache, pack));
   const sum = (some: Iterable<PackId>): number => Array.from(some, (pack) => bytesOf.get(pack) ?? 0).reduce(add, 0);
   const packsOf = new Map<ImageRef, Set<PackId>>();
   for (const record of among ?? (await Array.fromAsync(catalog.listRecords({ signal }), asImage))) {
@@ -110,9 +110,9 @@ export async function affectedImages(
   return { images: images.sort((a, b) => b.bytes - a.bytes), bytes: sum(bytesOf.keys()) };
 }
 
-async function presentPackBytes(store: AffectedDeps['store'], pack: PackId): Promise<number> {
-  const descriptor = await store.findPack(pack);
-  const present = store.present(pack);
+async function presentPackBytes(cache: AffectedDeps['cache'], pack: PackId): Promise<number> {
+  const descriptor = await cache.findPack(pack);
+  const present = cache.present(pack);
   if (!descriptor || !present) return 0;
   if (countChunks(present) === descriptor.chunkCount) return packBytes(descriptor);
   return Array.from(chunksOf(present), (chunk) => chunkLength(descriptor, chunk)).reduce(add, 0);

@@ -1,6 +1,6 @@
 import { readdir, statfs } from 'node:fs/promises';
 import { digestBackend } from '@quarry/content';
-import type { PeerId, StoreUsage } from '@quarry/content';
+import type { PeerId, CacheUsage } from '@quarry/content';
 import { openFileLimit, systemClock } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { StreamEvent } from '@quarry/tracker';
@@ -108,7 +108,7 @@ export function createStreamTally() {
   };
 }
 
-/** Copies the counters of the swarm, the store and the network into the metrics. */
+/** Copies the counters of the swarm, the cache and the network into the metrics. */
 export function setFigures(
   metrics: Metrics,
   now: {
@@ -118,17 +118,17 @@ export function setFigures(
     /** All hosts, including this one. */
     readonly members: readonly { readonly role: string }[];
     readonly bannedPeers: number;
-    readonly usage: StoreUsage;
-    readonly storeMaxBytes: number;
+    readonly usage: CacheUsage;
+    readonly cacheMaxBytes: number;
     readonly swarm: SwarmFigures;
     readonly rates: SwarmRates;
   },
 ): void {
-  const { role, zone, members, usage, storeMaxBytes, swarm, rates } = now;
+  const { role, zone, members, usage, cacheMaxBytes, swarm, rates } = now;
   metrics.set('quarry_info', 1, { version, role, zone, digest: digestBackend.kind, node_version: process.version });
   metrics.set('quarry_cache_present_bytes', usage.presentBytes);
-  metrics.set('quarry_cache_stored_bytes', usage.storedBytes);
-  metrics.set('quarry_cache_max_bytes', storeMaxBytes);
+  metrics.set('quarry_cache_stored_bytes', usage.cachedBytes);
+  metrics.set('quarry_cache_max_bytes', cacheMaxBytes);
   metrics.set('quarry_cache_packs', usage.packs);
   metrics.set('quarry_cache_pinned_packs', usage.pinnedPacks);
   metrics.set('quarry_cache_write_failures_total', swarm.writeFailures);

@@ -9,7 +9,7 @@ import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
 import { findSignedView } from '../images/find-signed-view.ts';
-import { readDiskRoom } from '../images/store-budget.ts';
+import { readDiskRoom } from '../images/cache-budget.ts';
 import type { Core } from './node.ts';
 
 type Parts = Omit<Core, 'lazyFiles'>;

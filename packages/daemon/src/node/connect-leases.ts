@@ -31,7 +31,7 @@ export async function connectLeases(parts: LeaseParts, lifecycle: Lifecycle): Pr
   const deps: LeasesDeps = {
     ...base,
     catalog: disk.catalog,
-    isStoreFailing: disk.isStoreFailing,
+    isCacheFailing: disk.isCacheFailing,
     trust: cluster.trust,
     network: cluster.network,
     images: parts.imageLifecycle,

@@ -1,4 +1,4 @@
-/** Gives the package `pins` the store, the hosts, the limits and the metrics of this daemon. */
+/** Gives the package `pins` the cache, the hosts, the limits and the metrics of this daemon. */
 import { imageOfGuestView, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
@@ -31,7 +31,7 @@ const MAX_NAMES = 5;
 export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
   const { base, disk, operator, cluster } = parts;
   const { warnings } = base;
-  const { self, store } = disk;
+  const { self, cache } = disk;
   const { swarm, metrics } = cluster;
   const isSeeder = self.role === 'seeder';
   /** A reload of the configuration changes them. */
@@ -54,7 +54,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
       isSigned: (record) => isTrusted(cluster.trust, record) && hasValidSignature(record),
       hasTombstone: (record) => swarm.hasTombstone(record),
       async readSpace() {
-        const allowedBytes = store.usage().storedBytes + (await parts.freeBytes());
+        const allowedBytes = cache.usage().cachedBytes + (await parts.freeBytes());
         const maxWithBasesBytes = MAX_PINNED_PART * allowedBytes;
         return { maxWithBasesBytes, maxPinnedBytes: Math.min(pinLimits.maxBytes, maxWithBasesBytes) };
       },
@@ -113,5 +113,5 @@ export function describeOutlived(
   };
   const images = list(pins.map(({ image }) => imageOfGuestView(image)));
   const hosts = list(pins.map(({ requester }) => names.get(requester) ?? requester));
-  return `this seeder still stores data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
+  return `this seeder still caches data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
 }

@@ -145,7 +145,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
     },
     isOnHosts: (ref, options) =>
       isOnHosts(
-        { store: disk.store, catalog: disk.catalog, trust: cluster.trust, holdings: swarm.holdings, nodes: nodeIds },
+        { cache: disk.cache, catalog: disk.catalog, trust: cluster.trust, holdings: swarm.holdings, nodes: nodeIds },
         ref,
         options,
       ),

@@ -1,12 +1,12 @@
 /**
  * Keeps this program away from a data directory that a later version has changed. A version that writes anything there
- * which its predecessor would misread must first raise the format of the store, or the `version` of that file.
+ * which its predecessor would misread must first raise the format of the cache, or the `version` of that file.
  */
 import { readdir, readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { printable, replaceFile, syncDirectory } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
-import type { findNewerFormat } from '@quarry/store';
+import type { findNewerFormat } from '@quarry/cache';
 import * as v from 'valibot';
 import { version } from '../version.ts';
 
@@ -16,19 +16,19 @@ const VERSION_FILE = 'last-version';
 const STATE_FOLDERS = ['.', 'watch'];
 const STATE_VERSION = 1;
 /**
- * The state that refers to packs or images in the store. Lazy files are not in this list: guests still read them, and
+ * The state that refers to packs or images in the cache. Lazy files are not in this list: guests still read them, and
  * their state has its own record and manifest.
  */
-const STATE_OF_STORE = ['watch'];
+const STATE_OF_CACHE = ['watch'];
 
 type NewerFormat = Awaited<ReturnType<typeof findNewerFormat>>;
 
 /**
- * The message for the operator if the store or a state file is newer than this program. Only reads. Errors of the disk
+ * The message for the operator if the cache or a state file is newer than this program. Only reads. Errors of the disk
  * are left to the parts that use the files.
  */
-export async function explainNewerData(directory: string, newerStore: NewerFormat): Promise<string | undefined> {
-  const newer = newerStore ?? (await findNewerState(directory));
+export async function explainNewerData(directory: string, newerCache: NewerFormat): Promise<string | undefined> {
+  const newer = newerCache ?? (await findNewerState(directory));
   if (!newer) return undefined;
   const last = printable((await readOrEmpty(join(directory, VERSION_FILE))).trim().slice(0, 64));
   const writer = last === '' || last === version ? 'a newer version of Quarry' : `Quarry ${last}`;
@@ -38,13 +38,13 @@ export async function explainNewerData(directory: string, newerStore: NewerForma
   );
 }
 
-/** Call it with the lock of the store, when a store of an older format has been emptied. */
-export async function removeStateOfStore(directory: string): Promise<void> {
-  for (const name of STATE_OF_STORE) await rm(join(directory, name), { recursive: true, force: true });
+/** Call it with the lock of the cache, when a cache of an older format has been emptied. */
+export async function removeStateOfCache(directory: string): Promise<void> {
+  for (const name of STATE_OF_CACHE) await rm(join(directory, name), { recursive: true, force: true });
   await syncDirectory(directory);
 }
 
-/** Call it with the lock of the store. The file only improves an error message, so a failure is ignored. */
+/** Call it with the lock of the cache. The file only improves an error message, so a failure is ignored. */
 export async function saveVersion(directory: string): Promise<void> {
   const path = join(directory, VERSION_FILE);
   const text = `${version}\n`;

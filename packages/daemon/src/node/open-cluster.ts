@@ -32,10 +32,10 @@ export type Cluster = Awaited<ReturnType<typeof openCluster>>;
 
 export async function openCluster({ base, disk, operator, metricSpecs }: ClusterParts, lifecycle: Lifecycle) {
   const { config, clock, random, logger } = base;
-  const { self, credentials, store, catalog } = disk;
+  const { self, credentials, cache, catalog } = disk;
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
-  const { metrics, observe } = openMetrics({ logger, metricSpecs, directory: disk.storeDirectory }, lifecycle);
+  const { metrics, observe } = openMetrics({ logger, metricSpecs, directory: disk.cacheDirectory }, lifecycle);
   const trouble = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;
@@ -69,7 +69,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
       self,
       signer: disk.signer,
       clusterKey: disk.clusterKey,
-      store,
+      cache,
       catalog,
       linkBytesPerSecond,
       network,
@@ -101,8 +101,8 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const memberReports = createMemberReports({ clock, trusts: trustsPeer });
   const ownFigures = createMemberFigures({
     clock,
-    store,
-    storeMaxBytes: config.cache.maxBytes,
+    cache,
+    cacheMaxBytes: config.cache.maxBytes,
     swarm,
     rates,
     downloads,
@@ -114,10 +114,10 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
       if (!operator.hosts.removed.has(peer)) operator.banned.add(peer, reason, namesNow().get(peer));
     },
   });
-  const { compute, storeLoss, maxDescriptors } = disk;
+  const { compute, cacheLoss, maxDescriptors } = disk;
   return {
     /** What `openImageFile` and `findManifest` need. Everything that fills or reads an image passes it on. */
-    fileDeps: { clock, random, logger, store, catalog, compute, storeLoss, maxDescriptors, swarm, trust },
+    fileDeps: { clock, random, logger, cache, catalog, compute, cacheLoss, maxDescriptors, swarm, trust },
     /** Configured, or reported by the system. Undefined: unknown. */
     linkBytesPerSecond,
     swarm,

@@ -79,7 +79,7 @@ function notJoined(config: Config, role: Role): SwarmError {
 async function openIdentity({ config, random, warnings }: Base): Promise<Identity> {
   const path = identityFileOf(config);
   const names = await readdir(config.node.dataDirectory);
-  let lost = names.includes('store') && !names.includes('identity.key') ? `${path} was missing` : undefined;
+  let lost = names.includes('cache') && !names.includes('identity.key') ? `${path} was missing` : undefined;
   const load = (): Promise<Identity> => loadIdentity(path, random);
   const identity = await load().catch(async (error: unknown) => {
     if (!(error instanceof SwarmError) || error.details.isDamaged !== true) throw error;

@@ -5,7 +5,7 @@
  *   leases            deletes the private images that no seeder renews
  *   offers            offers the images that this node has cut to the seeders
  *   retired-packs     decides how long a seeder knows the packs of a deleted public image
- *   store-budget      evicts images when the store is too large
+ *   cache-budget      evicts images when the cache is too large
  *   image-names, image-demand, list-images, purge-images: what operators see and command
  */
 import { isOfImage } from '@quarry/content';
@@ -22,8 +22,8 @@ import { createImageNames, openImageLabels } from '../images/image-names.ts';
 import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
 import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
-import { createStoreBudget, readDiskRoom } from '../images/store-budget.ts';
-import type { DiskRoom } from '../images/store-budget.ts';
+import { createCacheBudget, readDiskRoom } from '../images/cache-budget.ts';
+import type { DiskRoom } from '../images/cache-budget.ts';
 import { createKeyRecorder } from '../operator/host-events.ts';
 import type { OperatorState } from '../operator/operator-state.ts';
 import { openOrigin, seedSources } from './image-sources.ts';
@@ -53,17 +53,17 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const { swarm, hostList } = cluster;
   const { token, ...sources } = openSources(base, cluster, lifecycle);
   const { glance } = sources;
-  const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.storeDirectory);
+  const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.cacheDirectory);
   const giveWay = (allowedBytes: number): Promise<void> => pinning.pins.giveWay(allowedBytes);
-  const storeBudget = createStoreBudget(
-    { ...base, store: disk.store, storeLoss: disk.storeLoss, metrics: cluster.metrics, readRoom, giveWay },
+  const cacheBudget = createCacheBudget(
+    { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readRoom, giveWay },
     config.cache,
   );
-  lifecycle.onClose('the cache budget', () => storeBudget.close());
+  lifecycle.onClose('the cache budget', () => cacheBudget.close());
   /** Evicts images after a download. Never rejects. */
   const stayWithinBudget = (): Promise<void> =>
-    storeBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
-  const freeBytes = (otherBytes?: number): Promise<number> => storeBudget.freeBytes(otherBytes);
+    cacheBudget.keep().catch((error: unknown) => logger.error('eviction failed', { error }));
+  const freeBytes = (otherBytes?: number): Promise<number> => cacheBudget.freeBytes(otherBytes);
   const restored = (): readonly FoundManifest[] => seeder?.restorer.restored() ?? [];
   const labels = await openImageLabels(base, lifecycle);
   const nameOf = (image: ImageRef): string => labels.of(image).name;
@@ -78,7 +78,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const findObsolete = isSeeder ? createRetiredPacks({ clock, swarm }) : undefined;
   const imageLifecycle = createImageLifecycle({
     ...base,
-    store: disk.store,
+    cache: disk.cache,
     catalog: disk.catalog,
     hasLostRecords: disk.hasLostRecords,
     swarm,
@@ -118,7 +118,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     ...cluster.fileDeps,
     reads: swarm,
     originLimit: () => swarm.originLimit(),
-    hasRoom: async (imageBytes: number) => !disk.isStoreFailing() && storeBudget.hasRoom(imageBytes),
+    hasRoom: async (imageBytes: number) => !disk.isCacheFailing() && cacheBudget.hasRoom(imageBytes),
   };
   return {
     ...pinning,
@@ -129,7 +129,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     ...sources,
     originReads,
     hasPeers,
-    storeBudget,
+    cacheBudget,
     stayWithinBudget,
     imageLifecycle,
     leases,
@@ -154,7 +154,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     /** What `createDownload` needs: the parts of an image file, and the limits on reads from the origin. */
     downloadDeps,
     /** What a host needs to offer an image to the seeders, and to wait for its signature. */
-    offersDeps: { ...downloadDeps, signer: disk.signer, leases, storeBudget },
+    offersDeps: { ...downloadDeps, signer: disk.signer, leases, cacheBudget },
     peers: () => swarm.members().length,
   };
 }

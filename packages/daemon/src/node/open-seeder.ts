@@ -43,7 +43,7 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
     signing,
     seeding: createSeeding({
       ...base,
-      store: disk.store,
+      cache: disk.cache,
       catalog: disk.catalog,
       metrics: cluster.metrics,
       labels: deps.labels,
@@ -89,7 +89,7 @@ async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMa
     {
       ...base,
       compute: disk.compute,
-      store: disk.store,
+      cache: disk.cache,
       catalog: disk.catalog,
       signer: disk.signer,
       freeBytes: deps.freeBytes,
@@ -98,7 +98,7 @@ async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMa
       forget: (view, which) => deps.imageLifecycle.forget(view, 'swept', which),
       adoptView: (view, options) => adoptView(adoptDepsOf(deps), view, options),
       withHosts: (domain, options) =>
-        withHosts({ clock: base.clock, store: disk.store, swarm: cluster.swarm }, domain, options),
+        withHosts({ clock: base.clock, cache: disk.cache, swarm: cluster.swarm }, domain, options),
       warnOfQemuImg: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),
       arrivingBytes: () => originReads.values().reduce((sum, read) => sum + read.totalBytes - read.doneBytes, 0),
     },

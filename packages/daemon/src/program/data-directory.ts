@@ -7,7 +7,7 @@ import { DaemonError } from '../common/daemon-error.ts';
 /** How long a daemon waits for another one that uses the same data directory. */
 const LOCKED_MS = 8000;
 
-/** Tries again while another process has the store: the daemon before this one may still be stopping. */
+/** Tries again while another process has the cache: the daemon before this one may still be stopping. */
 export async function whileLocked<T>(
   { clock, signal, terminal }: Pick<CliContext, 'clock' | 'signal' | 'terminal'>,
   attempt: () => Promise<T>,

@@ -39,8 +39,8 @@ test('a name in one Unicode form finds the image in each other form, also as a p
   const form = fc.constantFrom('NFC', 'NFD', 'NFKC', 'NFKD');
   const text = fc.string({ unit: fc.constantFrom(...Array.from('üéÅ한がﬁ²ệa.')), minLength: 1 });
   fc.assert(
-    fc.property(text, form, form, (name, stored, typed) => {
-      const image = { image: 'id', name: name.normalize(stored) };
+    fc.property(text, form, form, (name, cached, typed) => {
+      const image = { image: 'id', name: name.normalize(cached) };
       expect(matchImages(name.normalize(typed), [image])).toEqual([image]);
       expect(globMatcher(`${name.normalize(typed)}-*`)(`${image.name}-1`)).toBe(true);
     }),

@@ -111,7 +111,7 @@ describe('the log', () => {
       'image',
       'origin',
       'seeder',
-      'store',
+      'cache',
       'download',
       'network',
       'tracker',

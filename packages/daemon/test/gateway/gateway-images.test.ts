@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { domain, imageRef, signImageRecord } from '@quarry/content';
-import type { ImageCatalog, ImageHash, ImageReads, PackStore, Signer, Swarm } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import type { ImageCatalog, ImageHash, ImageReads, PackCache, Signer, Swarm } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { createCompute, ingestImage } from '@quarry/image';
 import { CodedError, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -28,7 +28,7 @@ function service(
   ownSigner: Signer = createSigner(),
 ): {
   readonly images: ImageService;
-  readonly disk: { readonly store: PackStore; readonly catalog: ImageCatalog };
+  readonly disk: { readonly cache: PackCache; readonly catalog: ImageCatalog };
   /** Another node describes different bytes under the name and hash of `image`. */
   readonly lie: () => Promise<void>;
 } {
@@ -41,7 +41,7 @@ function service(
     awaitSignature: () => Promise.reject(new CodedError('SWARM_NOT_SIGNED', 'no seeder runs')),
     reportNoSource() {},
   };
-  const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
+  const disk = { cache: createMemoryPackCache(), catalog: createMemoryImageCatalog() };
   const base = { clock: createVirtualClock(), random: createSeededRandom(2), logger: silentLogger };
   const images = createGatewayImages(
     {
@@ -99,7 +99,7 @@ test('an image that no seeder signs comes from Glance, and is not stored', async
   const opened = await images.open(image, opening);
   expect((await collect(opened)).equals(bytes)).toBe(true);
   expect(opened.isSigned).toBe(false);
-  expect([...disk.store.inventory()]).toEqual([]);
+  expect([...disk.cache.inventory()]).toEqual([]);
 });
 
 test('the error of Glance before the first byte is passed on', async () => {
@@ -126,7 +126,7 @@ test("a seeder signs its own upload only if that has Glance's hash", async () =>
   const { images, disk } = service([authority.publicKey], {}, { ...createSigner(), authority });
   const hash = { algorithm: 'sha512', value: createHash('sha512').update(bytes).digest('hex') } as const;
   await expect(upload(images, bytes.toReversed(), hash)).rejects.toMatchObject({ code: 'IMAGE_HASH_MISMATCH' });
-  expect([await disk.catalog.findRecords(image.ref), [...disk.store.inventory()]]).toEqual([[], []]);
+  expect([await disk.catalog.findRecords(image.ref), [...disk.cache.inventory()]]).toEqual([[], []]);
   await upload(images, bytes, hash);
   expect(await disk.catalog.findRecords(image.ref)).toMatchObject([{ hash }]);
 });

@@ -2,7 +2,7 @@
 import { asImage, domain, imageRef, publicDomain, signImageRecord } from '@quarry/content';
 import type { ImageKey, PeerId, Signer } from '@quarry/content';
 import { sampleManifest } from '@quarry/content/conformance';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
@@ -32,7 +32,7 @@ async function createWorld() {
     if (answer) serveLeases({ network, signer, clock }, answer);
   };
   serve('seeder', 'seeder');
-  const disk = { store: createMemoryPackStore(), catalog: createMemoryImageCatalog() };
+  const disk = { cache: createMemoryPackCache(), catalog: createMemoryImageCatalog() };
   const network = networks.add('host' as PeerId);
   const host = { ...disk, network, clock, trust, logger: silentLogger, pins: await openLocalPins(disk) };
   const others = { metrics: createMetrics(), hasLostRecords: () => false, glance: undefined, swarm: {} as never };
@@ -41,7 +41,7 @@ async function createWorld() {
     images: createImageLifecycle({ ...host, ...others }),
     seeders: () => facts.seeders.map(addressOf),
     isInUse: () => facts.isInUse,
-    isStoreFailing: () => false,
+    isCacheFailing: () => false,
     save: async (state: LeaseState) => void (saved = state),
   };
   let saved: LeaseState | undefined;
@@ -78,7 +78,7 @@ async function createWorld() {
 }
 
 test('a deleted image goes within ten minutes with its view and its pin, and a living one stays for ever', async () => {
-  const { add, restart, left, glance, pins, store, clock, facts } = await createWorld();
+  const { add, restart, left, glance, pins, cache, clock, facts } = await createWorld();
   const living = await add(['view']);
   const pinned = await add();
   const viewOnly = await add(['view']);
@@ -87,7 +87,7 @@ test('a deleted image goes within ten minutes with its view and its pin, and a l
   for (const { ref } of [pinned, viewOnly]) glance.remove(ref);
   for (facts.day of [0, 100, 200]) {
     await clock.advance(10 * MINUTE_MS);
-    expect([await left(), [...store.inventory()].length, pins.list()]).toEqual([[living.ref], 1, []]);
+    expect([await left(), [...cache.inventory()].length, pins.list()]).toEqual([[living.ref], 1, []]);
   }
 });
 

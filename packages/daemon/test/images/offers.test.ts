@@ -5,7 +5,7 @@ import { removeImage } from '@quarry/image';
 import { CodedError, createLifecycle, createSeededRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { readImage } from '../../../image/test/support/read-image.ts';
-import { createStoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
+import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import { RED, strayPacks, trueOffer } from '../../../seeder/test/signing/offering.ts';
 import { idle, startGlanceSeeder } from '../../../seeder/test/watch/watching-seeder.ts';
 import { startOffers, type OffersDeps } from '../../src/images/offers.ts';
@@ -19,7 +19,7 @@ async function start() {
   const key: ImageKey = seeder.glance.add(bytes);
   const link = { state: 'up' as 'up' | 'silent' | 'no seeder', requests: 0 };
   const swarm: OffersDeps['swarm'] = {
-    ...createStoreBackedSwarm(host.store, [seeder]),
+    ...createCacheBackedSwarm(host.cache, [seeder]),
     fetch: () => expect.fail('the host has all chunks'),
     seedersFor: () => (link.state === 'no seeder' ? [] : ['seeder' as PeerId]),
     async askSeeder(_, request: SignRequest) {
@@ -41,7 +41,7 @@ async function start() {
       const lifecycle = createLifecycle();
       onTestFinished(() => lifecycle.close());
       await startOffers(
-        { ...host, swarm, trust: seeder.trust, storeBudget: { noteUpload() {} }, leases: { noteAccepted() {} } },
+        { ...host, swarm, trust: seeder.trust, cacheBudget: { noteUpload() {} }, leases: { noteAccepted() {} } },
         lifecycle,
       );
       return lifecycle;
@@ -89,7 +89,7 @@ test('an offer of an image that Glance has deleted ends, and its chunks go', asy
   await run();
   await untilEnded();
   expect(await records()).toEqual([]);
-  expect([...host.store.inventory()]).toEqual([]);
+  expect([...host.cache.inventory()]).toEqual([]);
 });
 
 test('an image that the host has deleted is not offered any more', async () => {

@@ -1,7 +1,7 @@
 // Purge lists and deletes all copies of an image, also if it was cut in two ways or read twice.
 import { domain, imageRef } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage, removeImage, removeUnnamedPacks } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -15,14 +15,14 @@ const MIB = 2 ** 20;
 
 function node() {
   const labels = createImageLabels();
-  const [store, catalog, signer, clock] = [
-    createMemoryPackStore(),
+  const [cache, catalog, signer, clock] = [
+    createMemoryPackCache(),
     createMemoryImageCatalog(),
     createSigner(),
     createVirtualClock(),
   ];
   return {
-    store,
+    cache,
     catalog,
     signer,
     clock,
@@ -31,24 +31,24 @@ function node() {
         yield bytes.slice();
       })();
       const image = { ref, domain: domain('project:p1'), bytes: source, hash: 'sha256' as const };
-      await ingestImage({ store, catalog, signer, clock, logger: silentLogger }, image);
+      await ingestImage({ cache, catalog, signer, clock, logger: silentLogger }, image);
       await clock.advance(1);
     },
     localBytes: async (): Promise<number | undefined> => {
       const pins = { imagesOf: () => new Set<ImageRef>() };
-      const deps = { store, catalog, signer, labels, pins, trust: { keys: [] }, peerOfKey: () => 'peer' };
+      const deps = { cache, catalog, signer, labels, pins, trust: { keys: [] }, peerOfKey: () => 'peer' };
       const listed = await listImages({ ...deps, listRecords: async () => [], demand: { perDay: () => 0 } }, {});
       return listed[0]?.localBytes;
     },
-    preview: () => previewPurge({ store, catalog, labels }, 'all', {}),
+    preview: () => previewPurge({ cache, catalog, labels }, 'all', {}),
     purge: () =>
       purgeImages(
         {
-          store,
+          cache,
           catalog,
           publishTombstone: async () => {},
           async forget(image: ImageRef) {
-            const { packs, bytes } = await removeImage({ store, catalog }, image);
+            const { packs, bytes } = await removeImage({ cache, catalog }, image);
             return { packs: packs.length, bytes };
           },
         },
@@ -71,27 +71,27 @@ test('chunks count when the latest record is of another host', async () => {
 });
 
 test('a purge leaves no chunk of a record that was replaced', async () => {
-  const { store, read, purge, preview } = node();
+  const { cache, read, purge, preview } = node();
   await read(bytes);
   expect(await preview()).toEqual({ images: [{ image: ref, name: ref, bytes: MIB }], bytes: MIB });
   await read(createSeededRandom(2).bytes(MIB));
-  expect(store.usage().presentBytes).toBe(2 * MIB);
+  expect(cache.usage().presentBytes).toBe(2 * MIB);
   expect(await purge()).toMatchObject({ images: [ref], bytes: 2 * MIB });
-  expect(store.usage().presentBytes).toBe(0);
+  expect(cache.usage().presentBytes).toBe(0);
 });
 
 test('a purge leaves the chunks of an ingest that is under way', async () => {
-  const { store, read, purge } = node();
+  const { cache, read, purge } = node();
   await read(bytes);
-  const packs = Array.from(store.inventory(), ({ pack }) => pack);
+  const packs = Array.from(cache.inventory(), ({ pack }) => pack);
   await read(createSeededRandom(2).bytes(MIB));
-  store.reference(packs);
+  cache.reference(packs);
   await purge();
-  expect(Array.from(store.inventory(), ({ pack }) => pack)).toEqual(packs);
+  expect(Array.from(cache.inventory(), ({ pack }) => pack)).toEqual(packs);
 });
 
 test('an image that is published during a cleanup keeps its chunks', async () => {
-  const { store, catalog, read } = node();
+  const { cache, catalog, read } = node();
   await read(bytes);
   await catalog.removeRecords(ref); // its chunks belong to no image
   // The new record is written after the cleanup has read the counts.
@@ -103,8 +103,8 @@ test('an image that is published during a cleanup keeps its chunks', async () =>
       return uses;
     },
   };
-  await removeUnnamedPacks({ store, catalog: slow });
-  expect(store.usage().presentBytes).toBe(MIB);
-  await removeUnnamedPacks({ store, catalog });
-  expect(store.usage().presentBytes).toBe(MIB);
+  await removeUnnamedPacks({ cache, catalog: slow });
+  expect(cache.usage().presentBytes).toBe(MIB);
+  await removeUnnamedPacks({ cache, catalog });
+  expect(cache.usage().presentBytes).toBe(MIB);
 });

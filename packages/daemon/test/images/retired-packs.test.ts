@@ -7,7 +7,7 @@ import type { PackId, PeerId } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
 import { removeUnnamedPacks } from '@quarry/image';
 import { createVirtualClock, silentLogger, systemClock } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test } from 'vitest';
 import { createRetiredPacks, RETIRED_MS } from '../../src/images/retired-packs.ts';
 
@@ -17,15 +17,15 @@ const secret = samplePack({ seed: 2, chunkCount: 4, domain: domain('project:a') 
 test('a seeder keeps only the public descriptors, until no host has had their chunks for a week', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-retired-'));
   onTestFinished(() => rm(directory, { recursive: true }));
-  const disk = await createDiskStore(
+  const disk = await createDiskCache(
     { clock: systemClock, logger: silentLogger },
     { directory, keepsDescriptors: true },
   );
   onTestFinished(() => disk.close());
-  const parts = { store: disk.packs, catalog: disk.images };
+  const parts = { cache: disk.packs, catalog: disk.images };
   for (const pack of [retired, secret]) {
-    await parts.store.addPack(pack.descriptor);
-    for (const piece of pack.pieces()) await parts.store.writePiece(piece);
+    await parts.cache.addPack(pack.descriptor);
+    for (const piece of pack.pieces()) await parts.cache.writePiece(piece);
   }
   const clock = createVirtualClock();
   const held: PackId[] = [retired.descriptor.id, secret.descriptor.id];
@@ -34,7 +34,7 @@ test('a seeder keeps only the public descriptors, until no host has had their ch
   const sweepAfter = async (ms: number) => {
     await clock.advance(ms);
     await removeUnnamedPacks(parts, { findObsolete: (packs) => select(packs, new AbortController()) });
-    return parts.store.usage();
+    return parts.cache.usage();
   };
 
   expect(await sweepAfter(0)).toMatchObject({ packs: 1, presentBytes: 0 });

@@ -1,7 +1,7 @@
 // For operators and for deletions, a guest view is a part of its image.
 import { isOfImage, domain, guestViewRef, imageRef } from '@quarry/content';
 import type { ImageKey, ImageRecord, ManifestId, Origin } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { ingestImage } from '@quarry/image';
 import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -19,13 +19,13 @@ const key = sourceKey(1);
 const { ref } = key;
 
 async function hostWith(parts: readonly ('image' | 'view')[]) {
-  const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
+  const [cache, catalog, clock] = [createMemoryPackCache(), createMemoryImageCatalog(), createVirtualClock()];
   const tombstoned: ImageKey[] = [];
   const host = {
-    store,
+    cache,
     catalog,
     clock,
-    pins: await openLocalPins({ store, catalog }),
+    pins: await openLocalPins({ cache, catalog }),
     signer: createSigner(),
     logger: silentLogger,
     metrics: createMetrics(),
@@ -41,7 +41,7 @@ async function hostWith(parts: readonly ('image' | 'view')[]) {
   });
   onTestFinished(() => images.close());
   for (const part of parts) await publish(host, 1, part);
-  const packs = () => Array.from(store.inventory(), ({ pack }) => pack).sort();
+  const packs = () => Array.from(cache.inventory(), ({ pack }) => pack).sort();
   const left = async () => [(await Array.fromAsync(catalog.listRecords())).length, packs().length];
   const pinByHand = () => host.pins.pinLocal({ image: ref, manifest: 'any' as ManifestId });
   return { ...host, images, tombstoned, packs, left, pinByHand };
@@ -66,7 +66,7 @@ describe.each([[['view']], [['image', 'view']]] as const)('a host that has %j', 
       { image: ref, imageBytes: 1000, guestViewBytes: VIEW_CHUNKS * 65_536 },
     ]);
     await host.pinByHand();
-    const pins = Array.from(await host.store.pins(), ([, packs]) => packs.toSorted());
+    const pins = Array.from(await host.cache.pins(), ([, packs]) => packs.toSorted());
     expect(pins).toEqual([host.packs()]);
     expect((await previewPurge(host, ref, {})).images).toMatchObject([{ image: ref }]);
     const deps = {
@@ -84,7 +84,7 @@ test('deleting only the view keeps the image and its pin', async () => {
   await host.pinByHand();
   await publish(host, 1, 'view');
   await host.images.forget(guestViewRef(ref), 'swept');
-  expect([await host.left(), (await host.store.pins()).size]).toEqual([[1, 1], 1]);
+  expect([await host.left(), (await host.cache.pins()).size]).toEqual([[1, 1], 1]);
 });
 
 test('no file and no upload gets the name of a view', async () => {

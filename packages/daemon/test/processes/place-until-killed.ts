@@ -11,6 +11,6 @@ for (;;)
     console.log(view.record.ref);
     await host.read(view, [1, 2, 7]);
     await rm(await host.place(view, view.record.ref));
-    await host.store.packs.evict(0);
+    await host.cache.packs.evict(0);
     await host.place(view, view.record.ref);
   }

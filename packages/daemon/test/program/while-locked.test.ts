@@ -23,7 +23,7 @@ async function startWhileLocked(freeAtMs: number) {
   return { result, notes, tookMs: clock.now() };
 }
 
-test('a daemon that starts while another one stops waits for the store, but not for ever', async () => {
+test('a daemon that starts while another one stops waits for the cache, but not for ever', async () => {
   expect((await startWhileLocked(2000)).result).toBe('started');
   const { result, tookMs } = await startWhileLocked(Infinity);
   expect(result).toMatchObject({ code: 'CACHE_LOCKED' });

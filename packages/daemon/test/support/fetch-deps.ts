@@ -1,7 +1,7 @@
 import { imageRef } from '@quarry/content';
 import { createDownloadTable, type DownloadTable } from '@quarry/download/records';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
-import { createStoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
+import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 import type { FetchRoutesDeps } from '../../src/features/fetch/fetch-routes.ts';
 
 /** A host in memory that trusts these seeders, and has them as its peers. */
@@ -9,7 +9,7 @@ export function createFetchDeps(seeders: readonly TestNode[]): FetchRoutesDeps &
   const node = createTestNode();
   return {
     ...node,
-    swarm: createStoreBackedSwarm(node.store, seeders),
+    swarm: createCacheBackedSwarm(node.cache, seeders),
     trust: { keys: seeders.map(({ signer }) => signer.publicKey) },
     reads: { openOriginRead: async () => ({ take: async () => {}, release() {} }) },
     downloads: createDownloadTable(node),

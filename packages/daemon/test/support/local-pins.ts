@@ -1,4 +1,4 @@
-import type { ImageCatalog, PackStore } from '@quarry/content';
+import type { ImageCatalog, PackCache } from '@quarry/content';
 import { openPins } from '@quarry/pins';
 import type { PinService } from '@quarry/pins';
 import { createLifecycle, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -6,13 +6,13 @@ import { onTestFinished } from 'vitest';
 
 /** The pins of a host without a network, for an operator. */
 export async function openLocalPins(host: {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
 }): Promise<PinService> {
   const lifecycle = createLifecycle();
   onTestFinished(() => lifecycle.close());
   const deps = {
-    store: host.store,
+    cache: host.cache,
     catalog: host.catalog,
     clock: createVirtualClock(),
     logger: silentLogger,

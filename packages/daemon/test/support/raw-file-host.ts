@@ -6,7 +6,7 @@ import type { ImageRecord, Manifest } from '@quarry/content';
 import { type ImageFile, openImageFile } from '@quarry/download';
 import { ingestImage } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
-import { createDiskStore, type DiskStore } from '@quarry/store';
+import { createDiskCache, type DiskCache } from '@quarry/cache';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { collect, streamOf } from '../../../image/test/support/streams.ts';
 import { createTestNode, type TestNode } from '../../../image/test/support/test-node.ts';
@@ -54,9 +54,9 @@ export async function publishRelatedViews(seeder: TestNode): Promise<readonly [V
   ];
 }
 
-/** A compute host below `root`: a real store, Nova's `_base`, and a swarm that reads the store of the seeder. */
+/** A compute host below `root`: a real cache, Nova's `_base`, and a swarm that reads the cache of the seeder. */
 export interface RawFileHost {
-  readonly store: DiskStore;
+  readonly cache: DiskCache;
   readonly directory: string;
   /** Completes the file, and gives it this name in `_base`. Returns its path. `onFetch` is called before each fetch. */
   place(view: View, name: string, onFetch?: () => void): Promise<string>;
@@ -75,11 +75,11 @@ export async function openRawFileHost(
   const directory = join(base, 'quarry');
   await mkdir(directory, { recursive: true });
   const bare = { ...createTestNode(), clock: systemClock };
-  const store = await createDiskStore(bare, { directory: join(root, 'store'), reserveBytes: 0 });
-  const node = { ...createTestNode(), store: store.packs, catalog: store.images };
+  const cache = await createDiskCache(bare, { directory: join(root, 'cache'), reserveBytes: 0 });
+  const node = { ...createTestNode(), cache: cache.packs, catalog: cache.images };
   const deps = { ...connect(node, [seeder], [seeder]), clock: systemClock };
   return {
-    store,
+    cache,
     directory,
     async place(view, name, onFetch) {
       const fetch: typeof deps.swarm.fetch = (wants, options) => {
@@ -92,7 +92,7 @@ export async function openRawFileHost(
     },
     open: (view) => openImageFile(deps, view),
     async begin(view) {
-      await using file = openImageFile(deps, view, { storeFile: { directory } });
+      await using file = openImageFile(deps, view, { cacheFile: { directory } });
       await file.describe();
     },
     async read(view, chunks) {

@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto';
 import { domain, guestViewRef, imageRef } from '@quarry/content';
-import type { ImageCatalog, ImageKey, PackStore, Signer } from '@quarry/content';
+import type { ImageCatalog, ImageKey, PackCache, Signer } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import type { IngestResult } from '@quarry/image';
 import { createSeededRandom, silentLogger } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 
 interface ViewHost {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly signer: Signer;
   readonly clock: Clock;

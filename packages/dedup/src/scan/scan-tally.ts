@@ -17,7 +17,7 @@ export interface ScanReport {
   /** Chunks that are not zeros. */
   readonly chunks: number;
   readonly fixedImages: number;
-  /** Bytes that Quarry would store for the images read, and the sampling error at 95 % confidence. */
+  /** Bytes that Quarry would cache for the images read, and the sampling error at 95 % confidence. */
   readonly uniqueBytes: number;
   readonly uniqueBytesError: number;
   /** The part of `uniqueBytes` that only one image has. */
@@ -179,7 +179,7 @@ export type DigestTable = ReturnType<typeof createDigestTable>;
 /**
  * The chunks that a scan has seen. When there are too many, the table keeps only half of the digests, chosen by their
  * last bits, then a quarter, and so on. Every occurrence of a kept chunk is counted, so figures times 2^level are
- * unbiased. A chunk counts once for each private image that has it, as in the store, unless it is public.
+ * unbiased. A chunk counts once for each private image that has it, as in the cache, unless it is public.
  * `domainOf` returns a small number for the domain of an image. 0 is the public domain. A chunk counts once towards
  * `maxChunks` for each domain that has it.
  */
@@ -222,7 +222,7 @@ export function createDigestTable(maxChunks: number, domainOf: (image: number) =
     get level(): number {
       return level;
     },
-    /** Every chunk that Quarry would store, once if it is public, and otherwise once for each image. */
+    /** Every chunk that Quarry would cache, once if it is public, and otherwise once for each image. */
     *entries(): IterableIterator<TableEntry> {
       for (const first of chunks.values()) {
         const holders: Holder[] = [];

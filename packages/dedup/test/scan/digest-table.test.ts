@@ -21,7 +21,7 @@ function addAll(table: DigestTable, store: readonly Image[]): void {
 /**
  * The rule, computed slowly: content of a public image may be shared with all, other content with no image.
  */
-function storedBy(store: readonly Image[]): string[] {
+function cachedBy(store: readonly Image[]): string[] {
   const publicChunks = new Set(store.flatMap(({ domain, chunks }) => (domain === 0 ? chunks : [])));
   const holders = new Map<string, Set<number>>();
   for (const [number, { chunks }] of store.entries()) {
@@ -40,7 +40,7 @@ describe('the table of digests', () => {
         const table = createDigestTable(1000, (i) => store[i]?.domain ?? 0);
         addAll(table, store);
         const found = [...table.entries()].map((entry) => `${entry.bytes} bytes in ${entry.images}`);
-        expect(found.toSorted()).toEqual(storedBy(store));
+        expect(found.toSorted()).toEqual(cachedBy(store));
       }),
     );
   });

@@ -13,7 +13,7 @@ export interface KnownOrigin {
 export interface DirectReadDeps {
   readonly origin: LimitedOrigin;
   readonly image: OriginImage;
-  /** Checks the bytes against its manifest, and stores them. Without it they are passed on as the origin sends them. */
+  /** Checks the bytes against its manifest, and caches them. Without it they are passed on as the origin sends them. */
   readonly known: KnownOrigin | undefined;
   /** Called with the number of further bytes received without `known`, including those that are skipped. */
   readonly onBytes: (bytes: number) => void;

@@ -1,6 +1,6 @@
 /** Finds where the missing chunks of a fetch lie in the file. */
 import { addChunk, chunkLength, createChunkSet, hasChunk } from '@quarry/content';
-import type { ChunkSet, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { ChunkSet, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { imageSteps, type ImageRange } from '@quarry/image';
 
 /** Chunks of one piece that lie next to each other in the file. */
@@ -53,17 +53,17 @@ export function filterRun(run: ChunkRun, isKept: (chunk: number, offset: number)
   return kept;
 }
 
-/** The first chunks of any list that the store lacks, and that begin at or after `from`. Each list is in file order. */
+/** The first chunks of any list that the cache lacks, and that begin at or after `from`. Each list is in file order. */
 export function firstMissing(
-  store: Pick<PackStore, 'readable'>,
+  cache: Pick<PackCache, 'readable'>,
   lists: readonly (readonly ChunkRun[])[],
   from: number,
 ): ChunkRun | undefined {
   const findIn = (runs: readonly ChunkRun[]): ChunkRun[] => {
     for (let index = countBefore(runs, from); index < runs.length; index += 1) {
       const run = runs[index] as ChunkRun;
-      const stored = store.readable(run.descriptor.id);
-      const missing = filterRun(run, (chunk, offset) => offset >= from && !(stored && hasChunk(stored, chunk)));
+      const cached = cache.readable(run.descriptor.id);
+      const missing = filterRun(run, (chunk, offset) => offset >= from && !(cached && hasChunk(cached, chunk)));
       if (missing.length > 0) return missing;
     }
     return [];
@@ -72,9 +72,9 @@ export function firstMissing(
 }
 
 /** The end of the missing chunks that follow byte `from` with only small gaps. */
-export function endOfNeighbours(...[store, lists, from]: Parameters<typeof firstMissing>): number {
+export function endOfNeighbours(...[cache, lists, from]: Parameters<typeof firstMissing>): number {
   for (let end = from; ; ) {
-    const next = firstMissing(store, lists, end);
+    const next = firstMissing(cache, lists, end);
     if (!next || next.from - end > MAX_GAP_BYTES) return end;
     end = next.to;
   }

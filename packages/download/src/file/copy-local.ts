@@ -7,13 +7,13 @@ import {
   digestOf,
   verifyPiece,
 } from '@quarry/content';
-import type { ChunkLocation, PackDescriptor, PackStore, VerifiedPiece } from '@quarry/content';
+import type { ChunkLocation, PackDescriptor, PackCache, VerifiedPiece } from '@quarry/content';
 import { errorCode, type Logger } from '@quarry/runtime';
-import { storeFailure } from '@quarry/image';
+import { cacheFailure } from '@quarry/image';
 import type { LocalCopy, PackCopies } from './plan-fetch.ts';
 
 export interface CopyDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly logger: Logger;
 }
 
@@ -40,8 +40,8 @@ export async function copyLocal(
     for (const { chunk } of group)
       if (!isIn(verified, chunk - piece * descriptor.chunksPerPiece)) failedChunks.push(chunk);
     if (!verified) continue;
-    await deps.store.writePiece(verified, { signal }).catch((error: unknown) => {
-      throw storeFailure('chunks were copied between packs', error, signal);
+    await deps.cache.writePiece(verified, { signal }).catch((error: unknown) => {
+      throw cacheFailure('chunks were copied between packs', error, signal);
     });
     options.onCopied?.(verified.plainBytes);
   }
@@ -60,7 +60,7 @@ async function readRun(
   const { offsets } = descriptor;
   const start = offsets[first.chunk] ?? 0;
   try {
-    const bytes = await deps.store.readChunks(first.from.pack, first.from.chunk, run.length, { signal });
+    const bytes = await deps.cache.readChunks(first.from.pack, first.from.chunk, run.length, { signal });
     return run.map((copy) => ({
       ...copy,
       bytes: bytes.subarray((offsets[copy.chunk] ?? 0) - start, (offsets[copy.chunk + 1] ?? 0) - start),
@@ -68,7 +68,7 @@ async function readRun(
   } catch (error) {
     const code = errorCode(error);
     if (code !== 'CACHE_CHUNK_ABSENT' && code !== 'CACHE_PACK_UNKNOWN') {
-      throw storeFailure('chunks were copied between packs', error, signal);
+      throw cacheFailure('chunks were copied between packs', error, signal);
     }
     if (run.length === 1) return [];
     return (await Promise.all(run.map((copy) => readRun(deps, descriptor, [copy], signal)))).flat();
@@ -101,21 +101,21 @@ async function verifyCopies(
 
 /** Reads the chunk again by itself, because another host wrote the descriptor, and its lengths may be false. */
 async function dropIfDamaged(
-  { store, logger }: CopyDeps,
+  { cache, logger }: CopyDeps,
   { pack, chunk }: ChunkLocation,
   digest: Uint8Array,
   signal: AbortSignal | undefined,
 ): Promise<void> {
   // If the chunk was evicted, there is nothing to check.
-  const bytes = await store.readChunks(pack, chunk, 1, { signal }).catch(() => undefined);
+  const bytes = await cache.readChunks(pack, chunk, 1, { signal }).catch(() => undefined);
   if (!bytes || digestEquals(digestOf(bytes), digest)) return;
   logger.warn('a chunk in the cache is damaged', { pack, chunk });
-  const present = store.present(pack);
+  const present = cache.present(pack);
   if (!present) return;
   const bad = createChunkSet(present.chunkCount);
   addChunk(bad, chunk);
-  await store.dropChunks(pack, bad, { signal }).catch((error: unknown) => {
-    throw storeFailure('a damaged chunk was deleted', error, signal);
+  await cache.dropChunks(pack, bad, { signal }).catch((error: unknown) => {
+    throw cacheFailure('a damaged chunk was deleted', error, signal);
   });
 }
 

@@ -13,7 +13,7 @@ import { planFetch } from './plan-fetch.ts';
 import { missingBytesOf, runFetch, type ChunkCounts } from './run-fetch.ts';
 
 export interface FileFetches {
-  /** Resolves when each chunk of the ranges was in the store once. */
+  /** Resolves when each chunk of the ranges was in the cache once. */
   fetch(
     ranges: readonly ImageRange[],
     priority: FetchPriority,
@@ -27,9 +27,9 @@ export function createFileFetches(
   { packs, progress }: { readonly packs: FilePacks; readonly progress: FileProgress },
   pass: OriginPass | undefined,
 ): FileFetches {
-  const { store } = deps;
+  const { cache } = deps;
   // The file references its packs, so it need not fetch the chunks of those that were discarded.
-  const planningStore = { ...store, present: (pack: PackId) => store.readable(pack) };
+  const planningCache = { ...cache, present: (pack: PackId) => cache.readable(pack) };
   return {
     async fetch(ranges, priority, { onCounts, ...options }) {
       const preparing = packs.prepare(ranges, options);
@@ -38,13 +38,13 @@ export function createFileFetches(
       using origin = pass?.join({
         findRuns: async () => await chunkRuns(manifest, await preparing, ranges),
         onBytes: (bytes) => options.onBytes?.(bytes, true),
-        onStoreError: (error) => failing.abort(error),
+        onCacheError: (error) => failing.abort(error),
       });
-      const earlierBytes = pass?.storedBytes ?? 0;
-      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (pass?.storedBytes ?? 0) - earlierBytes);
+      const earlierBytes = pass?.cachedBytes ?? 0;
+      const corrected = (counts: ChunkCounts) => withOriginBytes(counts, (pass?.cachedBytes ?? 0) - earlierBytes);
       const descriptorOf = await preparing;
       const needs = await rangeNeeds(manifest, descriptorOf, ranges);
-      const plan = await planFetch({ store: planningStore }, needs, descriptorOf, options);
+      const plan = await planFetch({ cache: planningCache }, needs, descriptorOf, options);
       const isLong = priority === 'normal' || priority === 'background';
       using counted = progress.begin();
       const fetched = await runFetch(deps, plan, descriptorOf, {

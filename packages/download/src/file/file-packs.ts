@@ -1,6 +1,6 @@
-/** What must be in the store before the first chunk of a file: descriptors, the record, and the store's file. */
-import type { PackDescriptor, PackId, PackStore } from '@quarry/content';
-import { beginStoreFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, storeFailure } from '@quarry/image';
+/** What must be in the cache before the first chunk of a file: descriptors, the record, and the cache's file. */
+import type { PackDescriptor, PackId, PackCache } from '@quarry/content';
+import { beginCacheFile, createDescriptorCache, packsIn, rangeNeeds, rangeOf, cacheFailure } from '@quarry/image';
 import { ImageError, type ImageRange } from '@quarry/image';
 import { unlessAborted, type Abortable } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
@@ -13,11 +13,11 @@ type DescriptorOf = (pack: PackId) => PackDescriptor;
 export interface FilePacks {
   /** The descriptors that `describe` has found. */
   readonly described: ReadonlyMap<PackId, PackDescriptor>;
-  /** Also finds the descriptor of a pack that is in the store, and was not described. */
+  /** Also finds the descriptor of a pack that is in the cache, and was not described. */
   readonly descriptorOf: (pack: PackId) => PackDescriptor | Promise<PackDescriptor>;
   /** Makes the image known to the catalog, once. */
   list(options: Abortable): Promise<void>;
-  /** Gets the descriptors of the ranges, checks them against the manifest, and adds their packs to the store. */
+  /** Gets the descriptors of the ranges, checks them against the manifest, and adds their packs to the cache. */
   describe(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
   /** Like `describe`. Afterwards chunks of the ranges may arrive. */
   prepare(ranges: readonly ImageRange[], options: Abortable): Promise<DescriptorOf>;
@@ -27,14 +27,14 @@ export interface FilePacks {
 export function createFilePacks(
   deps: ImageFileDeps,
   found: FoundManifest,
-  { storeFile, isListed = true, searchMs = downloadDefaults.searchMs }: ImageFileOptions,
+  { cacheFile, isListed = true, searchMs = downloadDefaults.searchMs }: ImageFileOptions,
   closing: Abortable,
 ): FilePacks {
-  const { store, catalog, maxDescriptors = Infinity } = deps;
+  const { cache, catalog, maxDescriptors = Infinity } = deps;
   const { record, manifest } = found;
   const described = new Map<PackId, PackDescriptor>();
   const describedOf: DescriptorOf = (pack) => described.get(pack) as PackDescriptor;
-  const stored = createDescriptorCache(deps, manifest, closing);
+  const cached = createDescriptorCache(deps, manifest, closing);
   let wasListed = false;
 
   const list = once(async () => {
@@ -42,17 +42,17 @@ export function createFilePacks(
     await listImage(deps, found, closing);
     wasListed = true;
   });
-  /** Adding a discarded pack makes the store keep and serve it again. That is wrong if this image was deleted. */
+  /** Adding a discarded pack makes the cache keep and serve it again. That is wrong if this image was deleted. */
   const withoutDeleted = async (descriptors: readonly PackDescriptor[], options: Abortable) => {
-    const others = descriptors.filter(({ id }) => !isDiscarded(store, id));
+    const others = descriptors.filter(({ id }) => !isDiscarded(cache, id));
     if (!wasListed || others.length === descriptors.length) return descriptors;
     const records = await catalog.findRecords(record.ref, options).catch((error: unknown) => {
-      throw storeFailure(`the record of image ${record.ref} was read`, error, options.signal);
+      throw cacheFailure(`the record of image ${record.ref} was read`, error, options.signal);
     });
     return records.some((listed) => listed.manifest === manifest.id) ? descriptors : others;
   };
   const describe: FilePacks['describe'] = async (ranges, { signal }) => {
-    const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !store.present(pack));
+    const packs = packsIn(manifest, ranges).filter((pack) => !described.has(pack) || !cache.present(pack));
     if (described.size + packs.filter((pack) => !described.has(pack)).length > maxDescriptors) {
       const message = `image ${record.ref} is too large for this daemon's memory. Raise MemoryHigh and MemoryMax of its unit`;
       throw new ImageError('IMAGE_TOO_LARGE', message, { details: { packs: manifest.packs.length, maxDescriptors } });
@@ -66,14 +66,14 @@ export function createFilePacks(
   };
   // A pack whose first chunk arrived before this step would get a file of its own, and a second copy in `link`.
   const beginFile = once(async () => {
-    if (!storeFile) return;
+    if (!cacheFile) return;
     await describe([rangeOf(manifest.imageBytes)], closing);
-    await beginStoreFile(deps, manifest, describedOf, { ...storeFile, signal: closing.signal });
+    await beginCacheFile(deps, manifest, describedOf, { ...cacheFile, signal: closing.signal });
   });
 
   return {
     described,
-    descriptorOf: (pack) => described.get(pack) ?? stored(pack),
+    descriptorOf: (pack) => described.get(pack) ?? cached(pack),
     list,
     describe,
     async prepare(ranges, options) {
@@ -83,9 +83,9 @@ export function createFilePacks(
   };
 }
 
-/** Whether the pack is in the store only for those that still read it. */
-export function isDiscarded(store: Pick<PackStore, 'present' | 'readable'>, pack: PackId): boolean {
-  return !store.present(pack) && store.readable(pack) !== undefined;
+/** Whether the pack is in the cache only for those that still read it. */
+export function isDiscarded(cache: Pick<PackCache, 'present' | 'readable'>, pack: PackId): boolean {
+  return !cache.present(pack) && cache.readable(pack) !== undefined;
 }
 
 /** Returns a function that runs `work` until it has succeeded once. Calls that overlap share one run. */

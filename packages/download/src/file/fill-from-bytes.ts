@@ -1,4 +1,4 @@
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { hasRun, imageSteps, type ImageRange, type StepPart } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { piecesOf } from '../direct/verified-steps.ts';
@@ -11,17 +11,17 @@ interface RawFile {
 /**
  * Like `fillFromCopy`, but through memory. That suits short ranges: it starts no thread, and interrupts no stream that
  * brings other chunks of the same pieces.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `copy`, of `ImageFile.describe` and of the store
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of `copy`, of `ImageFile.describe` and of the cache
  */
 export async function fillFromBytes(
-  { store }: { readonly store: PackStore },
+  { cache }: { readonly cache: PackCache },
   file: Pick<ImageFile, 'manifest' | 'describe'>,
   { copy, ranges }: { readonly copy: RawFile; readonly ranges: readonly ImageRange[] },
   { signal }: Abortable,
 ): Promise<void> {
   const descriptorOf = await file.describe(undefined, { signal });
   const isMissing = ({ descriptor, firstChunk, count }: StepPart): boolean =>
-    !hasRun(store.present(descriptor.id), firstChunk, count);
+    !hasRun(cache.present(descriptor.id), firstChunk, count);
   for (const range of ranges)
     for await (const { offset, length, parts } of imageSteps(file.manifest, descriptorOf, range)) {
       const missing = parts.filter(isMissing);
@@ -29,6 +29,6 @@ export async function fillFromBytes(
       const buffer = new Uint8Array(length);
       await copy.read(buffer, 0, length, offset); // after a short read, the chunks differ from their digests
       const pieces = missing.flatMap((part) => piecesOf(part, buffer));
-      await Promise.all(pieces.map((piece) => store.writePiece(piece, { signal })));
+      await Promise.all(pieces.map((piece) => cache.writePiece(piece, { signal })));
     }
 }

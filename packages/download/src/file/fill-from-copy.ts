@@ -10,25 +10,25 @@ import type { ImageFile, ImageFileDeps } from './file-port.ts';
 type Sources = ReadonlyMap<number, FileRange>;
 
 /**
- * Stores the missing chunks of these ranges from a raw file of this host that has them at the same offsets. They are
+ * Caches the missing chunks of these ranges from a raw file of this host that has them at the same offsets. They are
  * compared with their digests, and then cloned or copied. No byte passes this thread.
- * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the copy, of `ImageFile.describe` and of the store;
- * TypeError if the store has no files
+ * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the copy, of `ImageFile.describe` and of the cache;
+ * TypeError if the cache has no files
  */
 export async function fillFromCopy(
-  { store, compute }: Pick<ImageFileDeps, 'store' | 'compute'>,
+  { cache, compute }: Pick<ImageFileDeps, 'cache' | 'compute'>,
   file: Pick<ImageFile, 'manifest' | 'describe'>,
   { fd, ranges }: { readonly fd: number; readonly ranges: readonly ImageRange[] },
   { signal }: Abortable,
 ): Promise<void> {
-  const { chunkFiles } = store;
+  const { chunkFiles } = cache;
   if (!chunkFiles) throw new TypeError('this cache has no files');
   const descriptorOf = await file.describe(undefined, { signal });
   const copier = createRangeCopier();
   for await (const batch of inBatches(imageChunks(file.manifest, descriptorOf, ranges)))
     for (const [descriptor, chunks] of Map.groupBy(batch, (chunk) => chunk.descriptor)) {
       if (!descriptor) continue;
-      const present = store.present(descriptor.id);
+      const present = cache.present(descriptor.id);
       const missing = chunks.filter(({ chunk }) => !present || !hasChunk(present, chunk));
       if (missing.length === 0) continue;
       const sources = new Map(missing.map(({ chunk, offset, length }) => [chunk, { fd, position: offset, length }]));
@@ -38,7 +38,7 @@ export async function fillFromCopy(
         const message = `the copy on this host differs from the image at byte ${sources.get(differing)?.position}`;
         throw new ImageError('IMAGE_ORIGIN_DIFFERS', message);
       }
-      await storeChunks({ chunkFiles, copier }, descriptor, sources, { signal });
+      await cacheChunks({ chunkFiles, copier }, descriptor, sources, { signal });
     }
 }
 
@@ -53,7 +53,7 @@ async function* inBatches(chunks: AsyncIterable<ImageChunk>): AsyncGenerator<Ima
   yield batch;
 }
 
-async function storeChunks(
+async function cacheChunks(
   { chunkFiles, copier }: { readonly chunkFiles: ChunkFiles; readonly copier: RangeCopier },
   { id, chunkCount, chunksPerPiece }: PackDescriptor,
   sources: Sources,

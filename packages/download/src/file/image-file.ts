@@ -1,7 +1,7 @@
 /** See `ImageFile`. The idea is that of desync's sparse file, and of the blobs of stargz-snapshotter. */
 import type { FetchProgress } from '@quarry/content';
 import { freeBytes } from '@quarry/content/chunk-bytes';
-import { imageDefaults, ImageError, isAllPresent, linkStoreFile, openBatch, openBlockReader } from '@quarry/image';
+import { imageDefaults, ImageError, isAllPresent, linkCacheFile, openBatch, openBlockReader } from '@quarry/image';
 import { packsIn, rangeOf, selectOldChunks, type FileBatch, type ImageRange, type VerifiedStep } from '@quarry/image';
 import { errorCode, type Abortable, type AbortOptions } from '@quarry/runtime';
 import { downloadDefaults } from '../options.ts';
@@ -20,7 +20,7 @@ import { createFileProgress } from './file-progress.ts';
 import { OriginPass } from './origin-pass.ts';
 import { predictReads, type Run } from './predict-reads.ts';
 import { readRanges, type RangeReadDeps } from './read-ranges.ts';
-import { readUnstored, untilLoss } from './read-unstored.ts';
+import { readUncached, untilLoss } from './read-uncached.ts';
 import { rememberDescriptors } from './remember-descriptors.ts';
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
@@ -45,21 +45,21 @@ class OpenFile implements ImageFile {
   readonly #progress = createFileProgress();
   readonly #reference;
   readonly #buffers;
-  /** The calls that use the store now. */
+  /** The calls that use the cache now. */
   readonly #calls = new Set<Promise<unknown>>();
   #runs: readonly Run[] = [];
   #readsAhead = 0;
 
   constructor(deps: ImageFileDeps, { record, manifest }: FoundManifest, options: ImageFileOptions) {
-    const { store, clock } = deps;
+    const { cache, clock } = deps;
     this.record = record;
     this.manifest = manifest;
     this.#deps = deps;
     this.#options = options;
     this.#packs = createFilePacks(deps, this, options, this.#closing);
-    this.originPass = options.origin && new OriginPass({ store, clock, numbers: downloadDefaults, ...options.origin });
+    this.originPass = options.origin && new OriginPass({ cache, clock, numbers: downloadDefaults, ...options.origin });
     this.#fetches = createFileFetches(deps, this, { packs: this.#packs, progress: this.#progress }, this.originPass);
-    this.#reference = store.reference(manifest.packs);
+    this.#reference = cache.reference(manifest.packs);
     this.#buffers = createBuffers(deps);
   }
 
@@ -79,7 +79,7 @@ class OpenFile implements ImageFile {
     const { signal } = this.#untilClosed(options);
     const { descriptorOf } = this.#packs;
     const batches = this.#readWith(ranges, { ...options, signal }, () => {
-      const isOld = selectOldChunks(this.#deps.store, packsIn(this.manifest, ranges));
+      const isOld = selectOldChunks(this.#deps.cache, packsIn(this.manifest, ranges));
       return (range, following) =>
         openBatch(this.#deps, this.manifest, chain(range, following), { descriptorOf, isOld, signal });
     });
@@ -97,13 +97,13 @@ class OpenFile implements ImageFile {
   }
 
   async link(options: AbortOptions = {}): Promise<string> {
-    const { storeFile } = this.#options;
-    if (!storeFile) throw new TypeError('only a file with the option storeFile has a name');
-    const linking = { ...storeFile, digestRanges: this.#deps.compute?.digestRanges, ...this.#untilClosed(options) };
+    const { cacheFile } = this.#options;
+    if (!cacheFile) throw new TypeError('only a file with the option cacheFile has a name');
+    const linking = { ...cacheFile, digestRanges: this.#deps.compute?.digestRanges, ...this.#untilClosed(options) };
     for (let attempt = 1; ; attempt += 1) {
       await this.fill(this.#all(), options);
       try {
-        return await this.#track(linkStoreFile(this.#deps, this.manifest, await this.describe(), linking));
+        return await this.#track(linkCacheFile(this.#deps, this.manifest, await this.describe(), linking));
       } catch (error) {
         if (errorCode(error) !== 'IMAGE_CHUNKS_ABSENT' || attempt === MAX_LINK_ATTEMPTS) throw error;
       }
@@ -115,7 +115,7 @@ class OpenFile implements ImageFile {
   }
 
   has(range: ImageRange): boolean {
-    return isAllPresent(this.#deps.store, this.manifest, range, (pack) => this.#packs.described.get(pack));
+    return isAllPresent(this.#deps.cache, this.manifest, range, (pack) => this.#packs.described.get(pack));
   }
 
   progress() {
@@ -142,7 +142,7 @@ class OpenFile implements ImageFile {
     return this.#readWith(ranges, options, () => openBlockReader(this.#deps, this.manifest, reading));
   }
 
-  /** Calls `openReader` when the store knows the packs of the ranges. */
+  /** Calls `openReader` when the cache knows the packs of the ranges. */
   async *#readWith<Block extends { readonly length: number }>(
     ranges: readonly ImageRange[],
     options: ReadOptions & Abortable,
@@ -154,7 +154,7 @@ class OpenFile implements ImageFile {
     const reader = openReader();
     const priority = isUrgent ? 'urgent' : 'normal';
     const deps: RangeReadDeps<Block> = {
-      store: this.#deps.store,
+      cache: this.#deps.cache,
       packs: new Set(packsIn(this.manifest, ranges)),
       readBlock: (range, following) => this.#track(reader(range, following)),
       fetch: (rest, fetching) => this.#track(this.#fetches.fetch(rest, priority, { ...listener, ...fetching })),
@@ -168,12 +168,12 @@ class OpenFile implements ImageFile {
       this.#readAheadOf(range);
       let { from } = range;
       try {
-        for await (const block of untilLoss(this.#readBlocks([range], options), this.#deps.storeLoss?.())) {
+        for await (const block of untilLoss(this.#readBlocks([range], options), this.#deps.cacheLoss?.())) {
           from += block.length;
           yield block;
         }
       } catch (error) {
-        // The store fails with many codes, also inside a fetch. A needless retry is better than a failed guest.
+        // The cache fails with many codes, also inside a fetch. A needless retry is better than a failed guest.
         if (signal.aborted || errorCode(error) === 'IMAGE_CHUNKS_ABSENT') throw error;
         if (from === range.to) continue;
         this.#deps.logger.debug('a read bypasses the cache', { image: this.record.ref, error });
@@ -181,7 +181,7 @@ class OpenFile implements ImageFile {
         const onNoSource = (): void => this.#deps.swarm.reportNoSource(this.record);
         using counted = this.#progress.begin();
         const onProgress = ({ bytesBySource }: FetchProgress): void => counted.update(bytesBySource);
-        const bytes = await readUnstored(this.#deps, known, { from, to: range.to }, { signal, onNoSource, onProgress });
+        const bytes = await readUncached(this.#deps, known, { from, to: range.to }, { signal, onNoSource, onProgress });
         yield { offset: from, length: bytes.length, bytes };
       }
     }

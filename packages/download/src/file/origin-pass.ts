@@ -1,10 +1,10 @@
 /**
  * The one reader of a file's origin. The tracker assigns segments in the order of packs, but a store without ranges
- * sends only the whole file. So the pass reads in the order of the file, and stores each wanted chunk on its way to an
+ * sends only the whole file. So the pass reads in the order of the file, and caches each wanted chunk on its way to an
  * assigned one. An assignment that comes later then finds its chunks present.
  */
 import { hasChunk, maskedBytes, pieceMask } from '@quarry/content';
-import type { OriginSource, PackStore, VerifiedPiece } from '@quarry/content';
+import type { OriginSource, PackCache, VerifiedPiece } from '@quarry/content';
 import { CodedError, errorCode, unlessAborted, type Abortable } from '@quarry/runtime';
 import { OriginCursor } from '../direct/origin-cursor.ts';
 import type { OriginRequestDeps } from '../direct/origin-request.ts';
@@ -12,7 +12,7 @@ import { piecesOf } from '../direct/verified-steps.ts';
 import { endOfNeighbours, filterRun, firstMissing, type ChunkRun } from './chunk-runs.ts';
 
 interface OriginPassDeps extends Omit<OriginRequestDeps, 'onBytes'> {
-  readonly store: Pick<PackStore, 'readable' | 'writePiece'>;
+  readonly cache: Pick<PackCache, 'readable' | 'writePiece'>;
 }
 
 /** A running fetch of the file. */
@@ -20,7 +20,7 @@ interface Fetch {
   /** Called when the origin is needed for the first time. */
   readonly findRuns: () => Promise<readonly ChunkRun[]>;
   readonly onBytes: (bytes: number) => void;
-  readonly onStoreError: (error: unknown) => void;
+  readonly onCacheError: (error: unknown) => void;
 }
 
 /** Chunks that the tracker has assigned to the origin. */
@@ -37,10 +37,10 @@ const REPLANNED = new Error('other chunks are needed from Glance');
 
 export class OriginPass {
   readonly cursor: OriginCursor;
-  /** Bytes that the origin has sent, and the part of them that was new to the store. */
+  /** Bytes that the origin has sent, and the part of them that was new to the cache. */
   receivedBytes = 0;
-  storedBytes = 0;
-  /** The file's only reader has the bytes before this offset. They are not read again, even if the store lacks them. */
+  cachedBytes = 0;
+  /** The file's only reader has the bytes before this offset. They are not read again, even if the cache lacks them. */
   deliveredTo = 0;
   readonly #deps: OriginPassDeps;
   readonly #fetches = new Map<Fetch, Promise<readonly ChunkRun[]> | undefined>();
@@ -85,20 +85,20 @@ export class OriginPass {
     this.#replan();
   }
 
-  /** Stores chunks from the origin. Never rejects: an error of the store ends the running fetches. */
+  /** Caches chunks from the origin. Never rejects: an error of the cache ends the running fetches. */
   async write(pieces: readonly VerifiedPiece[]): Promise<void> {
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     if (this.#writes.size >= MAX_WRITES || this.#isClosed) return;
     for (const { descriptor, piece, mask } of pieces) {
-      const stored = store.readable(descriptor.id);
-      const storedMask = stored ? pieceMask(stored, piece, descriptor.chunksPerPiece) : 0;
-      this.storedBytes += maskedBytes(descriptor, piece, mask & ~storedMask);
+      const cached = cache.readable(descriptor.id);
+      const cachedMask = cached ? pieceMask(cached, piece, descriptor.chunksPerPiece) : 0;
+      this.cachedBytes += maskedBytes(descriptor, piece, mask & ~cachedMask);
     }
-    const writing = Promise.all(pieces.map((piece) => store.writePiece(piece))).then(
+    const writing = Promise.all(pieces.map((piece) => cache.writePiece(piece))).then(
       () => this.#endAssignments(),
       (error: unknown) => {
         this.#running.abort(error);
-        for (const { onStoreError } of this.#fetches.keys()) onStoreError(error);
+        for (const { onCacheError } of this.#fetches.keys()) onCacheError(error);
       },
     );
     this.#writes.add(writing);
@@ -106,7 +106,7 @@ export class OriginPass {
     this.#writes.delete(writing);
   }
 
-  /** Resolves when the pass no longer uses the store. Never rejects. */
+  /** Resolves when the pass no longer uses the cache. Never rejects. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#replan();
@@ -142,7 +142,7 @@ export class OriginPass {
   }
 
   async #run({ signal }: Abortable): Promise<void> {
-    const { store, clock } = this.#deps;
+    const { cache, clock } = this.#deps;
     const { cursor } = this;
     const fetches = this.#wasAssigned ? [...this.#fetches.keys()] : [];
     const wanted = await Promise.all(fetches.map((fetch) => this.#runsOf(fetch)));
@@ -152,10 +152,10 @@ export class OriginPass {
     while (!signal.aborted) {
       const run = this.#nextRun(wanted, assigned);
       if (!run) break;
-      const bytes = await cursor.read(run, () => endOfNeighbours(store, assigned, run.to), { signal });
+      const bytes = await cursor.read(run, () => endOfNeighbours(cache, assigned, run.to), { signal });
       signal.throwIfAborted();
       await this.write(piecesOf({ ...run, at: 0, length: bytes.length }, bytes));
-      if (firstMissing(store, [[run]], 0)) throw new CodedError('SWARM_NO_SOURCE', 'the cache takes no more chunks');
+      if (firstMissing(cache, [[run]], 0)) throw new CodedError('SWARM_NO_SOURCE', 'the cache takes no more chunks');
     }
     // A read that was aborted can get its slot later.
     while (cursor.rest) {
@@ -168,7 +168,7 @@ export class OriginPass {
     const { cursor } = this;
     const { rest } = cursor;
     const findFrom = (lists: typeof wanted, from: number): ChunkRun | undefined =>
-      firstMissing(this.#deps.store, lists, Math.max(from, this.deliveredTo));
+      firstMissing(this.#deps.cache, lists, Math.max(from, this.deliveredTo));
     // Without ranges, a request does not wait for assignments: if a proxy closed it, the next would begin at byte 0.
     const ahead = rest && findFrom(cursor.canRange ? assigned : wanted, rest.from);
     const target = rest && ahead && ahead.to <= rest.to ? ahead : findFrom(assigned, 0);
@@ -178,10 +178,10 @@ export class OriginPass {
   }
 
   #endAssignments(): void {
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     for (const { runs, resolve, reject } of this.#assignments) {
-      if (!firstMissing(store, [runs], 0)) resolve();
-      else if (!this.#isDirect && !firstMissing(store, [runs], this.deliveredTo))
+      if (!firstMissing(cache, [runs], 0)) resolve();
+      else if (!this.#isDirect && !firstMissing(cache, [runs], this.deliveredTo))
         reject(new CodedError('SWARM_NO_SOURCE', 'the download has passed these chunks', { canRetry: true }));
     }
   }

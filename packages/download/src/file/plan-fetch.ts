@@ -12,7 +12,7 @@ import {
   publicDomain,
   removeChunk,
 } from '@quarry/content';
-import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackStore, PackWant } from '@quarry/content';
+import type { ChunkLocation, ChunkSet, PackDescriptor, PackId, PackCache, PackWant } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
 /** If a pack lacks more chunks than this, a sample is looked up first. See findElsewhere. */
@@ -43,29 +43,29 @@ export interface FetchPlan {
 /**
  * Decides for each chunk of an image whether it is here, can be copied from another pack of this host, or must be
  * fetched. Copies come only from public packs, and from private packs that the author of the pack may read too. Changes
- * nothing. The packs need not be in the store yet.
+ * nothing. The packs need not be in the cache yet.
  * `sameImage`: the packs of another manifest of the same image. Their readers may read these chunks, too.
  */
 export async function planFetch(
-  deps: { readonly store: Pick<PackStore, 'present' | 'findChunks' | 'access'> },
+  deps: { readonly cache: Pick<PackCache, 'present' | 'findChunks' | 'access'> },
   needs: ReadonlyMap<PackId, ChunkSet>,
   descriptorOf: (pack: PackId) => PackDescriptor,
   options: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined } = {},
 ): Promise<FetchPlan> {
-  const { store } = deps;
+  const { cache } = deps;
   const copies: PackCopies[] = [];
   const wants: PackWant[] = [];
   let wantedBytes = 0;
   let presentBytes = 0;
   for (const [pack, need] of needs) {
     const descriptor = descriptorOf(pack);
-    const present = store.present(pack);
+    const present = cache.present(pack);
     const missing = present ? minus(need, present) : copyChunkSet(need);
     const neededBytes = plainBytesOf(descriptor, need);
     wantedBytes += neededBytes;
     presentBytes += neededBytes - plainBytesOf(descriptor, missing);
     if (isEmpty(missing)) continue;
-    const found = await findElsewhere(store, descriptor, missing, options);
+    const found = await findElsewhere(cache, descriptor, missing, options);
     for (const { chunk } of found) removeChunk(missing, chunk);
     if (found.length > 0) copies.push({ pack, copies: found });
     if (!isEmpty(missing)) wants.push({ pack, chunks: missing });
@@ -94,7 +94,7 @@ export function withWants(
  * al., Sparse Indexing, FAST 2009): a run as long as the sample's step is always found.
  */
 async function findElsewhere(
-  store: Pick<PackStore, 'findChunks' | 'access'>,
+  cache: Pick<PackCache, 'findChunks' | 'access'>,
   descriptor: PackDescriptor,
   missing: ChunkSet,
   { signal, sameImage }: AbortOptions & { readonly sameImage?: ReadonlySet<PackId> | undefined },
@@ -104,13 +104,13 @@ async function findElsewhere(
   const verdicts = new Map<PackId, boolean>();
   const where = (pack: PackId): boolean => {
     if (sameImage?.has(pack)) return true;
-    const access = store.access(pack);
+    const access = cache.access(pack);
     if (access?.kind !== 'secret') return access?.kind === 'open';
     if (!verdicts.has(pack)) verdicts.set(pack, isProven(access.secret));
     return verdicts.get(pack) === true;
   };
   const find = async (chunks: readonly number[]): Promise<readonly LocalCopy[]> => {
-    const found = await store.findChunks(digestsOf(descriptor, chunks), { domains, where, signal });
+    const found = await cache.findChunks(digestsOf(descriptor, chunks), { domains, where, signal });
     return found.flatMap((from, i) =>
       from && from.pack !== descriptor.id ? [{ from, chunk: chunks[i] as number }] : [],
     );

@@ -1,42 +1,42 @@
-/** A download takes its next block from the origin. That also works while the store is full or hangs. */
-import type { Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+/** A download takes its next block from the origin. That also works while the cache is full or hangs. */
+import type { Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { hasRun, imageSteps, type ImageRange, type ImageStep, type VerifiedStep } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 import { piecesOf } from '../direct/verified-steps.ts';
 import type { OriginPass } from './origin-pass.ts';
 
 interface DirectDeps {
-  readonly store: Pick<PackStore, 'present'>;
+  readonly cache: Pick<PackCache, 'present'>;
   readonly manifest: Manifest;
   readonly descriptorOf: (pack: PackId) => Promise<PackDescriptor>;
   readonly pass: OriginPass;
 }
 
-/** A request ends before this many bytes that the store has. A new request costs Glance as much time as 4 MiB. */
+/** A request ends before this many bytes that the cache has. A new request costs Glance as much time as 4 MiB. */
 const MIN_SKIPPED_BYTES = 4 * 2 ** 20;
 
 /**
- * Returns the first block of the range, compared with its digests, and begins to store it.
+ * Returns the first block of the range, compared with its digests, and begins to cache it.
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; as `OriginCursor.read` and `imageSteps`
  */
 export async function readDirectly(deps: DirectDeps, range: ImageRange, { signal }: Abortable): Promise<VerifiedStep> {
-  const { store, manifest, descriptorOf, pass } = deps;
+  const { cache, manifest, descriptorOf, pass } = deps;
   const to = Math.min(range.to, pass.cursor.endFor(range.from));
   const { value: step } = await imageSteps(manifest, descriptorOf, { from: range.from, to }).next();
   if (!step) throw new TypeError(`byte ${range.from} is not in the range that is read`);
   const { offset, length, parts } = step;
   if (parts.length === 0) return { offset, length, bytes: undefined };
-  const findEnd = (): Promise<number> => endOfMissing(store, imageSteps(manifest, descriptorOf, range));
+  const findEnd = (): Promise<number> => endOfMissing(cache, imageSteps(manifest, descriptorOf, range));
   const bytes = await pass.cursor.read({ from: offset, to: offset + length }, findEnd, { signal });
   void pass.write(parts.flatMap((part) => piecesOf(part, bytes)));
   return { offset, length, bytes };
 }
 
-/** The end of the last missing step before a long run that the store has. */
-async function endOfMissing(store: DirectDeps['store'], steps: AsyncIterable<ImageStep>): Promise<number> {
+/** The end of the last missing step before a long run that the cache has. */
+async function endOfMissing(cache: DirectDeps['cache'], steps: AsyncIterable<ImageStep>): Promise<number> {
   let end: number | undefined;
   for await (const { offset, length, parts } of steps) {
-    const isPresent = parts.every((part) => hasRun(store.present(part.descriptor.id), part.firstChunk, part.count));
+    const isPresent = parts.every((part) => hasRun(cache.present(part.descriptor.id), part.firstChunk, part.count));
     if (end === undefined || !isPresent) end = offset + length;
     else if (offset + length - end >= MIN_SKIPPED_BYTES) break;
   }

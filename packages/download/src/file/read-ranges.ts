@@ -1,18 +1,18 @@
-/** One read of an `ImageFile`: it takes the next block from the store, or waits until that block has arrived. */
-import type { PackId, PackStore } from '@quarry/content';
+/** One read of an `ImageFile`: it takes the next block from the cache, or waits until that block has arrived. */
+import type { PackId, PackCache } from '@quarry/content';
 import { ImageError, imageDefaults } from '@quarry/image';
 import type { ImageRange } from '@quarry/image';
 import { errorCode, messageOf, unlessAborted, type Abortable } from '@quarry/runtime';
 
 export interface RangeReadDeps<Block> {
-  readonly store: Pick<PackStore, 'onPresent'>;
+  readonly cache: Pick<PackCache, 'onPresent'>;
   readonly packs: ReadonlySet<PackId>;
   /**
    * Reads the start of `range`, and may go on into the `following` ranges. Undefined if it needs absent chunks.
    * Rejects with IMAGE_CHUNK_BAD if the first 1 MiB has damaged chunks, which are absent afterwards.
    */
   readonly readBlock: (range: ImageRange, following: Iterable<ImageRange>) => Promise<Block | undefined>;
-  /** Resolves when the chunks of the ranges are in the store. */
+  /** Resolves when the chunks of the ranges are in the cache. */
   readonly fetch: (ranges: readonly ImageRange[], options: Abortable) => Promise<unknown>;
 }
 
@@ -68,7 +68,7 @@ export async function* readRanges<Block extends { readonly length: number }>(
     }
   };
 
-  const stopListening = deps.store.onPresent((pack) => deps.packs.has(pack) && wake());
+  const stopListening = deps.cache.onPresent((pack) => deps.packs.has(pack) && wake());
   signal.addEventListener('abort', stopListening);
   try {
     if (options.isMiss && !options.isFilled) beginFetch(ranges);

@@ -3,7 +3,7 @@ import type { ImageFileDeps } from './file-port.ts';
 
 type FileSwarm = ImageFileDeps['swarm'];
 
-/** Keeps the descriptors that peers have sent. If the store cannot save them, each read would download them again. */
+/** Keeps the descriptors that peers have sent. If the cache cannot save them, each read would download them again. */
 export function rememberDescriptors(swarm: FileSwarm): FileSwarm {
   const received = new Map<PackId, PackDescriptor>();
   return {

@@ -1,5 +1,5 @@
 import { NO_BYTES, totalOf } from '@quarry/content';
-import type { BytesBySource, FetchProgress, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { BytesBySource, FetchProgress, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { ImageError } from '@quarry/image';
 import { errorCode, messageOf, type Logger } from '@quarry/runtime';
 import { copyLocal } from './copy-local.ts';
@@ -8,7 +8,7 @@ import { withWants, type FetchPlan } from './plan-fetch.ts';
 /** Plain bytes of chunks, each counted once, zeros never. At the end `wantedBytes` = `presentBytes` + all sources. */
 export interface ChunkCounts {
   wantedBytes: number;
-  /** Bytes that were in the store before the fetch. */
+  /** Bytes that were in the cache before the fetch. */
   presentBytes: number;
   /** `local`: copied from other packs of this host. */
   bytesBySource: BytesBySource;
@@ -16,13 +16,13 @@ export interface ChunkCounts {
   wireBytesBySource: BytesBySource;
 }
 
-/** The bytes of a fetch that are not in the store yet. */
+/** The bytes of a fetch that are not in the cache yet. */
 export function missingBytesOf({ wantedBytes, presentBytes, bytesBySource }: ChunkCounts): number {
   return Math.max(0, wantedBytes - presentBytes - totalOf(bytesBySource));
 }
 
 export interface RunFetchDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly swarm: Pick<Swarm, 'fetch'>;
   readonly logger: Logger;
 }
@@ -33,7 +33,7 @@ export interface RunFetchOptions extends Omit<NonNullable<Parameters<Swarm['fetc
 }
 
 /**
- * Gets the planned chunks into the store: by copies on this host, then from the swarm.
+ * Gets the planned chunks into the cache: by copies on this host, then from the swarm.
  * @throws ImageError IMAGE_CHUNKS_ABSENT, IMAGE_NO_SPACE, IMAGE_CACHE_FAILED; the errors of `Swarm.fetch`
  */
 export async function runFetch(
@@ -83,7 +83,7 @@ async function copyPlanned(
   options: Parameters<typeof copyLocal>[3],
 ): Promise<FetchPlan['wants']> {
   const sources = plan.copies.flatMap(({ copies }) => copies.map(({ from }) => from.pack));
-  const reference = deps.store.reference(new Set(sources));
+  const reference = deps.cache.reference(new Set(sources));
   try {
     let { wants } = plan;
     for (const copies of plan.copies) {

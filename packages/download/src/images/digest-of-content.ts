@@ -1,5 +1,5 @@
 import { digestOf, limits } from '@quarry/content';
-import type { Manifest, PackId, PackStore } from '@quarry/content';
+import type { Manifest, PackId, PackCache } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 
 const CONTEXT = Buffer.from('quarry content secret v1\0', 'latin1');
@@ -17,10 +17,10 @@ interface Run {
 /**
  * Covers the digests of all chunks in order. It is equal for two manifests that put the chunks into other packs. Each
  * window is hashed after the result of the one before, so only one window and one descriptor are in memory.
- * Resolves to undefined if the store lacks a descriptor.
+ * Resolves to undefined if the cache lacks a descriptor.
  */
 export async function digestOfContent(
-  store: Pick<PackStore, 'findPack'>,
+  cache: Pick<PackCache, 'findPack'>,
   manifest: Manifest,
   options: AbortOptions = {},
 ): Promise<Uint8Array | undefined> {
@@ -30,7 +30,7 @@ export async function digestOfContent(
     const bytes = new Uint8Array(digest.length + chunkCount * digestBytes);
     bytes.set(digest);
     for (const [pack, ofPack] of Map.groupBy(runs, (run) => run.pack)) {
-      const descriptor = await store.findPack(pack, options);
+      const descriptor = await cache.findPack(pack, options);
       if (!descriptor) return undefined;
       for (const { first, count, at } of ofPack) {
         const digests = descriptor.digests.subarray(first * digestBytes, (first + count) * digestBytes);

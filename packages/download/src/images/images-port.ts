@@ -1,5 +1,5 @@
 import type { ImageCatalog, ImageKey, ImageRecord, ImageRef, Manifest, PackDescriptor, PackId } from '@quarry/content';
-import type { PackStore, PeerId, Signer, Swarm } from '@quarry/content';
+import type { PackCache, PeerId, Signer, Swarm } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger, Random, AbortOptions } from '@quarry/runtime';
 import type { Fetcher, TrackerClient } from '@quarry/tracker';
@@ -11,7 +11,7 @@ export interface ClusterImagesDeps {
   /** A client that has not started yet. */
   readonly tracker: TrackerClient;
   readonly fetcher: Pick<Fetcher, 'holdings'>;
-  readonly store: Pick<PackStore, 'findPack' | 'access'>;
+  readonly cache: Pick<PackCache, 'findPack' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'findManifest' | 'listRecords' | 'onChange'>;
   readonly signer: Signer;
   readonly trust: Trust;

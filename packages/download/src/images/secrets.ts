@@ -50,7 +50,7 @@ export const MAX_TOKEN_CHECKS = 8;
 export function createSecrets(
   context: Pick<
     ImagesContext,
-    'signer' | 'catalog' | 'store' | 'isSeeder' | 'isTrusted' | 'limited' | 'clock' | 'logger'
+    'signer' | 'catalog' | 'cache' | 'isSeeder' | 'isTrusted' | 'limited' | 'clock' | 'logger'
   >,
   { byTopic }: LocalImages,
   { seedersFor, requestSecret, findOwnTokens }: SecretSources,
@@ -96,7 +96,7 @@ export function createSecrets(
   };
   const digestManifest = async (id: ManifestId): Promise<Uint8Array | undefined> => {
     const manifest = await context.catalog.findManifest(id);
-    const digest = manifest && (await digestOfContent(context.store, manifest));
+    const digest = manifest && (await digestOfContent(context.cache, manifest));
     return digest && !closing.aborted ? ofContents.set(id, digest) : undefined;
   };
 

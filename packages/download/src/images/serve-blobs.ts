@@ -21,7 +21,7 @@ const HEDGES = { burst: 12, tokensPerSecond: 2 } as const;
 
 /** Answers the calls of peers. Returns the functions that remove the handlers. */
 export function serveBlobs(context: ImagesContext, local: LocalImages): (() => void)[] {
-  const { network, store, recent, clock } = context;
+  const { network, cache, recent, clock } = context;
   const images = createImageServer(context, local);
   const hedges = createExpiringMap<string, TokenBucket>(clock, { keepMs: 10_000, maxWeight: 8192 });
 
@@ -30,16 +30,16 @@ export function serveBlobs(context: ImagesContext, local: LocalImages): (() => v
 
   const descriptor = async ({ id, proof, peer, signal }: Request): Promise<Uint8Array | undefined> => {
     const pack = id as PackId;
-    const stored = store.access(pack);
+    const cached = cache.access(pack);
     const packs = recent.searches.values().find((search) => search.packs.has(pack))?.packs;
     const expected = packs ? { secret: packs.get(pack) } : recent.packs.get(pack);
-    const storedSecret = stored?.kind === 'secret' ? stored.secret : undefined;
-    const secret = stored ? storedSecret : expected?.secret;
+    const cachedSecret = cached?.kind === 'secret' ? cached.secret : undefined;
+    const secret = cached ? cachedSecret : expected?.secret;
     // The proof is also checked for an unknown pack, so that a refusal takes the same time.
     const isProven = checkPackProof(proof, secret ?? new Uint8Array(32), { requester: peer, server: network.peerId });
-    if (!(stored ?? expected) || (secret && !isProven)) return undefined;
-    if (!stored) return awaitBlob(context, descriptorName(pack, secret), signal);
-    const found = await store.findPack(pack, { signal });
+    if (!(cached ?? expected) || (secret && !isProven)) return undefined;
+    if (!cached) return awaitBlob(context, descriptorName(pack, secret), signal);
+    const found = await cache.findPack(pack, { signal });
     return found && encodePackDescriptor(found);
   };
   const handle = (name: CallName, answer: (request: Request) => Promise<Uint8Array | undefined>): (() => void) =>

@@ -1,18 +1,18 @@
-import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackStore, Swarm } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, Manifest, PackDescriptor, PackId, PackCache, Swarm } from '@quarry/content';
 import { createSemaphore, type Clock, type Logger, type Random, type AbortOptions } from '@quarry/runtime';
-import { ImageError, storeFailure } from '@quarry/image';
+import { ImageError, cacheFailure } from '@quarry/image';
 import { retryUntilFound } from './find-image.ts';
 
 /** Maximum number of descriptors that are requested or stored at once. */
 const MAX_CONCURRENT = 8;
 
 /**
- * The descriptors of all packs of an image, from this host or from peers. Those of peers are not added to the store
+ * The descriptors of all packs of an image, from this host or from peers. Those of peers are not added to the cache
  * yet, because the caller has to check them against the manifest. @throws ImageError IMAGE_UNKNOWN_PARTS
  */
 export async function getDescriptors(
   deps: {
-    readonly store: Pick<PackStore, 'findPack'>;
+    readonly cache: Pick<PackCache, 'findPack'>;
     readonly swarm: Pick<Swarm, 'findDescriptor'>;
     readonly clock: Clock;
     readonly random: Random;
@@ -20,12 +20,12 @@ export async function getDescriptors(
   manifest: Manifest,
   options: { readonly searchMs: number; readonly signal?: AbortSignal | undefined },
 ): Promise<ReadonlyMap<PackId, PackDescriptor>> {
-  const { store, swarm } = deps;
+  const { cache, swarm } = deps;
   const semaphore = createSemaphore(MAX_CONCURRENT);
   const stop = new AbortController(); // one missing descriptor ends the search for all
   const signal = options.signal ? AbortSignal.any([options.signal, stop.signal]) : stop.signal;
   const getOne = async (pack: PackId): Promise<PackDescriptor> => {
-    const here = await store.findPack(pack, { signal });
+    const here = await cache.findPack(pack, { signal });
     const secret = manifest.secrets.get(pack);
     const request = (): Promise<PackDescriptor | undefined> => swarm.findDescriptor(pack, { secret, signal });
     const found = here ?? (await retryUntilFound(deps, request, { searchMs: options.searchMs, signal }));
@@ -45,42 +45,42 @@ export async function getDescriptors(
 }
 
 /**
- * Adds packs to the store. A download waits for this, so the files are written in parallel and not synced: after a
+ * Adds packs to the cache. A download waits for this, so the files are written in parallel and not synced: after a
  * power cut they are requested from peers again. When this ends, no write is under way.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
 export async function addPacks(
-  { store }: { readonly store: Pick<PackStore, 'addPack'> },
+  { cache }: { readonly cache: Pick<PackCache, 'addPack'> },
   descriptors: Iterable<PackDescriptor>,
   { signal }: AbortOptions,
 ): Promise<void> {
   const adding = createSemaphore(MAX_CONCURRENT);
-  const add = (descriptor: PackDescriptor) => adding.run(() => store.addPack(descriptor, { signal }), { signal });
+  const add = (descriptor: PackDescriptor) => adding.run(() => cache.addPack(descriptor, { signal }), { signal });
   for (const result of await Promise.allSettled(Array.from(descriptors, add)))
-    if (result.status === 'rejected') throw storeFailure('the packs of an image were saved', result.reason, signal);
+    if (result.status === 'rejected') throw cacheFailure('the packs of an image were saved', result.reason, signal);
 }
 
 /**
- * Stores the missing descriptors of an image's public packs, without their chunks. A host that keeps only the changes of
- * a snapshot needs them to offer it to a new seeder. Only logs a failure, and rejects with the signal's reason.
+ * Caches the missing descriptors of an image's public packs, without their chunks. A host that keeps only the changes
+ * of a snapshot needs them to offer it to a new seeder. Only logs a failure, and rejects with the signal's reason.
  */
 export async function addPublicPacks(
-  deps: Parameters<typeof getDescriptors>[0] & { readonly store: PackStore; readonly logger: Logger },
+  deps: Parameters<typeof getDescriptors>[0] & { readonly cache: PackCache; readonly logger: Logger },
   manifest: Manifest,
   { signal }: AbortOptions,
 ): Promise<void> {
-  const packs = manifest.packs.filter((pack) => !manifest.secrets.has(pack) && !deps.store.present(pack));
+  const packs = manifest.packs.filter((pack) => !manifest.secrets.has(pack) && !deps.cache.present(pack));
   try {
     const descriptors = await getDescriptors(deps, { ...manifest, packs }, { searchMs: 0, signal });
     await addPacks(deps, descriptors.values(), { signal });
   } catch (error) {
     signal?.throwIfAborted();
-    deps.logger.debug('cannot store the digests of a base image', { error });
+    deps.logger.debug('cannot cache the digests of a base image', { error });
   }
 }
 
 /**
- * Stores the record and the manifest of an image, unless the catalog has that record. Syncs only with `isDurable`.
+ * Caches the record and the manifest of an image, unless the catalog has that record. Syncs only with `isDurable`.
  * @throws ImageError IMAGE_NO_SPACE, IMAGE_CACHE_FAILED
  */
 export async function listImage(
@@ -94,6 +94,6 @@ export async function listImage(
     await catalog.putManifest(manifest, { signal, isDurable: false });
     await catalog.putRecord(record, { signal, isDurable });
   } catch (error) {
-    throw storeFailure(`the record of image ${record.ref} was saved`, error, signal);
+    throw cacheFailure(`the record of image ${record.ref} was saved`, error, signal);
   }
 }

@@ -1,12 +1,12 @@
 import { fixed64k, isGuestView } from '@quarry/content';
 import type { Domain, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
-import type { PackStore, Swarm } from '@quarry/content';
+import type { PackCache, Swarm } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
 import { ImageError } from '@quarry/image';
 import { isCurrent, isTrusted, rivalsOf, usableRecords, type Expectation, type Trust } from './usable-records.ts';
 
 export interface FindImageDeps {
-  readonly store: Pick<PackStore, 'present'>;
+  readonly cache: Pick<PackCache, 'present'>;
   readonly catalog: ImageCatalog;
   readonly swarm: Pick<Swarm, 'findRecords' | 'findManifest'>;
   readonly origin?: Origin | undefined;
@@ -47,7 +47,7 @@ export interface FoundManifest {
 
 /** Gets the current description from the origin, then a signed record and its manifest from this host or a peer. */
 export async function findImage(deps: FindImageDeps, ref: ImageRef, options: FindImageOptions): Promise<FoundImage> {
-  const { store, catalog, swarm, trust } = deps;
+  const { cache, catalog, swarm, trust } = deps;
   const { signal, searchMs, publishedAfterMs, record } = options;
   const { described, error } = options.described
     ? { described: options.described, error: undefined }
@@ -58,7 +58,7 @@ export async function findImage(deps: FindImageDeps, ref: ImageRef, options: Fin
   // A local record with the origin's hash is current. If its packs are gone, peers may have another manifest.
   const [certain] = record || described?.hash ? usableRecords(here, trust, expected) : [];
   const known = certain && (await catalog.findManifest(certain.manifest, { signal }));
-  if (certain && known && fits(certain, known) && (record || known.packs.every((pack) => store.present(pack))))
+  if (certain && known && fits(certain, known) && (record || known.packs.every((pack) => cache.present(pack))))
     return { found: { record: certain, manifest: known }, described, rivals: 0, reason: undefined };
 
   let seen = here;

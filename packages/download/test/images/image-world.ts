@@ -2,12 +2,12 @@
 import { createPrivateKey, createPublicKey, sign } from 'node:crypto';
 import { createManifestBuilder, createPackDescriptor, digestOf, domain, fixed64k, imageRef } from '@quarry/content';
 import { publicDomain, signImageRecord } from '@quarry/content';
-import type { ImageCatalog, ImageKey, ImageRecord, Manifest, PackDescriptor, PackStore, PeerId } from '@quarry/content';
+import type { ImageCatalog, ImageKey, ImageRecord, Manifest, PackDescriptor, PackCache, PeerId } from '@quarry/content';
 import type { Signer } from '@quarry/content';
 import { silentLogger } from '@quarry/runtime';
 import { imageChannel, serveImages } from '@quarry/tracker';
 import type { ImageNotice, ImageUpdate } from '@quarry/tracker';
-import { createMemoryImageCatalog, createMemoryPackStore } from '../../../content/test/memory/index.ts';
+import { createMemoryImageCatalog, createMemoryPackCache } from '../../../content/test/memory/index.ts';
 import { createLocalCluster } from '../../../tracker/test/support/local-cluster.ts';
 import type { HostOptions, LocalHost } from '../../../tracker/test/support/local-cluster.ts';
 import { blobRequest } from '../../src/images/blob-messages.ts';
@@ -25,7 +25,7 @@ export interface Host extends LocalHost {
   readonly signer: Signer;
   readonly images: ClusterImages;
   readonly catalog: ImageCatalog;
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly tombstoned: { readonly key: ImageKey; readonly publishers: readonly Uint8Array[] }[];
   /** The records for which a peer has found no source. */
   readonly withoutSource: { readonly record: ImageRecord; readonly peer: PeerId }[];
@@ -41,7 +41,7 @@ export interface HostileHost extends LocalHost {
   sendQuery(host: { readonly peer: PeerId }, name: string, request: BlobRequest): Promise<Uint8Array>;
 }
 
-type Disk = Partial<Pick<Host, 'catalog' | 'store'>>;
+type Disk = Partial<Pick<Host, 'catalog' | 'cache'>>;
 type Handlers = Partial<Pick<ImageHandlers, 'mayDownload' | 'findOwnTokens' | 'onSignRequest'>>;
 
 export const never = (): Promise<never> => new Promise(() => {});
@@ -90,14 +90,14 @@ export function recordOf({ key, manifest }: TestImage, signer: Signer, published
   return signImageRecord({ ...key, domain: manifest.domain, manifest: manifest.id, publishedAtMs }, signer);
 }
 
-/** Stores the image on the host. By default a trusted seeder has signed it. */
+/** Caches the image on the host. By default a trusted seeder has signed it. */
 export async function give(
-  host: Pick<Host, 'store' | 'catalog'>,
+  host: Pick<Host, 'cache' | 'catalog'>,
   image: TestImage,
   given?: ImageRecord,
 ): Promise<ImageRecord> {
   const record = given ?? (await recordOf(image, seederSigner));
-  for (const descriptor of image.descriptors) await host.store.addPack(descriptor);
+  for (const descriptor of image.descriptors) await host.cache.addPack(descriptor);
   await host.catalog.putManifest(image.manifest);
   await host.catalog.putRecord(record);
   return record;
@@ -141,7 +141,7 @@ export function createImageWorld() {
 
   const add = async (name: string, options: HostOptions & Disk & Handlers = {}) => {
     const local = join(name, options);
-    const { catalog = createMemoryImageCatalog(), store = createMemoryPackStore() } = options;
+    const { catalog = createMemoryImageCatalog(), cache = createMemoryPackCache() } = options;
     const seen: Pick<Host, 'tombstoned' | 'withoutSource' | 'banned'> = {
       tombstoned: [],
       withoutSource: [],
@@ -152,7 +152,7 @@ export function createImageWorld() {
       tracker: local.client,
       signer: local.signer,
       catalog,
-      store,
+      cache,
       clock,
       random,
       logger: silentLogger,
@@ -160,7 +160,7 @@ export function createImageWorld() {
       ban: (peer) => void seen.banned.push(peer),
       fetcher: {
         async holdings(packs) {
-          const holders = [...hosts.values()].filter((host) => packs.some(({ pack }) => host.store.access(pack)));
+          const holders = [...hosts.values()].filter((host) => packs.some(({ pack }) => host.cache.access(pack)));
           return new Map(
             holders.map(({ peer }) => [peer, { whole: new Map(), partial: packs.map(({ pack }) => pack) }]),
           );
@@ -181,7 +181,7 @@ export function createImageWorld() {
       local.kill();
       hosts.delete(local.peer);
     };
-    const host: Host = { ...local, ...seen, images, catalog, store, kill };
+    const host: Host = { ...local, ...seen, images, catalog, cache, kill };
     hosts.set(host.peer, host);
     local.start();
     return host;

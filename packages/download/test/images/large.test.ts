@@ -5,7 +5,7 @@ import { createIdentity } from '@quarry/network';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { openTracker, serveImages } from '@quarry/tracker';
 import { expect, onTestFinished, test } from 'vitest';
-import { createMemoryImageCatalog, createMemoryPackStore } from '../../../content/test/memory/index.ts';
+import { createMemoryImageCatalog, createMemoryPackCache } from '../../../content/test/memory/index.ts';
 import { startNode } from '../../../network/test/nodes.ts';
 import { createClusterImages } from '../../src/images/cluster-images.ts';
 import { createImageWorld, give, imageOf, never, partsOf, recordOf, resolve } from './image-world.ts';
@@ -61,13 +61,13 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
     const self = () => ({ ...facts, addresses: network.addresses() });
     const members = { isExpelled: () => false, expectsPeers: role === 'node', savedMembers: [], saveMembers() {} };
     const opened = openTracker({ ...base, ...members, network, self });
-    const [catalog, store, tombstoned] = [createMemoryImageCatalog(), createMemoryPackStore(), [] as string[]];
+    const [catalog, cache, tombstoned] = [createMemoryImageCatalog(), createMemoryPackCache(), [] as string[]];
     const images = createClusterImages({
       ...base,
       network,
       tracker: opened.client,
       catalog,
-      store,
+      cache,
       signer,
       ban: (peer, reason) => network.ban(peer, reason),
       fetcher: { holdings: async () => new Map() },
@@ -85,7 +85,7 @@ test('a private image with a manifest of megabytes is found and tombstoned over 
     });
     opened.start();
     onTestFinished(() => [images, opened].forEach((part) => part.close()));
-    return { network, images, catalog, store, signer, tombstoned };
+    return { network, images, catalog, cache, signer, tombstoned };
   };
   const [seeder, holder, requester] = [await start('seeder'), await start('node'), await start('node')];
   for (const { network } of [holder, requester]) await network.dial(seeder.network.peerId, seeder.network.addresses());

@@ -74,7 +74,7 @@ async function startSeeders(state: 'signed' | 'refused', reason = '') {
 }
 
 test('all hosts ask the seeders in one order for an image, and each seeder is the first for some', async () => {
-  const { world, seeders, nodes, asked } = await startSeeders('refused', 'its store is full');
+  const { world, seeders, nodes, asked } = await startSeeders('refused', 'its cache is full');
   const firsts = new Set<PeerId | undefined>();
   for (let at = 0; at < 12; at += 1) {
     const key = { ...imageOf('image').key, ref: imageRef(`image-${at}`) };
@@ -84,7 +84,7 @@ test('all hosts ask the seeders in one order for an image, and each seeder is th
     for (const { images } of [...seeders, ...nodes]) {
       await expect(world.run(images.awaitSignature(key, waiting))).rejects.toMatchObject({
         code: 'SWARM_NOT_SIGNED',
-        message: expect.stringMatching(/(seeder \w+: its store is full.*){3}/),
+        message: expect.stringMatching(/(seeder \w+: its cache is full.*){3}/),
       });
       expect(asked.splice(0)).toEqual(order);
     }

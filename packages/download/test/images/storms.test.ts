@@ -52,9 +52,9 @@ test('a slow seeder does not make the children ask it too', async () => {
   const { world, seeder, nodes, sent } = await setUp(60);
   const image = imageOf('debian', { packs: 1, chunks: CHUNKS });
   await give(seeder, image);
-  const findPack = seeder.store.findPack.bind(seeder.store);
+  const findPack = seeder.cache.findPack.bind(seeder.cache);
   let calls = 0;
-  seeder.store.findPack = (pack) => world.clock.sleep((calls += 1) <= 24 ? 900 : 0).then(() => findPack(pack));
+  seeder.cache.findPack = (pack) => world.clock.sleep((calls += 1) <= 24 ? 900 : 0).then(() => findPack(pack));
   await world.settle(10);
   expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual(
     nodes.map(() => partsOf(image)),
@@ -84,7 +84,7 @@ test.each([false, true])(
     const { descriptors } = imageOf('new', { packs: 3, chunks: CHUNKS, isPrivate });
     for (const descriptor of descriptors) {
       const { id, secret } = descriptor;
-      await seeder.store.addPack(descriptor);
+      await seeder.cache.addPack(descriptor);
       const found = await world.run(Promise.all(nodes.map(({ images }) => images.findDescriptor(id, { secret }))));
       expect(found.map((one) => one?.id)).toEqual(nodes.map(() => id));
     }
@@ -95,7 +95,7 @@ test.each([false, true])(
 test('a pack is found although the tracker learns of it a moment later', async () => {
   const { world, nodes } = await setUp(2);
   const descriptor = imageOf('new').descriptors[0] as PackDescriptor;
-  world.clock.after(300, () => void nodes[0]?.store.addPack(descriptor));
+  world.clock.after(300, () => void nodes[0]?.cache.addPack(descriptor));
   expect((await world.run(Promise.resolve(nodes[1]?.images.findDescriptor(descriptor.id))))?.id).toBe(descriptor.id);
 });
 
@@ -103,8 +103,8 @@ test('a seeder whose link is full may take half a minute', async () => {
   const { world, seeder, nodes } = await setUp(1);
   const image = imageOf('debian');
   await give(seeder, image);
-  const findPack = seeder.store.findPack.bind(seeder.store);
-  seeder.store.findPack = (pack) => world.clock.sleep(30_000).then(() => findPack(pack));
+  const findPack = seeder.cache.findPack.bind(seeder.cache);
+  seeder.cache.findPack = (pack) => world.clock.sleep(30_000).then(() => findPack(pack));
   await world.settle(10);
   expect(await world.run(Promise.all(nodes.map((node) => resolve(node, image))))).toEqual([partsOf(image)]);
 });

@@ -1,10 +1,10 @@
 import { chunksPerPieceFor, fullPieceMask, isEmpty, minus, pieceChunks, pieceMask, verifyPiece } from '@quarry/content';
-import type { FetchReport, PackId, PackStore, PackWant } from '@quarry/content';
-import type { Peer, StoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
-import { createStoreBackedSwarm } from '../../../image/test/support/store-backed-swarm.ts';
+import type { FetchReport, PackId, PackCache, PackWant } from '@quarry/content';
+import type { Peer, CacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
+import { createCacheBackedSwarm } from '../../../image/test/support/cache-backed-swarm.ts';
 
 /** A swarm whose pieces arrive only when the test calls a method. */
-export interface ManualSwarm extends StoreBackedSwarm {
+export interface ManualSwarm extends CacheBackedSwarm {
   /** The requests of all fetches under way, oldest first. */
   readonly wanted: readonly (readonly PackWant[])[];
   /** Brings what the peer has of a piece. */
@@ -30,12 +30,12 @@ interface Running {
   readonly reject: (error: unknown) => void;
 }
 
-export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
-  const swarm = createStoreBackedSwarm(store, [peer]);
+export function createManualSwarm(cache: PackCache, peer: Peer): ManualSwarm {
+  const swarm = createCacheBackedSwarm(cache, [peer]);
   const running = new Set<Running>();
   const isOver = ({ wants }: Running): boolean =>
     wants.every(({ pack, chunks }) => {
-      const present = store.present(pack);
+      const present = cache.present(pack);
       return present !== undefined && isEmpty(minus(chunks, present));
     });
   return {
@@ -75,12 +75,12 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
       });
     },
     async deliver(pack, piece) {
-      const descriptor = await store.findPack(pack);
+      const descriptor = await cache.findPack(pack);
       if (!descriptor) throw new Error('the pack was added');
       const mask = fullPieceMask(descriptor, piece);
       const { first, count } = pieceChunks(descriptor, piece);
-      const bytes = await peer.store.readChunks(pack, first, count);
-      await store.writePiece(verifyPiece(descriptor, piece, mask, bytes));
+      const bytes = await peer.cache.readChunks(pack, first, count);
+      await cache.writePiece(verifyPiece(descriptor, piece, mask, bytes));
       for (const [index, fetch] of [...running].entries()) {
         fetch.bytes[index === 0 ? 'peer' : 'local'] += bytes.length;
         fetch.settle();
@@ -98,7 +98,7 @@ export function createManualSwarm(store: PackStore, peer: Peer): ManualSwarm {
     missing() {
       const [first] = running;
       return (first?.wants ?? []).flatMap(({ pack, chunks }) => {
-        const present = store.present(pack);
+        const present = cache.present(pack);
         const missing = present ? minus(chunks, present) : chunks;
         const chunksPerPiece = chunksPerPieceFor(chunks.chunkCount);
         const pieces = Math.ceil(chunks.chunkCount / chunksPerPiece);

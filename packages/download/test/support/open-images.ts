@@ -83,7 +83,7 @@ export function originWith(bytes: Uint8Array): WatchedOrigin {
 /** A node that gets pieces of the seeder's when the test delivers them. */
 export function manualNode(seeder: TestNode): FetchNode & { readonly swarm: ManualSwarm } {
   const node = createTestNode();
-  const swarm = createManualSwarm(node.store, seeder);
+  const swarm = createManualSwarm(node.cache, seeder);
   return { ...node, peers: [seeder], trust: { keys: [seeder.signer.publicKey] }, swarm, reads };
 }
 
@@ -99,6 +99,6 @@ export async function until(isSo: () => boolean): Promise<void> {
 /** Nothing is held, waited for or listened to any more. */
 export async function expectEnded(node: FetchNode & { readonly swarm: ManualSwarm }): Promise<void> {
   await until(() => node.swarm.wanted.length === 0);
-  const packs = Array.from(node.store.inventory(), ({ pack }) => pack);
-  expect(await node.store.discard(packs)).toMatchObject({ removedPacks: packs, referencedPacks: [] });
+  const packs = Array.from(node.cache.inventory(), ({ pack }) => pack);
+  expect(await node.cache.discard(packs)).toMatchObject({ removedPacks: packs, referencedPacks: [] });
 }

@@ -1,7 +1,7 @@
 /** After a new cluster key, an incomplete lazy file is served only if a new seeder signs the same disk. */
 import { isDeepStrictEqual } from 'node:util';
 import { asImage } from '@quarry/content';
-import type { Manifest, PackStore } from '@quarry/content';
+import type { Manifest, PackCache } from '@quarry/content';
 import { digestOfContent, openImageFile } from '@quarry/download';
 import { ImageError, rangeOf, selectRanges } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
@@ -31,15 +31,15 @@ export async function confirmView(
   await using file = openImageFile(deps, signed);
   await file.describe(undefined, options);
   if (signed.manifest.id === manifest.id) return { view: signed };
-  const [own, expected] = await Promise.all([manifest, signed.manifest].map((one) => diskOf(deps.store, one, options)));
+  const [own, expected] = await Promise.all([manifest, signed.manifest].map((one) => diskOf(deps.cache, one, options)));
   if (isDeepStrictEqual(own, expected)) return { base: { ...signed, ranges: [rangeOf(manifest.imageBytes)] } };
   const message = `an earlier cluster key has signed a false copy of image ${image}. Rebuild or delete its instances`;
   throw new LazyError('LAZY_UNTRUSTED', message, { details: { image } });
 }
 
 /** The digest covers only the chunks. The ranges add where the zeros between them are. */
-async function diskOf(store: PackStore, manifest: Manifest, options: Abortable) {
-  const digest = await digestOfContent(store, manifest, options);
+async function diskOf(cache: PackCache, manifest: Manifest, options: Abortable) {
+  const digest = await digestOfContent(cache, manifest, options);
   if (!digest) throw new ImageError('IMAGE_UNKNOWN_PARTS', `this host has lost the digests of manifest ${manifest.id}`);
   const { imageBytes, cutter } = manifest;
   return { imageBytes, cutter: cutter.name, digest, ranges: selectRanges(manifest, () => true) };

@@ -13,7 +13,7 @@ interface FillOptions extends Abortable {
 }
 
 /**
- * Stores the missing chunks of a range that the copy or the base image has. Rejects only with the signal's reason,
+ * Caches the missing chunks of a range that the copy or the base image has. Rejects only with the signal's reason,
  * because other hosts may still have them.
  */
 export async function fillFromBase(
@@ -35,7 +35,7 @@ export async function fillFromBase(
 
 async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
   await using copy = await open(path, constants.O_NOFOLLOW);
-  await fillFromBytes(deps, file, { copy, ranges: findAbsentRanges(deps.store, file.manifest, [range]) }, { signal });
+  await fillFromBytes(deps, file, { copy, ranges: findAbsentRanges(deps.cache, file.manifest, [range]) }, { signal });
 }
 
 async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImage, options: FillOptions) {
@@ -43,7 +43,7 @@ async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImag
   const common = base.ranges
     .filter(({ from, to }) => from < range.to && to > range.from)
     .map(({ from, to }) => ({ from: Math.max(from, range.from), to: Math.min(to, range.to) }));
-  const ranges = findAbsentRanges(deps.store, file.manifest, common);
+  const ranges = findAbsentRanges(deps.cache, file.manifest, common);
   if (ranges.length === 0) return;
   await using source = openImageFile(deps, base, { isListed: false });
   if (!isUrgent) await source.fill(ranges, { isBackground: true, signal });

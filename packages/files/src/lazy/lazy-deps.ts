@@ -1,4 +1,4 @@
-/** The parts of the daemon that lazy files need, besides the store and the swarm. */
+/** The parts of the daemon that lazy files need, besides the cache and the swarm. */
 import type { RequestListener } from 'node:http';
 import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps, Trust } from '@quarry/download';

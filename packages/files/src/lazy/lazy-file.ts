@@ -66,7 +66,7 @@ export class LazyFile {
   readonly #done = new Map<string, number>();
   /** Open while the file is incomplete. */
   #imageFile: ImageFile | undefined;
-  /** Serves the few reads of an idle file. It has no file in the store, and only the descriptors that they need. */
+  /** Serves the few reads of an idle file. It has no file in the cache, and only the descriptors that they need. */
   #idleFile: ImageFile | undefined;
   /** Runs from the first attempt to fill the file until it is complete or closed. */
   #download: RunningDownload | undefined;
@@ -336,7 +336,7 @@ export class LazyFile {
       const isGone = found === 'removed' || (found === 'missing' && clock.wallMs() - openedAtMs >= LINK_WITHIN_MS);
       if (isGone) this.#deps.onDone(this, label, openedAtMs);
     }
-    // This comes last, because it fails for ever if the image is deleted and the store has lost its descriptors.
+    // This comes last, because it fails for ever if the image is deleted and the cache has lost its descriptors.
     if (!this.#hasBegun && this.#isConfirmed) await this.#begin(options);
     return !this.isIdle;
   }
@@ -346,7 +346,7 @@ export class LazyFile {
     this.#stop.signal.throwIfAborted();
     if (this.isIdle) return (this.#idleFile ??= openImageFile(this.#deps, view, { isListed: false }));
     // After a restart, a missing record shows that the image was deleted. So the file must not write it again.
-    this.#imageFile ??= openImageFile(this.#deps, view, { storeFile: { directory }, isListed: !this.#wasListed });
+    this.#imageFile ??= openImageFile(this.#deps, view, { cacheFile: { directory }, isListed: !this.#wasListed });
     return this.#imageFile;
   }
 
@@ -362,15 +362,15 @@ export class LazyFile {
     this.#hasBegun = true;
   }
 
-  /** A seeder that has lost the view requests its manifest and descriptors from this host. So the store needs both. */
+  /** A seeder that has lost the view requests its manifest and descriptors from this host. So the cache needs both. */
   async #pinHere(options: Abortable): Promise<void> {
-    const { store, images } = this.#deps;
+    const { cache, images } = this.#deps;
     const { view, base } = this.state;
-    const isStoreNew = this.#wasListed && !(await store.pins()).has(this.#pinReason());
-    await store.pin(new Set([...view.manifest.packs, ...(base?.manifest.packs ?? [])]), this.#pinReason());
+    const isCacheNew = this.#wasListed && !(await cache.pins()).has(this.#pinReason());
+    await cache.pin(new Set([...view.manifest.packs, ...(base?.manifest.packs ?? [])]), this.#pinReason());
     await restorePacks(this.#deps, this.state, options);
-    if (!isStoreNew && this.#noSourceSinceMs === undefined) return;
-    if (!isStoreNew) await this.#noteDeletion();
+    if (!isCacheNew && this.#noSourceSinceMs === undefined) return;
+    if (!isCacheNew) await this.#noteDeletion();
     if (!images.hasTombstone(view.record)) await listImage(this.#deps, view, options);
   }
 
@@ -390,20 +390,20 @@ export class LazyFile {
 
   async #copyTo(path: string, options: Abortable): Promise<void> {
     const { view, directory } = this.state;
-    await using file = openImageFile(this.#deps, view, { storeFile: { directory }, isListed: false });
+    await using file = openImageFile(this.#deps, view, { cacheFile: { directory }, isListed: false });
     await this.#deps.fileNames.rename(await file.link(options), path);
   }
 
   /** Ends what `#begin` has begun. */
   async #release(): Promise<void> {
-    const { store, images } = this.#deps;
+    const { cache, images } = this.#deps;
     const { view, base } = this.state;
     const files = [this.#imageFile, this.#idleFile];
     this.#imageFile = undefined;
     this.#idleFile = undefined;
     for (const file of files) await file?.close();
     await this.#noteDeletion();
-    await store.unpin(this.#pinReason());
+    await cache.unpin(this.#pinReason());
     this.#seederPins.release();
     const deleted = this.state.isDeleted ? [view] : [];
     if (base && (await this.#isDeleted(base))) deleted.push(base);

@@ -31,19 +31,19 @@ export async function savePacks(
     .catch((error: unknown) => logger.warn('cannot save the digests of a lazy file', { path, error }));
 }
 
-/** Adds the packs that the store has lost. Only logs a failure, because other hosts usually have the descriptors. */
+/** Adds the packs that the cache has lost. Only logs a failure, because other hosts usually have the descriptors. */
 export async function restorePacks(
-  { store, logger }: Pick<LazyFilesDeps, 'store' | 'logger'>,
+  { cache, logger }: Pick<LazyFilesDeps, 'cache' | 'logger'>,
   { directory, view: { manifest } }: LazyState,
   { signal }: Abortable,
 ): Promise<void> {
-  if (manifest.packs.every((pack) => store.present(pack))) return;
+  if (manifest.packs.every((pack) => cache.present(pack))) return;
   const path = lazyPacksPath(directory, manifest.id);
   try {
     let rest = await readFile(path, { signal });
     for (const pack of manifest.packs) {
       const end = LENGTH_BYTES + rest.readUInt32BE();
-      await store.addPack(decodePackDescriptor(rest.subarray(LENGTH_BYTES, end), pack), { signal });
+      await cache.addPack(decodePackDescriptor(rest.subarray(LENGTH_BYTES, end), pack), { signal });
       rest = rest.subarray(end);
     }
   } catch (error) {

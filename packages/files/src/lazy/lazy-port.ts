@@ -32,7 +32,7 @@ export interface BaseImage extends GuestView {
 }
 
 export interface IdleOptions {
-  /** The caller brings these ranges into the store before it makes its link. So no seeder has to keep them. */
+  /** The caller brings these ranges into the cache before it makes its link. So no seeder has to keep them. */
   readonly arriving?: readonly ImageRange[] | undefined;
   /** This host or a seeder pins the base image. So no seeder has to keep the view's own chunks for those ranges. */
   readonly base?: BaseImage | undefined;

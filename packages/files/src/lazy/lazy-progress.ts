@@ -1,14 +1,14 @@
 import { fixed64k, hasChunk } from '@quarry/content';
-import type { Manifest, PackStore } from '@quarry/content';
+import type { Manifest, PackCache } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';
 
-/** How many bytes of the image are in the store, without zeros. */
+/** How many bytes of the image are in the cache, without zeros. */
 export function progressOf(
-  store: Pick<PackStore, 'present'>,
+  cache: Pick<PackCache, 'present'>,
   manifest: Manifest,
 ): { readonly doneBytes: number; readonly totalBytes: number } {
   const { count, packs, firstChunks, chunkCounts } = manifest.extents;
-  const present = manifest.packs.map((pack) => store.present(pack));
+  const present = manifest.packs.map((pack) => cache.present(pack));
   let chunks = 0;
   for (let i = 0; i < count; i += 1) {
     const set = present[packs[i] ?? -1];
@@ -18,8 +18,8 @@ export function progressOf(
   return { doneBytes: Math.min(totalBytes, chunks * fixed64k.maxBytes), totalBytes };
 }
 
-/** Whether the store has all chunks of the file. */
-export function isHere(store: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
-  const { doneBytes, totalBytes } = progressOf(store, manifest);
+/** Whether the cache has all chunks of the file. */
+export function isHere(cache: Parameters<typeof progressOf>[0], manifest: Manifest): boolean {
+  const { doneBytes, totalBytes } = progressOf(cache, manifest);
   return doneBytes === totalBytes;
 }

@@ -33,7 +33,7 @@ export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.f
 /** One view can have a lazy file in several directories. */
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
-/** The reason of a lazy file's pin in the store is this prefix and its id. */
+/** The reason of a lazy file's pin in the cache is this prefix and its id. */
 export const LAZY_PIN_PREFIX = 'lazy:';
 
 export interface LazyStates {

@@ -74,9 +74,9 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   }
   /** A data directory that was not mounted for a while has the pins of files that have ended meanwhile. */
   const removeStalePins = async (): Promise<void> => {
-    for (const reason of (await deps.store.pins()).keys().filter((each) => each.startsWith(LAZY_PIN_PREFIX))) {
+    for (const reason of (await deps.cache.pins()).keys().filter((each) => each.startsWith(LAZY_PIN_PREFIX))) {
       const id = reason.slice(LAZY_PIN_PREFIX.length);
-      await exclusively(id, async () => files.has(id) || (await deps.store.unpin(reason)));
+      await exclusively(id, async () => files.has(id) || (await deps.cache.unpin(reason)));
     }
   };
 
@@ -168,19 +168,19 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
   throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
 }
 
-/** An operator may have deleted the base file because it is damaged. The store compares a whole file with its image. */
+/** An operator may have deleted the base file because it is damaged. The cache compares a whole file with its image. */
 async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
   if (await exists(lazyRawPath(directory, name)))
     throw new LazyError('LAZY_FILE_EXISTS', 'earlier guests still read a complete copy of this lazy file');
 }
 
 /** All incomplete files must fit on the disk together. */
-async function checkRoom({ store, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
+async function checkRoom({ cache, host }: LazyFilesDeps, directory: string, files: readonly LazyFile[]) {
   const freeBytes = await host.findFreeBytes(directory).catch((cause: unknown) => {
     const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
     throw new LazyError('LAZY_DIRECTORY_UNUSABLE', message, { cause, details: { directory } });
   });
-  const progress = files.map(({ state }) => progressOf(store, state.view.manifest));
+  const progress = files.map(({ state }) => progressOf(cache, state.view.manifest));
   const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
   if (neededBytes <= freeBytes) return;
   const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower cache.minFree`;
@@ -188,14 +188,14 @@ async function checkRoom({ store, host }: LazyFilesDeps, directory: string, file
 }
 
 /** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
-function checkIsHere({ store }: LazyFilesDeps, { record, manifest }: GuestView): void {
-  if (isHere(store, manifest)) return;
+function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: GuestView): void {
+  if (isHere(cache, manifest)) return;
   const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
   throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
 }
 
 async function describe(
-  { store, images, clock }: LazyFilesDeps,
+  { cache, images, clock }: LazyFilesDeps,
   { state: { view, directory, owners }, problem, isForged }: LazyFile,
   linkService: LinkService | undefined,
   options: AbortOptions,
@@ -209,7 +209,7 @@ async function describe(
       unlessAborted(find(label, requesting), requesting),
     ).catch(() => []); // the list of lazy files is useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
-  const progress = progressOf(store, view.manifest);
+  const progress = progressOf(cache, view.manifest);
   const trouble = { problem: problem ?? null, ...(isForged && { isForged }) };
   return { file, image, name: images.nameOf(image), directory, ...progress, instances, ...trouble };
 }

@@ -1,5 +1,5 @@
 /** A lazy file may outlive its image in Glance. So a seeder must pin each chunk of it that this host lacks. */
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { chunksInImage, findAbsentRanges, selectRanges } from '@quarry/image';
 import type { KeptView, LazyImages } from './lazy-deps.ts';
 import type { GuestView, IdleOptions } from './lazy-port.ts';
@@ -13,13 +13,13 @@ export interface SeederPins {
 }
 
 export function createSeederPins(
-  { store, images }: { readonly store: Pick<PackStore, 'present'>; readonly images: Pick<LazyImages, 'keep'> },
+  { cache, images }: { readonly cache: Pick<PackCache, 'present'>; readonly images: Pick<LazyImages, 'keep'> },
   view: GuestView,
 ): SeederPins {
   const pins = new Map<string, KeptView>();
   return {
     request(owner) {
-      const chosen = chooseView(store, view, owner);
+      const chosen = chooseView(cache, view, owner);
       if (!chosen) return undefined;
       const pin = pins.get(chosen.manifest.id) ?? images.keep(chosen);
       pins.set(chosen.manifest.id, pin);
@@ -37,11 +37,11 @@ export function createSeederPins(
  * snapshot, or would have to copy them out of Glance's file.
  */
 function chooseView(
-  store: Pick<PackStore, 'present'>,
+  cache: Pick<PackCache, 'present'>,
   view: GuestView,
   { base, arriving = [] }: IdleOptions,
 ): GuestView | undefined {
-  const absent = findAbsentRanges(store, view.manifest);
+  const absent = findAbsentRanges(cache, view.manifest);
   const isArriving = chunksInImage(view.manifest, arriving);
   const lacking = selectRanges(view.manifest, (pack, chunk) => !isArriving(pack, chunk), absent);
   if (lacking.length === 0) return undefined;
@@ -49,5 +49,5 @@ function chooseView(
   const isInBase = chunksInImage(view.manifest, base.ranges);
   const outsideBase = selectRanges(view.manifest, (pack, chunk) => !isInBase(pack, chunk), lacking);
   if (outsideBase.length > 0) return view;
-  return findAbsentRanges(store, base.manifest, base.ranges).length > 0 ? base : undefined;
+  return findAbsentRanges(cache, base.manifest, base.ranges).length > 0 ? base : undefined;
 }

@@ -32,7 +32,7 @@ const statesOf = async ({ directory }: LazyHost): Promise<string[]> =>
 const untilGone = (host: LazyHost): Promise<void> =>
   until(async () => expect([await statesOf(host), await host.daemon.files.list()]).toEqual([[], []]));
 async function expectNothingKept({ daemon, directory, world }: LazyHost): Promise<void> {
-  expect([(await daemon.store.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
+  expect([(await daemon.cache.pins()).size, world.references, await daemon.files.list()]).toEqual([0, 0, []]);
   expect((await readdir(directory)).filter((name) => /\.(json|link|head|state)$/.test(name))).toEqual([]);
 }
 
@@ -57,7 +57,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
     'wipe',
     'delete',
     'evict',
-    'isStoreFailing',
+    'isCacheFailing',
     'isPlacerAway',
     'seeder',
     'mayFill',
@@ -72,7 +72,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
       if (step === 'restart') await host.restart();
       else if (step === 'wipe') await host.restart({ isWiped: true });
       else if (step === 'delete') await removeImage(host.daemon, view.record.ref);
-      else if (step === 'evict') await host.daemon.store.evict(0);
+      else if (step === 'evict') await host.daemon.cache.evict(0);
       else if (step === 'seeder') world.isSeederAway = true;
       else world[step] = !world[step];
       const wanted = view.bytes.subarray(offset, offset + length);
@@ -83,7 +83,7 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
       setTimeout(() => (world.isSeederAway = false), 5);
       expect((await reading).equals(wanted)).toBe(true);
     }
-    Object.assign(world, { mayFill: true, isStoreFailing: false, isPlacerAway: false });
+    Object.assign(world, { mayFill: true, isCacheFailing: false, isPlacerAway: false });
     await untilGone(host);
     for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
     await expectNothingKept(host);
@@ -99,7 +99,7 @@ test('zeros and chunks that were read need no source, also after a deletion, an 
   await until(async () => expect(await host.daemon.files.list()).toMatchObject([listed]));
   host.world.isSeederAway = true;
   await removeImage(host.daemon, view.record.ref);
-  await host.daemon.store.evict(0);
+  await host.daemon.cache.evict(0);
   await host.restart();
   expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
   expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
@@ -135,7 +135,7 @@ test.for([false, true])('an idle file is filled only if its link is used: %s', a
   await untilGone(host);
   await expectNothingKept(host);
   if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
-  else expect([world.fetches, host.daemon.store.usage().presentBytes]).toEqual([[], 0]);
+  else expect([world.fetches, host.daemon.cache.usage().presentBytes]).toEqual([[], 0]);
 });
 
 test('an idle file whose owner brings the chunks needs no seeder, also if it is used after a deletion', async () => {
@@ -200,7 +200,7 @@ test.for([false, true])(
     const source = createTestNode();
     const { bytes, ...original } = await publishView(source, 'original', numbers(1, 6), 'project:b');
     const snapshot = await publishView(source, 'snapshot', numbers(1, 6), 'project:a');
-    for (const pack of snapshot.manifest.packs) await source.store.dropChunks(pack, fullChunkSet(6));
+    for (const pack of snapshot.manifest.packs) await source.cache.dropChunks(pack, fullChunkSet(6));
     await using host = await createLazyHost(source);
     const { world, directory } = host;
     await using file = openImageFile(connect({ ...createTestNode(), ...host.daemon }, [source], [source]), original);
@@ -209,7 +209,7 @@ test.for([false, true])(
     const idle = { base: { ...original, ranges: [{ from: 0, to: bytes.length }] }, copy: join(host.root, 'deleted') };
     const { name } = await host.daemon.files.open(snapshot, { directory, label: 'base', timeoutMs: 1000, idle });
     await removeImage(host.daemon, original.record.ref);
-    await host.daemon.store.evict(0);
+    await host.daemon.cache.evict(0);
     world.isSourceLost = isHere;
     await host.restart();
     expect(await host.read(name, CHUNK - 5, 100)).toEqual(bytes.subarray(CHUNK - 5, CHUNK + 95));
@@ -218,7 +218,7 @@ test.for([false, true])(
     await untilGone(host);
     expect((await readFile(join(host.root, 'base'))).equals(bytes)).toBe(true);
     expect([...world.requested]).toEqual(isHere ? [] : [original.manifest.id]);
-    expect(original.manifest.packs.filter((pack) => host.daemon.store.present(pack))).toEqual([]);
+    expect(original.manifest.packs.filter((pack) => host.daemon.cache.present(pack))).toEqual([]);
   },
 );
 
@@ -370,7 +370,7 @@ test.for(['the download', 'a read'])('the seeders get a report when %s finds no 
   await reading;
 });
 
-test('a file is read and filled after the host has lost its store', async () => {
+test('a file is read and filled after the host has lost its cache', async () => {
   await using host = await createLazyHost(seeder);
   const { directory } = host;
   const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, headBytes: 100 });

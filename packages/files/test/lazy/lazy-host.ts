@@ -1,13 +1,13 @@
-// A host with a real store, real files and the real socket. Other hosts are a store in memory.
+// A host with a real cache, real files and the real socket. Other hosts are a cache in memory.
 import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { chunksOf } from '@quarry/content';
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { removeImage } from '@quarry/image';
 import { CodedError, createFileNames, createLifecycle, systemClock } from '@quarry/runtime';
 import type { Clock, FileNames } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
@@ -36,7 +36,7 @@ export async function createLazyHost(seeder: TestNode) {
     skippedMs: 0,
     /** The value of `skippedMs` when the links were first abandoned. */
     abandonedAtMs: undefined as number | undefined,
-    isStoreFailing: false,
+    isCacheFailing: false,
     isPlacerAway: false,
     /** A `chmod` has taken the right to write the file. */
     isClosedToDaemon: false,
@@ -71,7 +71,7 @@ export async function createLazyHost(seeder: TestNode) {
   const orFail =
     <Args extends unknown[], T>(call: (...args: Args) => Promise<T>) =>
     async (...args: Args): Promise<T> => {
-      if (world.isStoreFailing) throw new Error('the disk fails');
+      if (world.isCacheFailing) throw new Error('the disk fails');
       if (world.isClosedToDaemon) throw Object.assign(new Error('permission denied'), { code: 'EACCES' });
       return await call(...args);
     };
@@ -86,12 +86,12 @@ export async function createLazyHost(seeder: TestNode) {
   const start = async () => {
     const lifecycle = createLifecycle();
     const node = { ...createTestNode(), clock };
-    const disk = await createDiskStore(node, { directory: join(root, 'store'), reserveBytes: 0 });
-    lifecycle.onClose('the store', () => disk.close());
+    const disk = await createDiskCache(node, { directory: join(root, 'cache'), reserveBytes: 0 });
+    lifecycle.onClose('the cache', () => disk.close());
     const { packs, images: catalog } = disk;
     const failing = { readChunks: orFail(packs.readChunks), writePiece: orFail(packs.writePiece) };
-    const store: PackStore = { ...packs, ...failing };
-    const deps = { ...connect({ ...createTestNode(), store, catalog }, [world.seeder], [world.seeder]), clock };
+    const cache: PackCache = { ...packs, ...failing };
+    const deps = { ...connect({ ...createTestNode(), cache, catalog }, [world.seeder], [world.seeder]), clock };
     const fetch: typeof deps.swarm.fetch = async (wants, options) => {
       const isBackground = options?.priority === 'background';
       const chunks = wants.flatMap((want) => [...chunksOf(want.chunks)]);
@@ -160,7 +160,7 @@ export async function createLazyHost(seeder: TestNode) {
       findInstances: async ({ label }) => [`instance of ${label}`],
     });
     files.start();
-    return { files, store, catalog, close: () => lifecycle.close() };
+    return { files, cache, catalog, close: () => lifecycle.close() };
   };
   const host = {
     root,
@@ -171,7 +171,7 @@ export async function createLazyHost(seeder: TestNode) {
     async restart({ isWiped = false, whileStopped = async (): Promise<void> => {} } = {}): Promise<void> {
       await host.daemon.close();
       await whileStopped();
-      if (isWiped) await rm(join(root, 'store'), { recursive: true });
+      if (isWiped) await rm(join(root, 'cache'), { recursive: true });
       host.daemon = await start();
     },
     async [Symbol.asyncDispose](): Promise<void> {

@@ -1,6 +1,6 @@
 import { chunkDigest, digestEquals, limits, publicDomain } from '@quarry/content';
-import type { ChunkLocation, ManifestBuilder, PackDescriptor, PackId, PackStore } from '@quarry/content';
-import { storeFailure } from '../image-error.ts';
+import type { ChunkLocation, ManifestBuilder, PackDescriptor, PackId, PackCache } from '@quarry/content';
+import { cacheFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import type { ChunkSink } from './cut-image.ts';
@@ -12,7 +12,7 @@ import { PlacementLog } from './placement-log.ts';
 
 interface Batch {
   readonly chunks: readonly Uint8Array[];
-  /** Resolves when the chunks are hashed and their lookup in the store has started. */
+  /** Resolves when the chunks are hashed and their lookup in the cache has started. */
   readonly lookup: Promise<StartedLookup>;
   readonly onWritten: () => void;
   readonly zeroBytes: number;
@@ -21,20 +21,20 @@ interface Batch {
 interface StartedLookup {
   /** 32 bytes for each chunk, all zero for a chunk of zeros. */
   readonly digests: Buffer;
-  /** The store's answer for the chunks that are not zeros. */
+  /** The cache's answer for the chunks that are not zeros. */
   readonly found: Promise<FoundChunks>;
-  /** Number of new packs that the store knew when it was asked. Its answer covers only these. */
+  /** Number of new packs that the cache knew when it was asked. Its answer covers only these. */
   readonly finishedPacks: number;
 }
 
 /**
- * Finds a place for each chunk of an image, in image order. Zeros need none. A chunk that the store has, or that this
+ * Finds a place for each chunk of an image, in image order. Zeros need none. A chunk that the cache has, or that this
  * image added to a pack lately, stays there. Any other is added to a new pack. Works in batches with one question to
- * the store for each; the next batches are looked up and hashed meanwhile. The place of a chunk depends only on the
- * image and the store, not on the batches.
+ * the cache for each; the next batches are looked up and hashed meanwhile. The place of a chunk depends only on the
+ * image and the cache, not on the batches.
  */
 export class ChunkPacker implements ChunkSink {
-  readonly #deps: { readonly store: PackStore; readonly compute: Compute };
+  readonly #deps: { readonly cache: PackCache; readonly compute: Compute };
   readonly #signal: AbortSignal | undefined;
   readonly #known: KnownChunks;
   readonly #writer: PackWriter;
@@ -42,13 +42,13 @@ export class ChunkPacker implements ChunkSink {
   readonly #log = new PlacementLog();
   readonly #sums = { zeroBytes: 0, knownBytes: 0, repeatedBytes: 0, newBytes: 0, chunks: 0 };
   readonly #pending: Batch[] = [];
-  /** Where the last chunk lies, if in a pack that the store knows, and that pack. */
+  /** Where the last chunk lies, if in a pack that the cache knows, and that pack. */
   #previous: { readonly location: ChunkLocation; readonly descriptor: PackDescriptor | undefined } | undefined;
   #chunks: Uint8Array[] = [];
   #hashing: Promise<Uint8Array>[] = [];
 
   constructor(
-    deps: { readonly store: PackStore; readonly compute: Compute },
+    deps: { readonly cache: PackCache; readonly compute: Compute },
     options: Omit<PackWriterOptions, 'onPack'> & {
       /** Packs of earlier manifests of the same image. */
       readonly earlierPacks?: ReadonlySet<PackId> | undefined;
@@ -106,7 +106,7 @@ export class ChunkPacker implements ChunkSink {
   async finish(builder: ManifestBuilder): Promise<Omit<IngestReport, 'imageBytes' | 'cutter' | 'durationMs'>> {
     const ids = await this.flush();
     for (const pack of this.#log.replay(builder, ids)) {
-      const access = this.#deps.store.access(pack);
+      const access = this.#deps.cache.access(pack);
       if (access?.kind === 'secret') builder.addSecret(pack, access.secret);
     }
     return { ...this.#sums, newPacks: ids.length };
@@ -119,7 +119,7 @@ export class ChunkPacker implements ChunkSink {
     await this.#writer.discard();
   }
 
-  /** Allows the store to evict the packs of the image again. */
+  /** Allows the cache to evict the packs of the image again. */
   release(): void {
     this.#known.release();
   }
@@ -145,7 +145,7 @@ export class ChunkPacker implements ChunkSink {
     try {
       found = await finding;
     } catch (error) {
-      throw storeFailure('known chunks were searched', error, this.#signal);
+      throw cacheFailure('known chunks were searched', error, this.#signal);
     }
     this.#pending.shift();
     let next = 0;

@@ -121,7 +121,7 @@ export interface DigestedImage {
 }
 
 /**
- * Cuts and hashes an image as an ingest does, but stores nothing. `onBatch` is called in image order, with about 4 MiB
+ * Cuts and hashes an image as an ingest does, but caches nothing. `onBatch` is called in image order, with about 4 MiB
  * each, one call after another.
  * @throws ImageError IMAGE_SOURCE_FAILED, IMAGE_THREAD_FAILED; the error of `onBatch`; the signal's reason
  */

@@ -1,5 +1,5 @@
 import { chunkDigest, createPackDescriptor, isSameOwnSalt, packSalt } from '@quarry/content';
-import type { Domain, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { Domain, PackDescriptor, PackId, PackCache } from '@quarry/content';
 
 /** Maximum number of chunks of a pack that are looked up to find similar packs. */
 const MAX_SAMPLES = 512;
@@ -9,7 +9,7 @@ const MAX_SAMPLES = 512;
  * that other hosts may copy these chunks from their own disk. `seed` is undefined for a public pack.
  */
 export async function describePack(
-  store: Pick<PackStore, 'findChunks' | 'findPack' | 'access'>,
+  cache: Pick<PackCache, 'findChunks' | 'findPack' | 'access'>,
   parts: { readonly domain: Domain; readonly digests: Uint8Array; readonly lengths: readonly number[] },
   { seed, signal }: { readonly seed?: Uint8Array | undefined; readonly signal?: AbortSignal | undefined },
 ): Promise<PackDescriptor> {
@@ -24,21 +24,21 @@ export async function describePack(
   };
   const digests = Buffer.concat(sample);
   const domains = [parts.domain];
-  await store.findChunks(digests, { domains, where: count, signal });
+  await cache.findChunks(digests, { domains, where: count, signal });
   if (counts.size === 0) return alone;
   const ranked = [...counts].sort((a, b) => b[1] - a[1]);
-  // The same image gets the same pack again, although the store has changed since.
+  // The same image gets the same pack again, although the cache has changed since.
   for (const [pack, found] of ranked) {
-    const earlier = found === ranked[0]?.[1] ? await store.findPack(pack, { signal }) : undefined;
+    const earlier = found === ranked[0]?.[1] ? await cache.findPack(pack, { signal }) : undefined;
     if (!earlier?.salt || !alone.salt || !isSameOwnSalt(earlier.salt, alone.salt)) continue;
     // A reader of that pack can copy its salt into a pack with other chunks.
     if (createPackDescriptor({ ...parts, salt: earlier.salt }).id === pack) return earlier;
   }
   // The oldest pack with a chunk is usually that of the original image, which more hosts have than any snapshot.
-  const oldest = new Set((await store.findChunks(digests, { domains, signal })).map((location) => location?.pack));
+  const oldest = new Set((await cache.findChunks(digests, { domains, signal })).map((location) => location?.pack));
   ranked.sort(([a], [b]) => Number(oldest.has(b)) - Number(oldest.has(a)));
   const sources = ranked.flatMap(([pack]) => {
-    const access = store.access(pack);
+    const access = cache.access(pack);
     return access?.kind === 'secret' ? [access.secret] : [];
   });
   return createPackDescriptor({ ...parts, salt: packSalt(seed, parts.digests, sources) });

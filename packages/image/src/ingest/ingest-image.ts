@@ -13,11 +13,11 @@ import type {
   ImageRef,
   Manifest,
   PackId,
-  PackStore,
+  PackCache,
   Signer,
 } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type AbortOptions } from '@quarry/runtime';
-import { ImageError, storeFailure } from '../image-error.ts';
+import { ImageError, cacheFailure } from '../image-error.ts';
 import { withoutThoseInUse } from '../remove-image.ts';
 import { createCompute, threadsForIngest, type Compute } from '../threads/compute.ts';
 import { createImageHasher } from '../threads/image-hasher.ts';
@@ -28,7 +28,7 @@ import { countIngest } from './ingest-share.ts';
 import { beginLater } from './source-blocks.ts';
 
 export interface IngestDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly signer: Signer;
   readonly clock: Clock;
@@ -54,7 +54,7 @@ export interface IngestOptions {
    */
   readonly discardOnFailure?: boolean | undefined;
   /**
-   * Public packs whose descriptors are in the store, and whose chunks another host has. The image refers to these
+   * Public packs whose descriptors are in the cache, and whose chunks another host has. The image refers to these
    * chunks although this host may lack them, so the caller must make sure that a host keeps them.
    */
   readonly remotePacks?: ReadonlySet<PackId> | undefined;
@@ -85,7 +85,7 @@ export async function ingestImage(
   source: ImageSource,
   options: IngestOptions = {},
 ): Promise<IngestResult> {
-  const { store, catalog, signer, clock, logger } = deps;
+  const { cache, catalog, signer, clock, logger } = deps;
   const { signal, onProgress, remotePacks } = options;
   const startedAtMs = clock.now();
   using _counted = countIngest();
@@ -96,7 +96,7 @@ export async function ingestImage(
   const earlierPacks = seed && (await findEarlierPacks(catalog, source, { signal }));
   const compute = deps.compute ?? createCompute({ maxThreads: threadsForIngest() });
   const packOptions = { domain: source.domain, seed, earlierPacks, remotePacks, signal };
-  const packer = new ChunkPacker({ store, compute }, packOptions);
+  const packer = new ChunkPacker({ cache, compute }, packOptions);
   const onBatch = (readBytes: number): void =>
     onProgress?.({ readBytes, imageBytes: source.imageBytes, newBytes: packer.newBytes });
   const hasher = algorithm === undefined ? undefined : createImageHasher(algorithm, source.imageBytes);
@@ -127,7 +127,7 @@ export async function ingestImage(
     );
     signal?.throwIfAborted();
     // The chunks must be on disk before their manifest is published.
-    const syncing = (options.isDurable ?? true) ? store.sync() : Promise.resolve();
+    const syncing = (options.isDurable ?? true) ? cache.sync() : Promise.resolve();
     syncing.catch(() => {}); // awaited below, unless `confirm` fails
     await options.confirm?.().catch((error: unknown) => {
       isRefused = true;
@@ -137,9 +137,9 @@ export async function ingestImage(
       await syncing;
       await catalog.putManifest(manifest, { signal });
       await catalog.putRecord(record, { signal });
-      await keepShared(store, manifest);
+      await keepShared(cache, manifest);
     } catch (error) {
-      throw storeFailure(`image ${source.ref} was published`, error, signal);
+      throw cacheFailure(`image ${source.ref} was published`, error, signal);
     }
     const report = { imageBytes, ...sums, newPacks, cutter: cutter.name, durationMs: clock.now() - startedAtMs };
     logger.info('image ingested', { image: source.ref, manifest: manifest.id, ...report });
@@ -196,17 +196,17 @@ export async function nextPublishTime(catalog: ImageCatalog, ref: ImageRef, cloc
 }
 
 /** Adds packs again that were discarded with another image during this ingest. The reference has kept their data. */
-export async function keepShared(store: PackStore, { packs }: Manifest): Promise<void> {
+export async function keepShared(cache: PackCache, { packs }: Manifest): Promise<void> {
   for (const pack of packs) {
-    const descriptor = store.present(pack) ? undefined : await store.findPack(pack);
-    if (descriptor) await store.addPack(descriptor);
+    const descriptor = cache.present(pack) ? undefined : await cache.findPack(pack);
+    if (descriptor) await cache.addPack(descriptor);
   }
 }
 
 /** Deletes the new packs that no other image has begun to use. */
-async function discardNew({ store, catalog, logger }: IngestDeps, packs: readonly PackId[]): Promise<void> {
+async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonly PackId[]): Promise<void> {
   try {
-    if (packs.length > 0) await store.discard(await withoutThoseInUse(catalog, packs));
+    if (packs.length > 0) await cache.discard(await withoutThoseInUse(catalog, packs));
   } catch (error) {
     logger.warn('could not delete the data of an incomplete image. A later regular check deletes it', {
       packs: packs.length,

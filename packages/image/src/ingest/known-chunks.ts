@@ -6,12 +6,12 @@ import type {
   PackDescriptor,
   PackId,
   PackReference,
-  PackStore,
+  PackCache,
 } from '@quarry/content';
 
 /** The result of one lookup. */
 export interface FoundChunks {
-  /** The location of each digest. Undefined if the store does not have the chunk. */
+  /** The location of each digest. Undefined if the cache does not have the chunk. */
   readonly locations: readonly (ChunkLocation | undefined)[];
   /** Descriptors of the packs in `locations`. */
   readonly descriptors: ReadonlyMap<PackId, PackDescriptor>;
@@ -33,7 +33,7 @@ export interface KnownChunks {
 }
 
 export function createKnownChunks(
-  deps: { readonly store: PackStore },
+  deps: { readonly cache: PackCache },
   options: {
     readonly domains: readonly Domain[];
     /** Whether a private pack belongs to this image. */
@@ -42,10 +42,10 @@ export function createKnownChunks(
     readonly signal?: AbortSignal | undefined;
   },
 ): KnownChunks {
-  const { store } = deps;
+  const { cache } = deps;
   const { domains, isOwn, remotePacks, signal } = options;
   const where = (pack: PackId): boolean => {
-    const kind = store.access(pack)?.kind;
+    const kind = cache.access(pack)?.kind;
     return kind === 'open' || (kind === 'secret' && isOwn(pack));
   };
   const isRemote = (pack: PackId): boolean => remotePacks?.has(pack) === true && where(pack);
@@ -53,7 +53,7 @@ export function createKnownChunks(
   const presence = new Map<PackId, ChunkSet>();
   let lastDescriptors: ReadonlyMap<PackId, PackDescriptor> = new Map();
   const retain = (pack: PackId): void => {
-    if (!references.has(pack)) references.set(pack, store.reference([pack]));
+    if (!references.has(pack)) references.set(pack, cache.reference([pack]));
   };
   /** Takes the reference before it checks, because the pack may have been evicted since the lookup. */
   const isKnown = ({ pack, chunk }: ChunkLocation): boolean => {
@@ -61,7 +61,7 @@ export function createKnownChunks(
     if (isRemote(pack)) return true;
     let present = presence.get(pack);
     if (!present || !hasChunk(present, chunk)) {
-      present = store.present(pack); // maybe more has arrived since
+      present = cache.present(pack); // maybe more has arrived since
       if (present) presence.set(pack, present);
     }
     return present !== undefined && hasChunk(present, chunk);
@@ -69,7 +69,7 @@ export function createKnownChunks(
   const load = async (packs: ReadonlySet<PackId>): Promise<ReadonlyMap<PackId, PackDescriptor>> => {
     const descriptors = new Map<PackId, PackDescriptor>();
     for (const pack of packs) {
-      const descriptor = lastDescriptors.get(pack) ?? (await store.findPack(pack, { signal }));
+      const descriptor = lastDescriptors.get(pack) ?? (await cache.findPack(pack, { signal }));
       if (descriptor) descriptors.set(pack, descriptor);
     }
     lastDescriptors = descriptors;
@@ -77,10 +77,10 @@ export function createKnownChunks(
   };
   return {
     async find(digests) {
-      const found = await store.findChunks(digests, { domains, where, signal });
+      const found = await cache.findChunks(digests, { domains, where, signal });
       const remote =
         remotePacks && found.includes(undefined)
-          ? await store.findChunks(digests, { domains, where: isRemote, allowAbsent: true, signal })
+          ? await cache.findChunks(digests, { domains, where: isRemote, allowAbsent: true, signal })
           : [];
       const locations = found.map((local, i) => [local, remote[i]].find((location) => location && isKnown(location)));
       const descriptors = await load(new Set(locations.flatMap((location) => (location ? [location.pack] : []))));

@@ -1,6 +1,6 @@
 import { limits } from '@quarry/content';
-import type { Domain, PackId, PackStage, PackStore } from '@quarry/content';
-import { storeFailure } from '../image-error.ts';
+import type { Domain, PackId, PackStage, PackCache } from '@quarry/content';
+import { cacheFailure } from '../image-error.ts';
 import { imageDefaults } from '../options.ts';
 import type { Compute } from '../threads/compute.ts';
 import { describePack } from './describe-pack.ts';
@@ -17,14 +17,14 @@ export interface NewPack {
   readonly digests: Uint8Array;
   readonly lengths: number[];
   readonly chunks: Map<string, OwnLocation>;
-  /** Added and not yet handed to the store. */
+  /** Added and not yet handed to the cache. */
   readonly unsent: Uint8Array[];
   /** No chunk is added any more. */
   isFull: boolean;
 }
 
 export interface PackWriterDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly compute: Pick<Compute, 'isThreaded' | 'write'>;
 }
 
@@ -39,7 +39,7 @@ export interface PackWriterOptions {
 
 /**
  * Writes an ingest's new chunks into new packs, in the order in which they are added. Adding only notes the bytes. A
- * loop in the background passes them to the store and finishes each full pack, while the next chunks are hashed.
+ * loop in the background passes them to the cache and finishes each full pack, while the next chunks are hashed.
  * A pack has no id before it is full, so chunks refer to the number of the pack: 0 is the first pack of this writer.
  */
 export class PackWriter {
@@ -63,7 +63,7 @@ export class PackWriter {
   readonly #ids: PackId[] = [];
   /** The packs that were finished and not known before. */
   readonly newPacks: PackId[] = [];
-  /** How many packs the store knows by now, with all their chunks. */
+  /** How many packs the cache knows by now, with all their chunks. */
   finishedPacks = 0;
 
   constructor(deps: PackWriterDeps, options: PackWriterOptions) {
@@ -77,7 +77,7 @@ export class PackWriter {
     return this.#packs.find(({ chunks }) => chunks.has(key))?.chunks.get(key);
   }
 
-  /** Forgets the chunks of the first `count` packs, which the store finds by now. */
+  /** Forgets the chunks of the first `count` packs, which the cache finds by now. */
   forget(count: number): void {
     while (this.#packs[0] && this.#packs[0].packNumber < count) this.#packs.shift();
   }
@@ -154,7 +154,7 @@ export class PackWriter {
 
   #fail(doing: string): (error: unknown) => void {
     return (error) => {
-      this.#failure ??= { error: storeFailure(doing, error, this.#options.signal) };
+      this.#failure ??= { error: cacheFailure(doing, error, this.#options.signal) };
       this.#wake?.();
       this.#wakeCaller?.();
     };
@@ -166,7 +166,7 @@ export class PackWriter {
   }
 
   async #run(): Promise<void> {
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     const { signal } = this.#options;
     let finishing: Promise<void> = Promise.resolve();
     while (!this.#failure) {
@@ -176,7 +176,7 @@ export class PackWriter {
         await this.#more();
         continue;
       }
-      const stage = await store.stagePack({ signal });
+      const stage = await cache.stagePack({ signal });
       this.#stages.add(stage);
       await this.#writeAll(pack, stage);
       await finishing; // one at a time, while the next pack is being written
@@ -212,12 +212,12 @@ export class PackWriter {
   }
 
   async #finishPack(pack: NewPack, stage: PackStage): Promise<void> {
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     const { domain, seed, signal, onPack } = this.#options;
     const digests = pack.digests.subarray(0, pack.lengths.length * limits.digestBytes);
-    const descriptor = await describePack(store, { domain, digests, lengths: pack.lengths }, { seed, signal });
+    const descriptor = await describePack(cache, { domain, digests, lengths: pack.lengths }, { seed, signal });
     this.#ids[pack.packNumber] = descriptor.id;
-    const isNew = store.present(descriptor.id) === undefined;
+    const isNew = cache.present(descriptor.id) === undefined;
     onPack(descriptor.id);
     if (isNew) this.newPacks.push(descriptor.id); // listed first, so that a failure can delete it
     await stage.finish(descriptor, { signal });

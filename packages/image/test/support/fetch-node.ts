@@ -1,12 +1,12 @@
 import type { ImageReads, Manifest } from '@quarry/content';
-import { createStoreBackedSwarm } from './store-backed-swarm.ts';
-import type { Peer, StoreBackedSwarm } from './store-backed-swarm.ts';
+import { createCacheBackedSwarm } from './cache-backed-swarm.ts';
+import type { Peer, CacheBackedSwarm } from './cache-backed-swarm.ts';
 import { createTestNode } from './test-node.ts';
 import type { TestNode } from './test-node.ts';
 
 export interface FetchNode extends TestNode {
   readonly trust: { readonly keys: readonly Uint8Array[] };
-  readonly swarm: StoreBackedSwarm;
+  readonly swarm: CacheBackedSwarm;
   readonly reads: ImageReads;
   readonly peers: readonly Peer[];
 }
@@ -24,7 +24,7 @@ export function createFetchNode(publisher: TestNode, peers: readonly Peer[]): Fe
 /** The same host, among these publishers and peers. */
 export function connect(node: TestNode, publishers: readonly TestNode[], peers: readonly Peer[]): FetchNode {
   const trust = { keys: publishers.map(({ signer }) => signer.publicKey) };
-  const swarm = createStoreBackedSwarm(node.store, peers);
+  const swarm = createCacheBackedSwarm(node.cache, peers);
   return { ...node, peers, trust, swarm, reads };
 }
 
@@ -34,8 +34,8 @@ export async function createKnowingPeer(seeder: TestNode, manifest: Manifest): P
   await peer.catalog.putManifest(manifest);
   for await (const record of seeder.catalog.listRecords()) await peer.catalog.putRecord(record);
   for (const pack of manifest.packs) {
-    const descriptor = await seeder.store.findPack(pack);
-    if (descriptor) await peer.store.addPack(descriptor);
+    const descriptor = await seeder.cache.findPack(pack);
+    if (descriptor) await peer.cache.addPack(descriptor);
   }
   return peer;
 }

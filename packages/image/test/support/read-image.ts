@@ -1,9 +1,9 @@
 import type { Manifest } from '@quarry/content';
-import { readStoredImage, type StoredImageDeps } from '../../src/index.ts';
+import { readCachedImage, type CachedImageDeps } from '../../src/index.ts';
 
-/** The whole image, read from the store of a node. */
-export async function readImage(deps: StoredImageDeps, manifest: Manifest): Promise<Buffer> {
+/** The whole image, read from the cache of a node. */
+export async function readImage(deps: CachedImageDeps, manifest: Manifest): Promise<Buffer> {
   const image = Buffer.alloc(manifest.imageBytes);
-  for await (const { offset, bytes } of readStoredImage(deps, manifest)) if (bytes) image.set(bytes, offset);
+  for await (const { offset, bytes } of readCachedImage(deps, manifest)) if (bytes) image.set(bytes, offset);
   return image;
 }

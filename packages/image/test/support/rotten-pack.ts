@@ -1,5 +1,5 @@
 import { chunkDigest, chunkLength, chunkOffset, createPackDescriptor, pieceChunks, hashedPiece } from '@quarry/content';
-import type { ChunkLocation, Manifest, PackStore } from '@quarry/content';
+import type { ChunkLocation, Manifest, PackCache } from '@quarry/content';
 import type { TestNode } from './test-node.ts';
 
 export interface RottenChunk extends ChunkLocation {
@@ -7,17 +7,17 @@ export interface RottenChunk extends ChunkLocation {
 }
 
 /**
- * Gives `store` all chunks of the image's first pack. One of them is damaged: in that pack, or with `asOther` in a pack
+ * Gives `cache` all chunks of the image's first pack. One of them is damaged: in that pack, or with `asOther` in a pack
  * that holds them in reverse order.
  */
 export async function plantRotten(
   from: TestNode,
   manifest: Manifest,
-  store: PackStore,
+  cache: PackCache,
   options: { readonly rottenChunk: number; readonly asOther?: boolean },
 ): Promise<RottenChunk> {
   const [pack] = manifest.packs;
-  const original = pack && (await from.store.findPack(pack));
+  const original = pack && (await from.cache.findPack(pack));
   if (!original) throw new Error('the image has a pack');
   const order = Array.from({ length: original.chunkCount }, (_, i) => i);
   if (options.asOther) order.reverse();
@@ -26,14 +26,14 @@ export async function plantRotten(
     digests: Buffer.concat(order.map((chunk) => chunkDigest(original, chunk))),
     lengths: order.map((chunk) => chunkLength(original, chunk)),
   });
-  const bytes = Buffer.concat(await Promise.all(order.map((chunk) => from.store.readChunks(original.id, chunk, 1))));
+  const bytes = Buffer.concat(await Promise.all(order.map((chunk) => from.cache.readChunks(original.id, chunk, 1))));
   const at = chunkOffset(descriptor, options.rottenChunk);
   bytes[at] = (bytes[at] ?? 0) ^ 1;
-  await store.addPack(descriptor);
+  await cache.addPack(descriptor);
   for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
     const { first, count } = pieceChunks(descriptor, piece);
     const end = chunkOffset(descriptor, first + count);
-    await store.writePiece(hashedPiece(descriptor, piece, bytes.subarray(chunkOffset(descriptor, first), end)));
+    await cache.writePiece(hashedPiece(descriptor, piece, bytes.subarray(chunkOffset(descriptor, first), end)));
   }
   return { pack: descriptor.id, chunk: options.rottenChunk, bytes: chunkLength(descriptor, options.rottenChunk) };
 }

@@ -1,6 +1,6 @@
 import { imageRef, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageHash, ImageRef, PackStore, Signer } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import type { ImageCatalog, ImageHash, ImageRef, PackCache, Signer } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
 import type { Logger, Random, VirtualClock } from '@quarry/runtime';
 import { ingestImage } from '../../src/index.ts';
@@ -10,7 +10,7 @@ import { streamOf } from './streams.ts';
 
 /** The parts of a node that this package uses, in memory. */
 export interface TestNode {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly signer: Signer;
   readonly clock: VirtualClock;
@@ -22,7 +22,7 @@ export const anyRef: ImageRef = imageRef('noble.img');
 
 export function createTestNode(): TestNode {
   return {
-    store: createMemoryPackStore(),
+    cache: createMemoryPackCache(),
     catalog: createMemoryImageCatalog(),
     signer: createPublisher(),
     clock: createVirtualClock(),

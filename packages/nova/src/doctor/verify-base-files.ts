@@ -27,7 +27,7 @@ export interface SignedForms {
   readonly view: FoundManifest | undefined;
 }
 
-interface VerifyDeps extends Pick<ImageFileDeps, 'store' | 'swarm' | 'clock' | 'random'> {
+interface VerifyDeps extends Pick<ImageFileDeps, 'cache' | 'swarm' | 'clock' | 'random'> {
   readonly compute: Compute;
   /** Rejects with the reason if this host gets no signed record of the image. */
   readonly findSigned: (image: ImageRef, options: Abortable) => Promise<SignedForms>;

@@ -1,6 +1,6 @@
 /**
  * Base files that are in place of Nova's download (`HASH.part`), until Nova renames or deletes them. If Nova is killed
- * before that, the file must go: the next download would open it for writing, and it is the file of Quarry's store.
+ * before that, the file must go: the next download would open it for writing, and it is the file of Quarry's cache.
  *
  * The placer may be away then, so the file is also read-only until Nova has renamed it.
  *

@@ -41,10 +41,10 @@ export async function fetchEarly(
     if (ranges.length === 0) return true;
     using reservation = isWhole ? undefined : await deps.room.reserveInCache(bytesInRanges(ranges));
     hasRoom = isWhole || reservation !== undefined;
-    const storeFile = reservation ? undefined : { directory: novaLazyDirectory(deps.settings.instancesPath) };
+    const cacheFile = reservation ? undefined : { directory: novaLazyDirectory(deps.settings.instancesPath) };
     const fetch: Swarm['fetch'] = async (wants, options = {}) =>
       (await fetchFromHosts(deps, wants, options)) ?? Promise.reject(new Error('no host has all chunks'));
-    await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { storeFile }));
+    await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { cacheFile }));
     await file.fill(ranges, { signal });
   } catch (error) {
     if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: view.record.ref, error });
@@ -55,7 +55,7 @@ export async function fetchEarly(
 /** Expects the signed bytes of the base image in its file. Without those, only the holes of the file are known. */
 async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, options: Abortable): Promise<ImageRange[]> {
   const { manifest } = early.view;
-  const absent = findAbsentRanges(deps.store, manifest);
+  const absent = findAbsentRanges(deps.cache, manifest);
   if (absent.length === 0) return [];
   const base = await findBase(deps, early.original, early.digests, options);
   const mayBeInBase = chunksInImage(manifest, base?.ranges ?? (await findData(early.path, options)));

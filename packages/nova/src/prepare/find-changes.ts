@@ -13,9 +13,9 @@ export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
   readonly changed: readonly ImageRange[];
   /** The data that the disk takes from its backing file. The base file of the snapshot needs these ranges too. */
   readonly unchanged: readonly ImageRange[];
-  /** Undefined if the base image has no view, or if the store has all unchanged ranges. */
+  /** Undefined if the base image has no view, or if the cache has all unchanged ranges. */
   readonly base: BaseImage | undefined;
-  /** The unchanged ranges that neither the store nor `base` has. */
+  /** The unchanged ranges that neither the cache nor `base` has. */
   readonly outsideBase: readonly ImageRange[];
 }
 
@@ -35,7 +35,7 @@ export async function findChanges(
 ): Promise<Changes> {
   const { data, zeroed, shared } = compareDisks(digests, backing);
   const unchanged = rangesOf(shared, manifest.imageBytes);
-  const absent = findAbsentRanges(deps.store, manifest, unchanged);
+  const absent = findAbsentRanges(deps.cache, manifest, unchanged);
   const base = original && absent.length > 0 ? await findBase(deps, original, digests, { signal }) : undefined;
   const isInBase = chunksInImage(manifest, base?.ranges ?? []);
   return {

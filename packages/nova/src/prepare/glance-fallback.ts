@@ -1,6 +1,6 @@
 /**
  * Glance as the last source of a guest view. The view of an uncompressed image has the chunks of Glance's file in another
- * order. So this host fills that file, and finds the chunks in its store afterwards.
+ * order. So this host fills that file, and finds the chunks in its cache afterwards.
  */
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
@@ -153,7 +153,7 @@ async function fillFile(
 
   const isWanted = chunksInSets(new Map(wants.map(({ pack, chunks }) => [pack, chunks])));
   const isRead: ChunkTest = (pack, chunk) => isWanted(pack, chunk) || !isSpared?.(pack, chunk);
-  const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.store, manifest));
+  const ranges = selectRanges(manifest, isRead, findAbsentRanges(deps.cache, manifest));
   if (!(await deps.room.fitsOnDisk(bytesInRanges(ranges))))
     throw new ImageError('IMAGE_NO_SPACE', 'this host has no space for its chunks. Free some space', {
       canRetry: true,

@@ -39,7 +39,7 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
  * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
-  return freeingSpace(deps.store, unshelve.view.manifest, () => fetchAndPlace(deps, unshelve, place, options));
+  return freeingSpace(deps.cache, unshelve.view.manifest, () => fetchAndPlace(deps, unshelve, place, options));
 }
 
 async function fetchAndPlace(
@@ -135,7 +135,7 @@ async function placeChanges(
   const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
   const { manifest } = view;
   await using snapshot = download.follow(openImageFile(deps, view));
-  const neededBytes = bytesInRanges(findAbsentRanges(deps.store, manifest, changed)) + bytesInRanges(outsideBase);
+  const neededBytes = bytesInRanges(findAbsentRanges(deps.cache, manifest, changed)) + bytesInRanges(outsideBase);
   using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
   const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
   if (reservation) {

@@ -81,7 +81,7 @@ async function placeWholeFile(
   try {
     await place(basename(path));
   } catch (error) {
-    await deps.fileNames.remove(path).catch(() => {}); // the store removes a name that no caller has taken
+    await deps.fileNames.remove(path).catch(() => {}); // the cache removes a name that no caller has taken
     throw error;
   }
 }

@@ -14,7 +14,7 @@ export const STEPS_PER_STALL = 3;
 /** A search in the cluster that takes this long has run into one of its timeouts. */
 const LATE_SEARCH_MS = 5000;
 
-type RunDeps = Pick<PreparerDeps, 'clock' | 'storeLoss' | 'planMs'>;
+type RunDeps = Pick<PreparerDeps, 'clock' | 'cacheLoss' | 'planMs'>;
 
 interface Work {
   /** Has the placer replace Nova's download. Nova opens its file after `onBuilt`. */
@@ -50,10 +50,10 @@ export async function runPreparation(deps: RunDeps, { beginAnswer, signal }: Run
 }
 
 /** Calls `onStall` if the cache cannot be used for the stall time. Returns the function that stops the watch. */
-function watchCache({ clock, storeLoss, planMs }: RunDeps, onStall: (reason: unknown) => void): () => void {
+function watchCache({ clock, cacheLoss, planMs }: RunDeps, onStall: (reason: unknown) => void): () => void {
   let lostChecks = 0;
   const check = (): void => {
-    const loss = storeLoss?.();
+    const loss = cacheLoss?.();
     lostChecks = loss?.aborted ? lostChecks + 1 : 0;
     if (lostChecks > STEPS_PER_STALL) onStall(loss?.reason);
     else cancel = clock.after(planMs, check);

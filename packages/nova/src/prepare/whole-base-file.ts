@@ -7,7 +7,7 @@ export interface WholeFileOptions extends AbortOptions {
   readonly directory: string;
   /** Gets the file before anything is fetched. */
   readonly follow?: ((file: ImageFile) => void) | undefined;
-  /** Stores the chunks that the caller can get without the network. */
+  /** Caches the chunks that the caller can get without the network. */
   readonly prefill?: ((file: ImageFile) => Promise<void>) | undefined;
 }
 
@@ -22,8 +22,8 @@ export async function downloadBaseFile(
   { directory, follow, prefill, signal }: WholeFileOptions,
 ): Promise<string> {
   try {
-    return await freeingSpace(deps.store, view.manifest, async () => {
-      await using file = openImageFile(deps, view, { storeFile: { directory } });
+    return await freeingSpace(deps.cache, view.manifest, async () => {
+      await using file = openImageFile(deps, view, { cacheFile: { directory } });
       follow?.(file);
       await prefill?.(file);
       return await file.link({ signal });

@@ -32,8 +32,8 @@ export async function countCopies(
   let fewest = hosts.length;
   for (const [pack, needed] of chunks) {
     const copies = new Uint32Array(needed.chunkCount);
-    for (const stored of hosts.flatMap((host) => byHost.get(host)?.whole.get(pack) ?? []))
-      for (const chunk of chunksOf(stored)) copies[chunk] = (copies[chunk] ?? 0) + 1;
+    for (const cached of hosts.flatMap((host) => byHost.get(host)?.whole.get(pack) ?? []))
+      for (const chunk of chunksOf(cached)) copies[chunk] = (copies[chunk] ?? 0) + 1;
     for (const chunk of chunksOf(needed)) fewest = Math.min(fewest, copies[chunk] ?? 0);
   }
   return fewest;

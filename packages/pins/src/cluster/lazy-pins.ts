@@ -32,7 +32,7 @@ interface PinnedView {
   users: number;
 }
 
-/** Time between two renewals. A seeder that is new, or has lost its store, has no pin for this long. */
+/** Time between two renewals. A seeder that is new, or has lost its cache, has no pin for this long. */
 const RENEW_MS = 15_000;
 /** Pause after a request that failed. It doubles up to `RENEW_MS`, and for a removal up to `MAX_REMOVAL_PAUSE_MS`. */
 const MIN_PAUSE_MS = 500;

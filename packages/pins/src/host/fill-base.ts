@@ -17,7 +17,7 @@ export interface WantedBase {
   readonly snapshot: ImageRef;
   /** See `WantedPin`. */
   readonly baseImage: ImageRef | undefined;
-  /** The store has the descriptors of these packs. */
+  /** The cache has the descriptors of these packs. */
   readonly needs: PinNeeds;
 }
 
@@ -38,7 +38,7 @@ export async function fillBase(
 ): Promise<void> {
   const { snapshot, needs } = wanted;
   const segments = wholeSegmentsOf(needs.chunks);
-  const findMissing = (chunks = segments) => missingChunksOf(chunks, (pack) => deps.store.present(pack));
+  const findMissing = (chunks = segments) => missingChunksOf(chunks, (pack) => deps.cache.present(pack));
   const missingBytes = (): number => totalBytesOf({ ...needs, chunks: findMissing() });
   const fill = async (): Promise<void> => {
     if (findMissing().size > 0) await takeFromBaseFile(deps, wanted, new Set(findMissing().keys()), options);

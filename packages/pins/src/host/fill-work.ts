@@ -40,7 +40,7 @@ export function createImageWork(deps: FillDeps): PinWork {
         return await findNeeds(deps, pinned, pinned.manifest.packs, { signal });
       };
       const { found, needs } = await describing.run(describe, { signal });
-      job.showProgress(() => progressOf(needs, (pack) => deps.store.present(pack)));
+      job.showProgress(() => progressOf(needs, (pack) => deps.cache.present(pack)));
       await job.reserve(needs);
       await listImage(deps, found, { signal });
       await job.save([...needs.chunks.keys()]);
@@ -57,7 +57,7 @@ export async function fetchMissing(
   { downloading, fill }: FillPolicy,
   { signal }: Abortable,
 ): Promise<void> {
-  const present = (pack: PackId) => deps.store.present(pack);
+  const present = (pack: PackId) => deps.cache.present(pack);
   if (missingChunksOf(needs.chunks, present).size === 0) return;
   const ranges = rangesInPacks(found.manifest, new Set(needs.chunks.keys()));
   const totalBytes = bytesInRanges(ranges);

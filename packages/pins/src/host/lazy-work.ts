@@ -3,7 +3,7 @@
  * record goes with the image, so only hosts that have the manifest already can still read the chunks.
  */
 import { countChunks, isGuestView, isOfImage, limits } from '@quarry/content';
-import type { ImageCatalog, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
 import type { FoundManifest, Trust } from '@quarry/download';
 import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
 import { refusal } from '../pin-error.ts';
@@ -12,7 +12,7 @@ import { findListed } from './pin-work.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
 
 export interface LazyDeps {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly trust: Trust;
   /** Signed manifests that are not in the catalog, and into whose packs this seeder has copied its own chunks. */
@@ -22,16 +22,16 @@ export interface LazyDeps {
 }
 
 export function createLazyWork(deps: LazyDeps): PinWork {
-  const { store } = deps;
+  const { cache } = deps;
   return {
     async complete(job) {
       // A host may also join after the deletion, because it can have a new identity.
       const packs = findSameView(job.savedPins(), job.pin)?.packs ?? (await findWholeView(deps, job));
-      const bytes = bytesOf(store, packs);
-      job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(store, packs)) }));
+      const bytes = bytesOf(cache, packs);
+      job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(cache, packs)) }));
       if (!job.record) return undefined;
       await job.save(packs);
-      if (packs.some((pack) => !store.present(pack))) throw refusal('the image was deleted');
+      if (packs.some((pack) => !cache.present(pack))) throw refusal('the image was deleted');
       // The cache may have evicted chunks until the pin was saved, and their packs stay known.
       if (await findListed(deps, job.pin)) await findWholeView(deps, job);
       return undefined;
@@ -53,20 +53,20 @@ function findSameView(saved: Iterable<SavedPin>, { image, manifest }: Pin): Save
 
 /** Only a host that has read the view knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
 async function findWholeView(
-  { store, catalog, trust, restored }: LazyDeps,
+  { cache, catalog, trust, restored }: LazyDeps,
   { pin, record }: PinJob,
 ): Promise<readonly PackId[]> {
   const found =
     (await findListed({ catalog, trust }, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
   const isProven = found && record && isGuestView(record.ref) && isOfImage(found.record)(record);
-  if (isProven && isAllPresent(store, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
+  if (isProven && isAllPresent(cache, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
   throw refusal('this seeder does not have the whole raw image');
 }
 
-function bytesOf(store: Pick<PackStore, 'present'>, packs: readonly PackId[]): number {
+function bytesOf(cache: Pick<PackCache, 'present'>, packs: readonly PackId[]): number {
   let chunks = 0;
   for (const pack of packs) {
-    const present = store.present(pack);
+    const present = cache.present(pack);
     if (present) chunks += countChunks(present);
   }
   return chunks * limits.fixedChunkBytes;

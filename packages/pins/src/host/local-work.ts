@@ -1,6 +1,6 @@
 /** The work of the pins of an operator. They keep what this host has of an image, and fetch nothing. */
 import { possibleViewRef } from '@quarry/content';
-import type { ImageCatalog, ImageRef, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, ImageRef, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';
 import { refusal } from '../pin-error.ts';
 import { progressOf } from './decide-space.ts';
@@ -8,11 +8,11 @@ import { needsOf } from './pin-work.ts';
 import type { PinWork } from './pin-work.ts';
 
 interface LocalDeps {
-  readonly store: Pick<PackStore, 'findPack' | 'present'>;
+  readonly cache: Pick<PackCache, 'findPack' | 'present'>;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>;
 }
 
-export function createLocalWork({ store, catalog }: LocalDeps): PinWork {
+export function createLocalWork({ cache, catalog }: LocalDeps): PinWork {
   return {
     async complete(job) {
       const manifests = await findLocalManifests(catalog, job.pin.image);
@@ -21,14 +21,14 @@ export function createLocalWork({ store, catalog }: LocalDeps): PinWork {
       await job.save([...new Set(manifests.flatMap(({ packs }) => packs))]);
       const descriptors = new Map<PackId, PackDescriptor>();
       for (const pack of first.packs) {
-        const descriptor = await store.findPack(pack);
+        const descriptor = await cache.findPack(pack);
         if (descriptor) descriptors.set(pack, descriptor);
       }
       const needs = await needsOf(first, descriptors);
       const wantedBytes = dataBytesOf(first);
       const isDescribed = descriptors.size === first.packs.length;
       job.showProgress(() => {
-        const progress = progressOf(needs, (pack) => store.present(pack));
+        const progress = progressOf(needs, (pack) => cache.present(pack));
         return isDescribed ? progress : { ...progress, wantedBytes };
       });
       return undefined;

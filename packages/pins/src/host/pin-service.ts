@@ -1,6 +1,6 @@
 /** The pins of this host. The host is the only place at which a pin is saved. */
 import { asImage, isEmpty } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
 import { isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import { MAX_MEMBER_LIFE_MS, nameOfPin, ownerRules, refusedStatus } from '../pin.ts';
@@ -18,7 +18,7 @@ import { RunningPin } from './running-pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 
 export interface PinServiceDeps extends Pick<HostFacts, 'isSeeder' | 'isSigned' | 'hasTombstone'> {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: Pick<ImageCatalog, 'findRecords'>;
   readonly works: Readonly<Record<PinOwner, PinWork>>;
   readonly isDraining: () => boolean;
@@ -45,7 +45,7 @@ const GAVE_WAY = 'this host needed the disk space';
 /**
  * Laws:
  * - A saved pin survives a restart, and its download continues.
- * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the store
+ * - A pin ends at its time, on request, and with its image unless `outlivesImage`. A weak pin also ends when the cache
  *   evicts one of its packs. The pins of a requester end with its ban or its removal.
  * - A host that is not trusted learns nothing about the pins of other requesters.
  */
@@ -61,12 +61,12 @@ export class PinService {
 
   constructor(deps: PinServiceDeps) {
     this.#deps = deps;
-    this.#table = createPinTable(deps.store);
+    this.#table = createPinTable(deps.cache);
   }
 
   /** Loads the saved pins, and checks all pins regularly from now on. Never rejects. */
   async open(): Promise<void> {
-    this.#stopListening = this.#deps.store.onAbsent((pack) => this.#onAbsent(pack));
+    this.#stopListening = this.#deps.cache.onAbsent((pack) => this.#onAbsent(pack));
     await this.#check();
     await Promise.all(this.#endings);
     this.#checking = this.#checkRegularly();
@@ -143,7 +143,7 @@ export class PinService {
   }
 
   /**
-   * Call it before the store evicts packs, so that it may take `allowedBytes`. The store cannot evict the packs of a
+   * Call it before the cache evicts packs, so that it may take `allowedBytes`. The cache cannot evict the packs of a
    * running download. So weak downloads end if the pins alone take too much.
    */
   async giveWay(allowedBytes: number): Promise<void> {
@@ -240,7 +240,7 @@ export class PinService {
   #onAbsent(pack: PackId): void {
     for (const running of this.#live()) {
       if (!ownerRules[running.pin.owner].isWeak || !running.packs.includes(pack)) continue;
-      const present = this.#deps.store.present(pack);
+      const present = this.#deps.cache.present(pack);
       // A seeder keeps the descriptor of an evicted pack.
       const isEvicted = !present || (this.#deps.isSeeder && isEmpty(present));
       if (isEvicted) void this.#end(running, GAVE_WAY);

@@ -1,5 +1,5 @@
-/** Saves the pins of this host in its store, so that a pin and its packs are kept and lost together. */
-import type { ImageRef, ManifestId, PackId, PackStore } from '@quarry/content';
+/** Saves the pins of this host in its cache, so that a pin and its packs are kept and lost together. */
+import type { ImageRef, ManifestId, PackId, PackCache } from '@quarry/content';
 import { createSemaphore } from '@quarry/runtime';
 import { textAs, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -18,14 +18,14 @@ export interface SavedPin {
   readonly packs: readonly PackId[];
 }
 
-/** The calls run one after another. They reject with the errors of the store. */
+/** The calls run one after another. They reject with the errors of the cache. */
 export interface PinTable {
   find(key: string): SavedPin | undefined;
   all(): Iterable<SavedPin>;
   /** Replaces the pin with the same key. Durable when resolved, unless the pin has no packs. */
   save(pin: Pin, packs: readonly PackId[]): Promise<void>;
   remove(key: string): Promise<void>;
-  /** Compares the table with the store, which can open late, fail, and come back empty. */
+  /** Compares the table with the cache, which can open late, fail, and come back empty. */
   load(): Promise<{ readonly found: readonly SavedPin[]; readonly lostKeys: readonly string[] }>;
 }
 
@@ -46,12 +46,12 @@ export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<P
   return `${owner} ${requester} ${manifest} ${image}`;
 }
 
-/** The pin that a reason of the store stands for. Undefined for other reasons, and for pins of a later version. */
+/** The pin that a reason of the cache stands for. Undefined for other reasons, and for pins of a later version. */
 export function pinOfReason(reason: string): Pin | undefined {
   return reason.startsWith(REASON_PREFIX) ? tryJson(pinSchema, reason.slice(REASON_PREFIX.length)) : undefined;
 }
 
-export function createPinTable(store: Pick<PackStore, 'pin' | 'unpin' | 'pins' | 'reference'>): PinTable {
+export function createPinTable(cache: Pick<PackCache, 'pin' | 'unpin' | 'pins' | 'reference'>): PinTable {
   const rows = new Map<string, SavedPin & { readonly reason: string }>();
   const changing = createSemaphore(1);
 
@@ -60,34 +60,34 @@ export function createPinTable(store: Pick<PackStore, 'pin' | 'unpin' | 'pins' |
     const reason = REASON_PREFIX + JSON.stringify(pin);
     const earlier = rows.get(key);
     if (earlier?.reason === reason && new Set(packs).symmetricDifference(new Set(earlier.packs)).size === 0) return;
-    const reference = store.reference(packs);
+    const reference = cache.reference(packs);
     try {
-      // The store only adds packs to a reason. A pin that only grows stays saved all the time.
-      if (earlier?.reason === reason && !new Set(packs).isSupersetOf(new Set(earlier.packs))) await store.unpin(reason);
-      await store.pin(packs, reason, { isWeak: ownerRules[pin.owner].isWeak });
+      // The cache only adds packs to a reason. A pin that only grows stays saved all the time.
+      if (earlier?.reason === reason && !new Set(packs).isSupersetOf(new Set(earlier.packs))) await cache.unpin(reason);
+      await cache.pin(packs, reason, { isWeak: ownerRules[pin.owner].isWeak });
       rows.set(key, { pin, packs, reason });
-      if (earlier && earlier.reason !== reason) await store.unpin(earlier.reason);
+      if (earlier && earlier.reason !== reason) await cache.unpin(earlier.reason);
     } finally {
       reference.release();
     }
   };
   const remove = async (key: string): Promise<void> => {
     const row = rows.get(key);
-    if (row) await store.unpin(row.reason);
+    if (row) await cache.unpin(row.reason);
     rows.delete(key);
   };
   const load: PinTable['load'] = async () => {
-    const stored = await store.pins();
+    const cached = await cache.pins();
     const lostKeys: string[] = [];
-    for (const [key, { reason, packs }] of rows) if (packs.length > 0 && !stored.has(reason)) lostKeys.push(key);
+    for (const [key, { reason, packs }] of rows) if (packs.length > 0 && !cached.has(reason)) lostKeys.push(key);
     for (const key of lostKeys) rows.delete(key);
     const known = new Set(Array.from(rows.values(), ({ reason }) => reason));
     const found: SavedPin[] = [];
-    for (const [reason, packs] of stored) {
+    for (const [reason, packs] of cached) {
       const pin = known.has(reason) ? undefined : pinOfReason(reason);
       if (!pin) continue;
       if (rows.has(keyOfPin(pin)))
-        await store.unpin(reason); // a renewal was interrupted
+        await cache.unpin(reason); // a renewal was interrupted
       else {
         rows.set(keyOfPin(pin), { pin, packs, reason });
         found.push({ pin, packs });

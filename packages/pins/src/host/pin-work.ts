@@ -20,7 +20,7 @@ export interface PinJob extends Abortable {
   savedPacks(): readonly PackId[];
   /** The saved pins of this host, with this one as soon as it is saved. */
   savedPins(): Iterable<SavedPin>;
-  /** Reserves space in the store. @throws PinError PIN_REFUSED */
+  /** Reserves space in the cache. @throws PinError PIN_REFUSED */
   reserve(needs: PinNeeds): Promise<void>;
   readonly readRoom: () => Promise<CopyRoom>;
   /** Pins these packs. Afterwards the pin survives a restart. */

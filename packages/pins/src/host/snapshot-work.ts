@@ -63,7 +63,7 @@ export class SnapshotWork implements PinWork {
     };
     const view = await this.#copyView(job, file).catch(noteLack('the raw image, so a fast unshelve needs a seeder'));
     await this.#copyBase(job, view ? [file, view] : [file]).catch(noteLack('blocks of its base image'));
-    await this.#deps.store.sync();
+    await this.#deps.cache.sync();
     return remark;
   }
 
@@ -104,9 +104,9 @@ export class SnapshotWork implements PinWork {
   /** Rejects with the reason why this host cannot have all public chunks of these forms now. */
   async #copyBase(job: PinJob, forms: readonly NeededImage[]): Promise<void> {
     const { pin, signal } = job;
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     const packs = [...new Set(forms.flatMap(({ found }) => publicPacksOf(found.manifest)))];
-    if (!packs.every((pack) => store.present(pack))) throw new Error('no host has sent their digests');
+    if (!packs.every((pack) => cache.present(pack))) throw new Error('no host has sent their digests');
     const describe = ({ found }: NeededImage): Promise<NeededImage> =>
       this.#describing.run(() => findNeeds(this.#deps, found, publicPacksOf(found.manifest), { signal }), { signal });
     const needs = unionOf(await Promise.all(forms.map(describe)));
@@ -115,7 +115,7 @@ export class SnapshotWork implements PinWork {
     await job.save([...new Set([...job.savedPacks(), ...packs])]);
     await fillBase(this.#deps, { snapshot: pin.image, baseImage: pin.baseImage, needs }, this.#basePolicy, { signal });
     // A full cache evicts pinned packs by their last use, and each pin ends with its packs. So the shared ones go last.
-    store.reference(packs).release();
+    cache.reference(packs).release();
   }
 
   #describe(find: () => Promise<FoundManifest>, options: Abortable): Promise<NeededImage> {
@@ -128,11 +128,11 @@ export class SnapshotWork implements PinWork {
   /** Adds one form of the snapshot to the pin. @throws PinError PIN_REFUSED; as `listImage` */
   async #pin(job: PinJob, added: NeededImage, earlier: readonly NeededImage[]): Promise<void> {
     const { signal } = job;
-    const { store } = this.#deps;
+    const { cache } = this.#deps;
     const { manifest } = added.found;
     const needs = unionOf([...earlier, added]);
     await job.reserve(needs);
-    job.showProgress(() => progressOf(needs, (pack) => store.present(pack)));
+    job.showProgress(() => progressOf(needs, (pack) => cache.present(pack)));
     await listImage(this.#deps, added.found, { isDurable: true, signal });
     // An earlier attempt may have pinned the view, which must stay while this attempt checks the file.
     await job.save([...new Set([...job.savedPacks(), ...needs.chunks.keys()])]);
@@ -141,7 +141,7 @@ export class SnapshotWork implements PinWork {
     const references = this.#references.get(key) ?? new Map<string, PackReference>();
     this.#references.set(key, references);
     if (!references.has(manifest.id))
-      references.set(manifest.id, store.reference(publicPacksOf(manifest), { keepsOnlyDescriptors: true }));
+      references.set(manifest.id, cache.reference(publicPacksOf(manifest), { keepsOnlyDescriptors: true }));
     await addPublicPacks(this.#deps, manifest, { signal });
   }
 }

@@ -4,9 +4,9 @@ import type { ChunkSet, ImageRef, PackId, PeerId, UsedChunks } from '@quarry/con
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied, type ChunksByPack, type Holdings } from '../cluster/find-uncopied.ts';
 import { unionOf } from '../host/decide-space.ts';
-import type { GlanceSnapshot, SnapshotStore } from './snapshots.ts';
+import type { GlanceSnapshot, SnapshotCache } from './snapshots.ts';
 
-export interface GapDeps extends Pick<SnapshotStore, 'store'> {
+export interface GapDeps extends Pick<SnapshotCache, 'cache'> {
   readonly holdings: Holdings;
   /** The connected compute hosts. */
   readonly nodes: () => readonly PeerId[];
@@ -43,7 +43,7 @@ export async function findGaps(
   const notOnHosts = await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options);
   const seeders = notOnHosts.size > 0 ? deps.seeders() : [];
   const onlyInStore = await findUncopied(deps.holdings, { chunks: notOnHosts, hosts: seeders }, options);
-  const isPublic = (pack: PackId): boolean => deps.store.access(pack)?.kind === 'open';
+  const isPublic = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'open';
 
   return snapshots.map(({ snapshot, file, needs }): Gap => {
     const lacking = needs && [...partOf(needs, notOnHosts).keys()];

@@ -2,16 +2,16 @@ import type { ImageRef } from '@quarry/content';
 import type { Abortable } from '@quarry/runtime';
 import { findUncopied } from '../cluster/find-uncopied.ts';
 import type { GapDeps } from './find-gaps.ts';
-import { readNeeds, type SnapshotStore } from './snapshots.ts';
+import { readNeeds, type SnapshotCache } from './snapshots.ts';
 
 /** Whether connected compute hosts have all private chunks of a signed image. Rejects like `Fetcher.holdings`. */
 export async function isOnHosts(
-  deps: SnapshotStore & Pick<GapDeps, 'holdings' | 'nodes'>,
+  deps: SnapshotCache & Pick<GapDeps, 'holdings' | 'nodes'>,
   ref: ImageRef,
   options: Abortable,
 ): Promise<boolean> {
   const needs = await readNeeds(deps, ref);
   if (!needs) return false;
-  const chunks = new Map(needs.chunks.entries().filter(([pack]) => deps.store.access(pack)?.kind === 'secret'));
+  const chunks = new Map(needs.chunks.entries().filter(([pack]) => deps.cache.access(pack)?.kind === 'secret'));
   return (await findUncopied(deps.holdings, { chunks, hosts: deps.nodes() }, options)).size === 0;
 }

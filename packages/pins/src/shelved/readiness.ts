@@ -7,7 +7,7 @@ import { sumOf, unionOf } from '../host/decide-space.ts';
 import { findGaps, type Gap, type GapDeps } from './find-gaps.ts';
 import type { SnapshotForecast, UnaskedReads, Unready } from './forecast.ts';
 import { isOnHosts } from './is-on-hosts.ts';
-import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
+import { ageOf, findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
 export interface Readiness {
   /** Number of shelved snapshots, and of those whose chunks are all on connected compute hosts. */
@@ -24,7 +24,7 @@ export interface Readiness {
 /** What a host reads in an unshelve: the file in Glance, or its guest view if the host prepares disks. */
 export type SnapshotForm = 'file' | 'view';
 
-export interface ReadinessDeps extends SnapshotStore, GapDeps {
+export interface ReadinessDeps extends SnapshotCache, GapDeps {
   /** The forms that these hosts read. It asks each of them. */
   readonly requestForms: (options: Abortable) => Promise<ReadonlySet<SnapshotForm>>;
   readonly isMakingView: (image: ImageRef) => boolean;

@@ -19,12 +19,12 @@ import type { Listing, Listings, ListingsDeps } from './listings.ts';
 import { requestsFor } from './pin-requests.ts';
 import type { Refusal } from './seeder-reads.ts';
 import { createSnapshotTable, type SnapshotTable } from './snapshot-table.ts';
-import { findSigned, isShelvedName, type SnapshotStore } from './snapshots.ts';
+import { findSigned, isShelvedName, type SnapshotCache } from './snapshots.ts';
 import { StoreCopies, type ClusterFacts, type StoreCopiesDeps } from './store-copies.ts';
 
 export interface ShelvedCopiesDeps
   extends Omit<ListingsDeps, 'isKnown'>,
-    SnapshotStore,
+    SnapshotCache,
     StoreCopiesDeps,
     KnownSnapshotsDeps {
   /** The compute hosts in the list of hosts that may return, connected or not. */

@@ -4,7 +4,7 @@ import type { ImageRecord, ImageRef, PackId, UsedChunks } from '@quarry/content'
 import { packSizesOf, sumOf, totalBytesOf, unionOf } from '../host/decide-space.ts';
 import type { PinStatus } from '../pin.ts';
 import type { Snapshot } from './copy-facts.ts';
-import { findSigned, readNeeds, type GlanceSnapshot, type SnapshotStore } from './snapshots.ts';
+import { findSigned, readNeeds, type GlanceSnapshot, type SnapshotCache } from './snapshots.ts';
 
 /** The seeder counts the size itself, because a host could charge a project any size. */
 export type SnapshotSize = Pick<Snapshot, 'bytes' | 'basePacks' | 'baseBytes'>;
@@ -42,7 +42,7 @@ interface Row extends SizedRecord {
 }
 
 export function createSnapshotTable(
-  deps: SnapshotStore & { readonly describe: (image: ImageRef) => GlanceSnapshot | undefined },
+  deps: SnapshotCache & { readonly describe: (image: ImageRef) => GlanceSnapshot | undefined },
 ): SnapshotTable {
   const rows = new Map<ImageRef, Row>();
   const find: SnapshotTable['find'] = async (image, pins) => {
@@ -76,7 +76,7 @@ export function createSnapshotTable(
     },
     isInCache(image) {
       const isWhole = (pack: PackId): boolean => {
-        const present = deps.store.present(pack);
+        const present = deps.cache.present(pack);
         return present !== undefined && countChunks(present) === present.chunkCount;
       };
       return rows.get(image)?.privatePacks.every(isWhole) === true;
@@ -92,12 +92,12 @@ function closestTo(imageBytes: number, rows: readonly Row[]): Row | undefined {
   return rows.reduce((best, row) => (best && distanceOf(best) <= distanceOf(row) ? best : row), rows[0]);
 }
 
-async function readSize(deps: SnapshotStore, image: ImageRef): Promise<Pick<Row, 'size' | 'privatePacks'> | undefined> {
+async function readSize(deps: SnapshotCache, image: ImageRef): Promise<Pick<Row, 'size' | 'privatePacks'> | undefined> {
   const file = await readNeeds(deps, image);
   if (!file) return undefined;
   const viewRef = possibleViewRef(image);
   const view = (viewRef && (await readNeeds(deps, viewRef))) ?? file;
-  const isPrivate = (pack: PackId): boolean => deps.store.access(pack)?.kind === 'secret';
+  const isPrivate = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'secret';
   const select = ({ chunks, meanChunkBytes }: UsedChunks, which: (pack: PackId) => boolean): UsedChunks => ({
     chunks: new Map(chunks.entries().filter(([pack]) => which(pack))),
     meanChunkBytes,

@@ -1,5 +1,5 @@
 import { usedChunks } from '@quarry/content';
-import type { Domain, ImageCatalog, ImageHash, ImageRecord, ImageRef, PackStore, UsedChunks } from '@quarry/content';
+import type { Domain, ImageCatalog, ImageHash, ImageRecord, ImageRef, PackCache, UsedChunks } from '@quarry/content';
 import { usableRecords } from '@quarry/download';
 import type { Trust } from '@quarry/download';
 import type { ShelvedOn } from '../pin.ts';
@@ -31,8 +31,8 @@ export interface GlanceSnapshot {
   readonly seeded: { readonly atMs: number } | undefined;
 }
 
-export interface SnapshotStore {
-  readonly store: Pick<PackStore, 'present' | 'access'>;
+export interface SnapshotCache {
+  readonly cache: Pick<PackCache, 'present' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'findRecords' | 'findManifest'>;
   readonly trust: Trust;
 }
@@ -53,15 +53,15 @@ export function ageOf(
 
 /** The records of an image that this host has from seeders. */
 export async function findSigned(
-  { catalog, trust }: Pick<SnapshotStore, 'catalog' | 'trust'>,
+  { catalog, trust }: Pick<SnapshotCache, 'catalog' | 'trust'>,
   ref: ImageRef,
 ): Promise<readonly ImageRecord[]> {
   return usableRecords(await catalog.findRecords(ref), trust, { ref });
 }
 
 /** The chunks of an image. Undefined if this host lacks its signed manifest, or one of its descriptors. */
-export async function readNeeds(deps: SnapshotStore, ref: ImageRef): Promise<UsedChunks | undefined> {
+export async function readNeeds(deps: SnapshotCache, ref: ImageRef): Promise<UsedChunks | undefined> {
   const [record] = await findSigned(deps, ref);
   const manifest = record && (await deps.catalog.findManifest(record.manifest));
-  return manifest && usedChunks(manifest, (pack) => deps.store.present(pack)?.chunkCount);
+  return manifest && usedChunks(manifest, (pack) => deps.cache.present(pack)?.chunkCount);
 }

@@ -24,7 +24,7 @@ export async function* signedManifests(
   image: WantedImage,
   { signal }: Abortable,
 ): AsyncGenerator<Manifest, void, undefined> {
-  const { store, catalog, swarm, trust, logger } = deps;
+  const { cache, catalog, swarm, trust, logger } = deps;
   const { ref, imageBytes, hash, domain } = image;
   const searches = [
     () => catalog.findRecords(ref, { signal }),
@@ -40,7 +40,7 @@ export async function* signedManifests(
         (await swarm.findManifest(record.manifest, { signal }));
       if (!manifest || !fits(record, manifest)) continue;
       tried.add(record.manifest);
-      const reference = store.reference(manifest.packs);
+      const reference = cache.reference(manifest.packs);
       try {
         for await (const { descriptors } of describedParts(deps, manifest, { signal }))
           await addPacks(deps, descriptors.values(), { signal });
@@ -71,7 +71,7 @@ export async function countMissingBytes(deps: AdoptDeps, whole: Manifest, option
   for await (const { manifest, descriptors } of describedParts(deps, whole, options)) {
     const descriptorOf = (pack: PackId): PackDescriptor => descriptors.get(pack) as PackDescriptor;
     for (const [pack, needed] of chunkNeeds(manifest, descriptorOf)) {
-      const present = deps.store.present(pack);
+      const present = deps.cache.present(pack);
       bytes += plainBytesOf(descriptorOf(pack), present ? minus(needed, present) : needed);
     }
   }
@@ -99,23 +99,23 @@ export async function takeFromHosts(
   }
 }
 
-export function isComplete({ store }: Pick<AdoptDeps, 'store'>, manifest: Manifest): boolean {
-  return isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
+export function isComplete({ cache }: Pick<AdoptDeps, 'cache'>, manifest: Manifest): boolean {
+  return isAllPresent(cache, manifest, { from: 0, to: manifest.imageBytes });
 }
 
 /** Signs a manifest whose descriptors are stored. Its chunks, as far as the cache has them, are on the disk before the record is. */
 export async function signManifest(
-  { store, catalog, signer, clock }: AdoptDeps,
+  { cache, catalog, signer, clock }: AdoptDeps,
   { ref, imageBytes, hash, domain }: WantedImage,
   manifest: Manifest,
   { signal }: Abortable,
 ): Promise<void> {
-  await store.sync();
+  await cache.sync();
   const publishedAtMs = await nextPublishTime(catalog, ref, clock);
   const record = await signImageRecord({ ref, imageBytes, hash, domain, manifest: manifest.id, publishedAtMs }, signer);
   await catalog.putManifest(manifest, { signal });
   await catalog.putRecord(record, { signal });
-  await keepShared(store, manifest);
+  await keepShared(cache, manifest);
 }
 
 /** Takes over a guest view that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */

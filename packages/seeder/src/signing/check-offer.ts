@@ -22,7 +22,7 @@ import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps, Offer } from './signing-port.ts';
 import type { PacedOptions } from './slack.ts';
 
-type CheckDeps = Pick<AdoptDeps, 'store' | 'catalog' | 'swarm'>;
+type CheckDeps = Pick<AdoptDeps, 'cache' | 'catalog' | 'swarm'>;
 
 function badOffer(reason: string): SeederError {
   return new SeederError('SEEDER_BAD_OFFER', reason);
@@ -49,19 +49,19 @@ export async function requestOffered(
 }
 
 /**
- * Checks the packs of an offered manifest, and stores their descriptors. Resolves to false if it names public packs of
+ * Checks the packs of an offered manifest, and caches their descriptors. Resolves to false if it names public packs of
  * other images that the seeder does not know. Some descriptors may be stored then, and after an error.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(
-  { store, catalog, swarm }: CheckDeps,
+  { cache, catalog, swarm }: CheckDeps,
   { peer }: Offer,
   manifest: Manifest,
   { signal, onBytes }: Pick<PacedOptions, 'signal' | 'onBytes'>,
 ): Promise<boolean> {
-  const ownPacks = new Set(manifest.packs.filter((pack) => store.access(pack)?.kind !== 'open'));
+  const ownPacks = new Set(manifest.packs.filter((pack) => cache.access(pack)?.kind !== 'open'));
   if (manifest.secrets.size > maxOwnPacks(manifest)) throw badOffer('it names more new packs than the image can fill');
-  const knownPacks = [...ownPacks].filter((pack) => store.access(pack) !== undefined);
+  const knownPacks = [...ownPacks].filter((pack) => cache.access(pack) !== undefined);
   const unusedPacks = await withoutThoseInUse(catalog, knownPacks, { signal });
   if (unusedPacks.length < knownPacks.length) throw badOffer('it names a pack of another private image');
   const isPublic = manifest.domain === publicDomain;
@@ -73,7 +73,7 @@ export async function addOfferedPacks(
     for (const pack of part.packs) {
       const descriptor = ownPacks.has(pack)
         ? await swarm.requestDescriptor(peer, pack, { secret: manifest.secrets.get(pack), signal })
-        : await store.findPack(pack, { signal });
+        : await cache.findPack(pack, { signal });
       signal.throwIfAborted();
       if (!descriptor) throw new SeederError('SEEDER_LATE_OFFER', `the host did not send pack ${pack}`);
       if (ownPacks.has(pack)) onBytes(descriptor.digests.length);
@@ -82,7 +82,7 @@ export async function addOfferedPacks(
     const oversized = findOversizedPack({ manifest: part, descriptors }, ownPacks);
     if (oversized && isPublic) return false;
     if (oversized) throw badOffer(`pack ${oversized} has chunks that are not in the image`);
-    await addPacks({ store }, descriptors.values(), { signal });
+    await addPacks({ cache }, descriptors.values(), { signal });
   }
   return true;
 }

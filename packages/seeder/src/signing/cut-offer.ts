@@ -3,9 +3,9 @@
  * over: they could contain guesses about later private images. So it takes only the bytes, and cuts them itself.
  */
 import { chunkOffset, fullChunkSet, limits, publicDomain } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackId, PackStore, ReadChunks } from '@quarry/content';
-import { createDescriptorCache, dataBytesOf, ingestImage, readStoredImage } from '@quarry/image';
-import type { StoredImageDeps } from '@quarry/image';
+import type { Manifest, PackDescriptor, PackId, PackCache, ReadChunks } from '@quarry/content';
+import { createDescriptorCache, dataBytesOf, ingestImage, readCachedImage } from '@quarry/image';
+import type { CachedImageDeps } from '@quarry/image';
 import { SeederError } from '../seeder-error.ts';
 import { createHostReader, readThrough } from './host-reads.ts';
 import type { Job, Offer, SignedImage, SigningDeps } from './signing-port.ts';
@@ -15,7 +15,7 @@ import { createSlack, withinSlack, type PacedOptions } from './slack.ts';
 const ZERO_BYTES = 2 ** 20;
 
 /**
- * Cuts the bytes of an offered manifest, and signs the result if they have the origin's hash. Stores no offered pack.
+ * Cuts the bytes of an offered manifest, and signs the result if they have the origin's hash. Caches no offered pack.
  * @throws SeederError SEEDER_LATE_OFFER, SEEDER_NO_ROOM; as `ingestImage`
  */
 export async function cutOffer(deps: SigningDeps, job: Job, offer: Offer, offered: Manifest): Promise<SignedImage> {
@@ -23,8 +23,8 @@ export async function cutOffer(deps: SigningDeps, job: Job, offer: Offer, offere
   await job.room?.reserve(dataBytesOf(offered), { mayEvict: true });
   const { manifest, report } = await withinSlack(deps.clock, job.slack, job, (paced) => {
     const { signal } = paced;
-    const store = openOfferedPacks(deps, { ...job, signal }, offer, offered);
-    const bytes = readBytes({ store, logger: deps.logger, compute: deps.compute }, offered, paced);
+    const cache = openOfferedPacks(deps, { ...job, signal }, offer, offered);
+    const bytes = readBytes({ cache, logger: deps.logger, compute: deps.compute }, offered, paced);
     const options = { signal, confirm: job.confirm, discardOnFailure: true };
     return ingestImage(deps, { ref, domain, imageBytes, expectedHash, bytes }, options);
   });
@@ -32,8 +32,8 @@ export async function cutOffer(deps: SigningDeps, job: Job, offer: Offer, offere
 }
 
 /** Yields the whole image, in buffers that the caller owns. */
-async function* readBytes(deps: StoredImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
-  for await (const { length, bytes } of readStoredImage(deps, manifest, { signal })) {
+async function* readBytes(deps: CachedImageDeps, manifest: Manifest, { signal, onBytes }: PacedOptions) {
+  for await (const { length, bytes } of readCachedImage(deps, manifest, { signal })) {
     for (let leftBytes = length; leftBytes > 0; ) {
       const buffer = bytes ? Buffer.from(bytes) : Buffer.alloc(Math.min(leftBytes, ZERO_BYTES));
       leftBytes -= buffer.length;
@@ -44,45 +44,45 @@ async function* readBytes(deps: StoredImageDeps, manifest: Manifest, { signal, o
 }
 
 /** The cache as if it had all offered packs. */
-function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered: Manifest): StoredImageDeps['store'] {
-  const { store, swarm, clock } = deps;
+function openOfferedPacks(deps: SigningDeps, job: Job, { peer }: Offer, offered: Manifest): CachedImageDeps['cache'] {
+  const { cache, swarm, clock } = deps;
   const { signal } = job;
   const requestPack = async (pack: PackId): Promise<PackDescriptor> => {
     const options = { secret: offered.secrets.get(pack), signal };
-    const descriptor = (await store.findPack(pack, { signal })) ?? (await swarm.requestDescriptor(peer, pack, options));
+    const descriptor = (await cache.findPack(pack, { signal })) ?? (await swarm.requestDescriptor(peer, pack, options));
     if (descriptor) return descriptor;
     throw new SeederError('SEEDER_LATE_OFFER', `the host did not send pack ${pack}`);
   };
-  const findPack = createDescriptorCache({ store: { findPack: requestPack } }, offered, { signal });
+  const findPack = createDescriptorCache({ cache: { findPack: requestPack } }, offered, { signal });
   const reading = { signal, slack: createSlack(offered.domain), awaitsSource: true, onBytes() {} };
-  const fromHosts = createHostReader({ store: { findPack }, swarm, clock }, reading);
-  const cache = readThrough(store, fromHosts);
-  const byDigest = createDigestReader({ store, findPack, fromCache: cache.readChunks, fromHosts });
+  const fromHosts = createHostReader({ cache: { findPack }, swarm, clock }, reading);
+  const through = readThrough(cache, fromHosts);
+  const byDigest = createDigestReader({ cache, findPack, fromCache: through.readChunks, fromHosts });
   const allChunks = fullChunkSet(limits.maxChunksPerPack);
   return {
-    ...cache,
+    ...through,
     findPack,
     readable: () => allChunks,
     readChunks(pack, ...rest) {
       if (offered.secrets.has(pack)) return fromHosts(pack, ...rest);
-      return store.access(pack) ? cache.readChunks(pack, ...rest) : byDigest(pack, ...rest);
+      return cache.access(pack) ? through.readChunks(pack, ...rest) : byDigest(pack, ...rest);
     },
   };
 }
 
 interface DigestSources {
-  readonly store: Pick<PackStore, 'findChunks'>;
+  readonly cache: Pick<PackCache, 'findChunks'>;
   readonly findPack: (pack: PackId) => Promise<PackDescriptor>;
   readonly fromCache: ReadChunks;
   readonly fromHosts: ReadChunks;
 }
 
 /** The result reads an unknown public pack. Perhaps no host has its chunks, so the seeder's public packs come first. */
-function createDigestReader({ store, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
+function createDigestReader({ cache, findPack, fromCache, fromHosts }: DigestSources): ReadChunks {
   return async (pack, first, count, { into, signal } = {}) => {
     const descriptor = await findPack(pack);
     const digests = descriptor.digests.subarray(first * limits.digestBytes, (first + count) * limits.digestBytes);
-    const locations = await store.findChunks(digests, { domains: [publicDomain], signal });
+    const locations = await cache.findChunks(digests, { domains: [publicDomain], signal });
     const offsetOf = (index: number): number => chunkOffset(descriptor, first + index) - chunkOffset(descriptor, first);
     const result = into ?? new Uint8Array(offsetOf(count));
     for (let index = 0; index < count; ) {

@@ -1,13 +1,13 @@
 /** Computes the hash of an image from its manifest. The main thread passes ranges, and no bytes. */
 import { addChunk, chunkDigest, createChunkSet } from '@quarry/content';
-import type { ImageHash, Manifest, PackDescriptor, PackId, PackStore } from '@quarry/content';
-import { createDescriptorCache, ImageError, imageSteps, storeFailure } from '@quarry/image';
+import type { ImageHash, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
+import { createDescriptorCache, ImageError, imageSteps, cacheFailure } from '@quarry/image';
 import type { HashPart, ImageHasher, ImageStep, StepPart } from '@quarry/image';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { chunksOfPart, type ChunkLocator, type LocatedChunks } from './locate-chunks.ts';
 
 interface HashDeps {
-  readonly store: Pick<PackStore, 'findPack' | 'dropChunks'>;
+  readonly cache: Pick<PackCache, 'findPack' | 'dropChunks'>;
   readonly logger: Logger;
   readonly locator: ChunkLocator;
   /** The hasher is finished or discarded afterwards. */
@@ -114,7 +114,7 @@ function entriesOf(batch: readonly ImageStep[], located: LocatedChunks, freshPac
 
 /** Deletes the entries with these indexes from the cache, and throws if there are any. */
 async function rejectDamaged(
-  { store, logger }: HashDeps,
+  { cache, logger }: HashDeps,
   entries: readonly Entry[],
   indexes: readonly number[],
   { signal }: Abortable,
@@ -126,8 +126,8 @@ async function rejectDamaged(
     logger.warn('chunks in the cache are damaged', { pack: descriptor.id, chunks });
     const dropped = createChunkSet(descriptor.chunkCount);
     for (const chunk of chunks) addChunk(dropped, chunk);
-    await store.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
-      throw storeFailure('damaged chunks were deleted', error, signal);
+    await cache.dropChunks(descriptor.id, dropped, { signal }).catch((error: unknown) => {
+      throw cacheFailure('damaged chunks were deleted', error, signal);
     });
   }
   const message = `the cache of this seeder had ${indexes.length} damaged chunks of the image. They are deleted now`;

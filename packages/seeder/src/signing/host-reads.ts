@@ -1,14 +1,14 @@
 /** Reads chunks from hosts into memory, so that a seeder needs no room for an image that it hashes or inspects. */
 import { addRun, chunkOffset, createChunkSet, fullChunkSet } from '@quarry/content';
-import type { Domain, PackId, PackStore, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
+import type { Domain, PackId, PackCache, PackWant, ReadChunks, VerifiedPiece } from '@quarry/content';
 import { chunksOfPiece } from '@quarry/download';
-import { hasRun, type StoredImageDeps } from '@quarry/image';
+import { hasRun, type CachedImageDeps } from '@quarry/image';
 import { CodedError, copyBytes, type Abortable } from '@quarry/runtime';
 import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
 interface HostReadDeps extends Pick<AdoptDeps, 'swarm' | 'clock'> {
-  readonly store: Pick<PackStore, 'findPack'>;
+  readonly cache: Pick<PackCache, 'findPack'>;
 }
 
 interface HostReadOptions extends Pick<PacedOptions, 'signal' | 'onBytes'> {
@@ -25,25 +25,25 @@ interface ChunkReceiver {
 }
 
 /**
- * Stores nothing. Each want must have its descriptor.
+ * Caches nothing. Each want must have its descriptor.
  * @throws SeederError SEEDER_LATE_OFFER if the hosts are too slow; SWARM_NO_SOURCE; the signal's reason
  */
 export type FetchFromHosts = (wants: readonly PackWant[], receiver: ChunkReceiver) => Promise<void>;
 
 export function createHostFetch(
-  { swarm, clock }: Omit<HostReadDeps, 'store'>,
+  { swarm, clock }: Omit<HostReadDeps, 'cache'>,
   options: HostReadOptions,
 ): FetchFromHosts {
   const { slack, awaitsSource } = options;
   return async (wants, { onChunk, returned }) => {
-    const onUnstored = (piece: VerifiedPiece): Promise<void> | undefined => {
+    const onUncached = (piece: VerifiedPiece): Promise<void> | undefined => {
       for (const [chunk, bytes] of chunksOfPiece(piece)) onChunk(piece.descriptor.id, chunk, bytes);
       return returned;
     };
     // The reads of one block overlap. Each has its own copy of the slack, so that their common wait counts once.
     const own = { ...slack };
     await withinSlack(clock, own, options, (paced) => {
-      const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUnstored });
+      const fetch = (more: Abortable) => swarm.fetch(wants, { ...paced, ...more, priority: 'urgent', onUncached });
       return awaitsSource ? fetch(paced) : unlessNoSource(paced, fetch);
     }).finally(() => (slack.leftMs = own.leftMs));
   };
@@ -53,7 +53,7 @@ export function createHostFetch(
 export function createHostReader(deps: HostReadDeps, options: HostReadOptions): ReadChunks {
   const fetchFromHosts = createHostFetch(deps, options);
   return async (pack, first, count, { into } = {}) => {
-    const descriptor = await deps.store.findPack(pack, { signal: options.signal });
+    const descriptor = await deps.cache.findPack(pack, { signal: options.signal });
     if (!descriptor) throw new CodedError('SWARM_NO_SOURCE', `this seeder has lost the descriptor of pack ${pack}`);
     const chunks = createChunkSet(descriptor.chunkCount);
     addRun(chunks, first, count);
@@ -68,29 +68,29 @@ export function createHostReader(deps: HostReadDeps, options: HostReadOptions): 
 }
 
 /** The cache as if it had all chunks of its packs. */
-export function readThrough(store: PackStore, readAbsent: ReadChunks): StoredImageDeps['store'] {
+export function readThrough(cache: PackCache, readAbsent: ReadChunks): CachedImageDeps['cache'] {
   return {
-    findPack: (...args) => store.findPack(...args),
-    reference: (packs) => store.reference(packs),
-    present: (pack) => store.present(pack),
-    dropChunks: (...args) => store.dropChunks(...args),
+    findPack: (...args) => cache.findPack(...args),
+    reference: (packs) => cache.reference(packs),
+    present: (pack) => cache.present(pack),
+    dropChunks: (...args) => cache.dropChunks(...args),
     readable(pack) {
-      const readable = store.readable(pack);
+      const readable = cache.readable(pack);
       return readable && fullChunkSet(readable.chunkCount);
     },
     readChunks(pack, first, count, options) {
-      if (!hasRun(store.readable(pack), first, count)) return readAbsent(pack, first, count, options);
-      return store.readChunks(pack, first, count, options);
+      if (!hasRun(cache.readable(pack), first, count)) return readAbsent(pack, first, count, options);
+      return cache.readChunks(pack, first, count, options);
     },
   };
 }
 
 /** See `ViewMakerDeps.withHosts`. */
 export function withHosts(
-  deps: Pick<AdoptDeps, 'store' | 'swarm' | 'clock'>,
+  deps: Pick<AdoptDeps, 'cache' | 'swarm' | 'clock'>,
   domain: Domain,
   { signal }: Abortable,
-): StoredImageDeps['store'] {
+): CachedImageDeps['cache'] {
   const options = { signal, slack: createSlack(domain), awaitsSource: false, onBytes() {} };
-  return readThrough(deps.store, createHostReader(deps, options));
+  return readThrough(deps.cache, createHostReader(deps, options));
 }

@@ -1,7 +1,7 @@
 /** Makes chunks readable for another thread: as ranges of the cache's files, or in shared memory. */
 import { addRun, chunkLength, chunkOffset, createChunkSet, pieceChunks } from '@quarry/content';
-import type { ChunkFile, PackDescriptor, PackId, PackStore, PackWant, PieceRun } from '@quarry/content';
-import { hasRun, storeFailure } from '@quarry/image';
+import type { ChunkFile, PackDescriptor, PackId, PackCache, PackWant, PieceRun } from '@quarry/content';
+import { hasRun, cacheFailure } from '@quarry/image';
 import type { DataPart, StepPart } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
 import type { FetchFromHosts } from './host-reads.ts';
@@ -22,9 +22,9 @@ export interface ChunkLocator {
 }
 
 interface LocatorDeps {
-  readonly store: Pick<PackStore, 'readable' | 'readChunks'>;
+  readonly cache: Pick<PackCache, 'readable' | 'readChunks'>;
   /** Undefined: all chunks of the cache are read into memory. */
-  readonly chunkFiles: PackStore['chunkFiles'];
+  readonly chunkFiles: PackCache['chunkFiles'];
   /** Shared memory. A buffer has room for any part. */
   readonly pool: BufferPool;
   readonly fetchAbsent: FetchFromHosts;
@@ -51,9 +51,9 @@ interface Use extends Abortable {
 }
 
 export function createChunkLocator(deps: LocatorDeps, { signal }: Abortable): ChunkLocator {
-  const { store, chunkFiles } = deps;
+  const { cache, chunkFiles } = deps;
   const wayOf = ({ descriptor: { id }, firstChunk, count }: StepPart): 'hosts' | 'read' | 'file' => {
-    if (!hasRun(store.readable(id), firstChunk, count)) return 'hosts';
+    if (!hasRun(cache.readable(id), firstChunk, count)) return 'hosts';
     return chunkFiles ? 'file' : 'read';
   };
   return {
@@ -91,7 +91,7 @@ async function takeFromHosts({ fetchAbsent }: LocatorDeps, parts: readonly StepP
 }
 
 async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use: Use): Promise<void> {
-  const { store, pool } = deps;
+  const { cache, pool } = deps;
   const { located, returned, signal } = use;
   let free: Uint8Array = new Uint8Array(0);
   const allocate = (length: number): Uint8Array => {
@@ -108,14 +108,14 @@ async function readIntoMemory(deps: LocatorDeps, parts: readonly StepPart[], use
     const { descriptor, firstChunk, count, length } = part;
     const pack = descriptor.id;
     const into = allocate(length);
-    await store.readChunks(pack, firstChunk, count, { into, signal });
+    await cache.readChunks(pack, firstChunk, count, { into, signal });
     const offsetOf = (chunk: number): number => chunkOffset(descriptor, chunk) - chunkOffset(descriptor, firstChunk);
     for (const chunk of chunksOfPart(part))
       located.add(pack, chunk, { source: into.subarray(offsetOf(chunk), offsetOf(chunk + 1)), isVerified: false });
   };
   // All reads end before an error is passed on, so that none writes into memory that is used again.
   for (const result of await Promise.allSettled(parts.map(readPart)))
-    if (result.status === 'rejected') throw storeFailure('an image was read', result.reason, signal);
+    if (result.status === 'rejected') throw cacheFailure('an image was read', result.reason, signal);
 }
 
 /** Resolves to false if the cache has no file with all these chunks. */

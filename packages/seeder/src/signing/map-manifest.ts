@@ -1,4 +1,4 @@
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { fillFromBlocks, type DescribedManifest } from '@quarry/download';
 import type { SparseSource, VerifiedStep } from '@quarry/image';
 import type { Abortable, BufferPool } from '@quarry/runtime';
@@ -9,11 +9,11 @@ interface MapOptions extends Abortable {
 }
 
 /**
- * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and stores the missing chunks.
+ * Compares each chunk and each run of zeros of a manifest with the origin's bytes, and caches the missing chunks.
  * @throws ImageError IMAGE_ORIGIN_DIFFERS; the errors of the origin and of the cache
  */
 export async function mapManifest(
-  { store }: { readonly store: PackStore },
+  { cache }: { readonly cache: PackCache },
   image: DescribedManifest,
   source: SparseSource,
   { signal, pool }: MapOptions,
@@ -24,7 +24,7 @@ export async function mapManifest(
       if (block.bytes) pool.give(block.bytes);
     }
   }
-  await fillFromBlocks({ store }, image, recycled(), { signal });
+  await fillFromBlocks({ cache }, image, recycled(), { signal });
 }
 
 /** The stream with its holes put back, as blocks without bytes. */

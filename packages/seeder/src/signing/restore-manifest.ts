@@ -29,7 +29,7 @@ export interface Restorer {
 }
 
 export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
-  const { store, catalog, clock, logger } = deps;
+  const { cache, catalog, clock, logger } = deps;
   const { signal } = lifecycle;
   const running = new Map<PeerId, Promise<void>>();
   const handled = createExpiringMap<string, true>(clock, { keepMs: RETRY_MS, maxWeight: MAX_REMEMBERED });
@@ -37,7 +37,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
   const lock = createKeyedSemaphore(1);
 
   const keep = (record: ImageRecord, manifest: Manifest): void => {
-    const reference = store.reference(manifest.packs);
+    const reference = cache.reference(manifest.packs);
     kept.get(record.manifest)?.release();
     const release = (): void => {
       cancel();
@@ -66,7 +66,7 @@ export function openRestorer(deps: AdoptDeps, lifecycle: Lifecycle): Restorer {
     const descriptors = await requestDescriptors(deps, manifest, peer, { signal });
     if (descriptors.size === 0) return;
     const known = withOnlyPacks(manifest, descriptors);
-    const reference = store.reference(manifest.packs);
+    const reference = cache.reference(manifest.packs);
     try {
       const fill = () => fillFromManifest(deps, { manifest: known, descriptors }, source, { signal });
       await lock(manifest.id, fill, { signal });
@@ -114,7 +114,7 @@ async function requestManifest(
 
 /** A host that reads a range of the image knows only the packs of that range. */
 async function requestDescriptors(
-  { store, swarm, clock }: AdoptDeps,
+  { cache, swarm, clock }: AdoptDeps,
   manifest: Manifest,
   peer: PeerId,
   { signal }: Abortable,
@@ -124,7 +124,7 @@ async function requestDescriptors(
   const find = async (pack: PackId): Promise<void> => {
     const secret = manifest.secrets.get(pack);
     const request = (options: Abortable) => swarm.requestDescriptor(peer, pack, { ...options, secret });
-    const descriptor = (await store.findPack(pack, { signal })) ?? (await within(clock, REQUEST_MS, signal, request));
+    const descriptor = (await cache.findPack(pack, { signal })) ?? (await within(clock, REQUEST_MS, signal, request));
     if (descriptor) descriptors.set(pack, descriptor);
   };
   await Promise.all(manifest.packs.map((pack) => requests.run(() => find(pack), { signal })));

@@ -1,4 +1,4 @@
-/** Reserves the room for the chunks that a job stores. */
+/** Reserves the room for the chunks that a job caches. */
 import { limits } from '@quarry/content';
 import { errorCode, isCodedError } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';

@@ -35,7 +35,7 @@ interface SeedProgress {
   readonly totalBytes: number;
 }
 
-interface SeedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'viewMaker'> {
+interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'viewMaker'> {
   readonly signing: Signing;
   readonly labels: { note(ref: ImageRef, image: OriginImage): void };
 }
@@ -67,7 +67,7 @@ interface Seeded {
  * purged is let go. An image whose chunks are lost, because a disk damaged them, is read again.
  */
 export function createSeeding(deps: SeedDeps): Seeding {
-  const { store, catalog, metrics, logger, clock, signing } = deps;
+  const { cache, catalog, metrics, logger, clock, signing } = deps;
   const seeded = new Map<string, Seeded>();
   catalog.onChange((ref, records) => {
     const image = seeded.get(ref);
@@ -138,7 +138,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const delayMs = Math.min(MAX_READ_AGAIN_MS, READ_AGAIN_AFTER_MS * 2 ** image.losses);
     clock.after(delayMs, () => void readAgain(image));
   };
-  store.onAbsent((pack) => {
+  cache.onAbsent((pack) => {
     for (const image of seeded.values()) if (image.packs.has(pack)) readLater(image);
   });
 

@@ -13,7 +13,7 @@ import { createSlack } from './slack.ts';
 const MAX_REMEMBERED = 1024;
 
 export function createSigning(deps: SigningDeps): Signing {
-  const { store, viewMaker, metrics } = deps;
+  const { cache, viewMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const running = new Map<ImageRef, SignProgress>();
   const lastStoreBytes = new Map<ImageRef, number>();
@@ -50,7 +50,7 @@ export function createSigning(deps: SigningDeps): Signing {
       return signed;
     },
     retain(ref, manifest, image) {
-      const references = [store.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
+      const references = [cache.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
       return {
         release() {
           for (const reference of references.splice(0)) reference?.release();

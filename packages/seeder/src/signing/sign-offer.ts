@@ -19,17 +19,17 @@ import { withinSlack } from './slack.ts';
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER, SEEDER_NO_ROOM; ImageError; as `confirm` and the signal
  */
 export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Promise<SignedImage | undefined> {
-  const { store, catalog, clock } = deps;
+  const { cache, catalog, clock } = deps;
   const { image, slack } = job;
   const key = imageKeyOf(image);
   if (!key) return undefined;
   const wanted = { ...key, domain: image.domain };
   const manifest = await withinSlack(clock, slack, job, (paced) => requestOffered(deps, offer, wanted, paced));
-  const newPacks = manifest.packs.filter((pack) => store.access(pack) === undefined);
-  const reference = store.reference(manifest.packs);
+  const newPacks = manifest.packs.filter((pack) => cache.access(pack) === undefined);
+  const reference = cache.reference(manifest.packs);
   const removeNewPacks = async (): Promise<void> => {
     reference.release();
-    await store.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
+    await cache.evict(0, { only: new Set(await withoutThoseInUse(catalog, newPacks)) });
   };
   try {
     if (!(await withinSlack(clock, slack, job, (paced) => addOfferedPacks(deps, offer, manifest, paced)))) {
@@ -39,7 +39,7 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
     const newBytes = await countMissingBytes(deps, manifest, job);
     job.progress.leftBytes = newBytes + image.imageBytes;
     const freshPacks = findEmptyPacks(deps, manifest);
-    await storeIfFitting(deps, job, manifest, newBytes);
+    await cacheIfFitting(deps, job, manifest, newBytes);
     await compareHash(deps, job, manifest, { expected: key.hash, freshPacks });
     await job.confirm?.();
     await signManifest(deps, image, manifest, job);
@@ -53,7 +53,7 @@ export async function signOffer(deps: SigningDeps, job: Job, offer: Offer): Prom
 }
 
 /** A transfer into the cache is faster than one into memory, and leaves a further source. */
-async function storeIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, newBytes: number): Promise<void> {
+async function cacheIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, newBytes: number): Promise<void> {
   if (job.demand() === 'kept') await job.room?.reserve(newBytes, { mayEvict: true });
   else if (!(await tryReserve(job.room, newBytes))) return;
   const filling = usingRoom(job, newBytes);
@@ -62,9 +62,9 @@ async function storeIfFitting(deps: SigningDeps, job: Job, manifest: Manifest, n
     await withinSlack(deps.clock, job.slack, filling, (paced) => fillFromSwarm(deps, part, { ...paced, ref }));
 }
 
-function findEmptyPacks({ store }: SigningDeps, { packs }: Manifest): ReadonlySet<PackId> {
+function findEmptyPacks({ cache }: SigningDeps, { packs }: Manifest): ReadonlySet<PackId> {
   const hasNoChunk = (pack: PackId): boolean => {
-    const present = store.present(pack);
+    const present = cache.present(pack);
     return present !== undefined && isEmpty(present);
   };
   return new Set(packs.filter(hasNoChunk));
@@ -77,16 +77,16 @@ async function compareHash(
   manifest: Manifest,
   { expected, freshPacks }: { readonly expected: ImageHash; readonly freshPacks: ReadonlySet<PackId> },
 ): Promise<void> {
-  const { store, logger, compute } = deps;
+  const { cache, logger, compute } = deps;
   const { signal, onBytes, slack } = job;
   const { algorithm } = expected;
   const fetchAbsent = createHostFetch(deps, { signal, onBytes, slack, awaitsSource: true });
   job.room?.shrink(0);
   const hasher = createImageHasher(algorithm, manifest.imageBytes);
-  const chunkFiles = hasher.isThreaded ? store.chunkFiles : undefined;
+  const chunkFiles = hasher.isThreaded ? cache.chunkFiles : undefined;
   const pool = compute.blocks.openPool();
-  const locator = createChunkLocator({ store, chunkFiles, pool, fetchAbsent }, { signal });
-  const { value } = await hashManifest({ store, logger, locator, hasher }, manifest, { freshPacks, onBytes, signal });
+  const locator = createChunkLocator({ cache, chunkFiles, pool, fetchAbsent }, { signal });
+  const { value } = await hashManifest({ cache, logger, locator, hasher }, manifest, { freshPacks, onBytes, signal });
   if (value === expected.value) return;
   const message = `manifest ${manifest.id} has the ${algorithm} hash ${value} instead of ${expected.value}`;
   const details = { manifest: manifest.id, algorithm, expected: expected.value, actual: value };

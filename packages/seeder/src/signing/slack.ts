@@ -21,7 +21,7 @@ export interface PacedOptions extends Abortable {
 export const MAX_SLACK_MS = 20_000;
 /**
  * Any host can offer a public image, and all hosts wait for it. A private one is worth more patience: the seeder would
- * read it back from the store, and a waiting host can leave.
+ * read it back from the cache, and a waiting host can leave.
  */
 const MIN_BYTES_PER_SECOND = {
   private: 2 ** 17,

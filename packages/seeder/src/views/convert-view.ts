@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { guestViewRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
 import type { Manifest, Origin } from '@quarry/content';
-import { dataBytesOf, ingestImage, openSparse, writeStoredImage } from '@quarry/image';
+import { dataBytesOf, ingestImage, openSparse, writeCachedImage } from '@quarry/image';
 import type { Compute, IngestDeps } from '@quarry/image';
 import { formatBytes } from '@quarry/runtime';
 import type { Abortable, Random } from '@quarry/runtime';
@@ -21,10 +21,10 @@ export interface ConvertViewDeps extends IngestDeps {
   readonly openDirectory: (directory: string) => Origin;
 }
 
-/** The space that a conversion will still take: in temporary files, and in the store. */
+/** The space that a conversion will still take: in temporary files, and in the cache. */
 export interface NeededSpace {
   readonly temporaryBytes: number;
-  readonly storedBytes: number;
+  readonly cachedBytes: number;
 }
 
 export interface ConvertOptions extends Abortable {
@@ -50,22 +50,22 @@ export async function convertView(
   source: ViewSource,
   options: ConvertOptions,
 ): Promise<Manifest> {
-  const { store, manifest } = source;
+  const { cache, manifest } = source;
   const { format, isNice, reserve, signal } = options;
   if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal, isNice });
   const sourceBytes = dataBytesOf(manifest);
-  await reserve({ temporaryBytes: sourceBytes, storedBytes: format === 'raw' ? sourceBytes : 1 });
+  await reserve({ temporaryBytes: sourceBytes, cachedBytes: format === 'raw' ? sourceBytes : 1 });
   await mkdir(deps.directory, { mode: 0o700, recursive: true });
   const directory = await mkdtemp(join(deps.directory, 'view-'));
   try {
     const path = join(directory, 'image');
     const rawPath = join(directory, RAW_NAME);
-    await writeStoredImage({ ...deps, store }, manifest, format === 'raw' ? rawPath : path, { signal });
+    await writeCachedImage({ ...deps, cache }, manifest, format === 'raw' ? rawPath : path, { signal });
     if (format !== 'raw') {
       const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
       if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
         throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
-      await reserve({ temporaryBytes: dataBytes, storedBytes: dataBytes });
+      await reserve({ temporaryBytes: dataBytes, cachedBytes: dataBytes });
       await convertImage({ path, format }, rawPath, { dataBytes, clock: deps.clock, signal, isNice });
       await rm(path);
       await using file = await open(rawPath);

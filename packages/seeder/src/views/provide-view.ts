@@ -23,7 +23,7 @@ export interface ProvideViewDeps extends ConvertViewDeps, OwnViewsDeps {
     options: Abortable & { readonly needsChunks: boolean },
   ) => Promise<Manifest | undefined>;
   /** The cache as if it had all chunks. Those that it lacks come from hosts, and are not stored. */
-  readonly withHosts?: (domain: Domain, options: Abortable) => ViewSource['store'];
+  readonly withHosts?: (domain: Domain, options: Abortable) => ViewSource['cache'];
 }
 
 /** What all attempts share. There are two queues, so that a view from tables never waits for qemu-img. */
@@ -94,7 +94,7 @@ async function findOrShare(
   { ref, source, image, isKept, mayFetch }: Attempt,
   { signal }: Abortable,
 ): Promise<Manifest | Inspected | undefined> {
-  const { store, catalog, clock } = deps;
+  const { cache, catalog, clock } = deps;
   const begunMs = clock.now();
   const record = await findOwn(deps, ref);
   if (record?.manifest !== source) return undefined;
@@ -104,13 +104,13 @@ async function findOrShare(
   if (!viewRef) throw refusal('its name is too long');
   const known = await findOwn(deps, viewRef);
   const found = known && isViewOf(record, known) ? await catalog.findManifest(known.manifest, { signal }) : undefined;
-  if (found && (!isKept || isAllPresent(store, found, rangeOf(found.imageBytes)))) return found;
+  if (found && (!isKept || isAllPresent(cache, found, rangeOf(found.imageBytes)))) return found;
   if (!image) return undefined;
   if (!isOfImage(image)(record)) throw refusal('Glance has another image with this id now');
   const manifest = await catalog.findManifest(source, { signal });
   if (!manifest) return undefined;
   const file = sourceOf(deps, key, manifest, { signal });
-  if (!isAllPresent(store, manifest, rangeOf(manifest.imageBytes))) {
+  if (!isAllPresent(cache, manifest, rangeOf(manifest.imageBytes))) {
     if (isKept) throw new ImageError('IMAGE_CHUNKS_ABSENT', `the cache has lost chunks of image ${ref}`);
     const adopted = await adopt(deps, file, false, { signal });
     if (adopted || !mayFetch) return adopted && logPublished(deps, ref, adopted, begunMs);
@@ -120,7 +120,7 @@ async function findOrShare(
 }
 
 function sourceOf(deps: ProvideViewDeps, key: ImageKey, manifest: Manifest, options: Abortable): ViewSource {
-  return { key, manifest, store: deps.withHosts?.(manifest.domain, options) ?? deps.store };
+  return { key, manifest, cache: deps.withHosts?.(manifest.domain, options) ?? deps.cache };
 }
 
 async function adopt(deps: ProvideViewDeps, { key, manifest }: ViewSource, needsChunks: boolean, options: Abortable) {

@@ -1,5 +1,5 @@
 import type { Manifest } from '@quarry/content';
-import { readStoredImage, type StoredImageDeps } from '@quarry/image';
+import { readCachedImage, type CachedImageDeps } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
 
 /**
@@ -8,14 +8,14 @@ import type { Abortable } from '@quarry/runtime';
  */
 export type ReadRange = (offset: number, length: number) => Promise<Buffer>;
 
-/** Reads small parts of an image from the store: only the chunks that they touch. It checks their digests. */
-export function createRangeReader(deps: StoredImageDeps, manifest: Manifest, { signal }: Abortable): ReadRange {
+/** Reads small parts of an image from the cache: only the chunks that they touch. It checks their digests. */
+export function createRangeReader(deps: CachedImageDeps, manifest: Manifest, { signal }: Abortable): ReadRange {
   return async (from, length) => {
     await new Promise(setImmediate); // zeros need no disk, and many reads of them must not block the thread
     signal.throwIfAborted();
     const result = Buffer.alloc(length);
     const range = { from, to: Math.min(from + length, manifest.imageBytes) };
-    for await (const { offset, bytes } of readStoredImage(deps, manifest, { range, signal }))
+    for await (const { offset, bytes } of readCachedImage(deps, manifest, { range, signal }))
       if (bytes) result.set(bytes, offset - from);
     return result;
   };

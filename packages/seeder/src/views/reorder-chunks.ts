@@ -11,7 +11,7 @@ import type { ReadRange } from './read-range.ts';
 export interface ReorderedChunks {
   readonly manifest: Manifest;
   /**
-   * Packs of one chunk that the store still needs. There is none unless the file or the disk ends inside a chunk of the
+   * Packs of one chunk that the cache still needs. There is none unless the file or the disk ends inside a chunk of the
    * guest's data, and at most one for each of these ends.
    */
   readonly newPacks: readonly { readonly descriptor: PackDescriptor; readonly piece: VerifiedPiece }[];

@@ -2,7 +2,7 @@
 import { deriveImageSecret, findFormats, fixed64k, SIGNATURE_BYTES } from '@quarry/content';
 import type { ImageKey, Manifest } from '@quarry/content';
 import { publishView } from '@quarry/image';
-import type { IngestDeps, StoredImageDeps } from '@quarry/image';
+import type { IngestDeps, CachedImageDeps } from '@quarry/image';
 import { errorCode, messageOf } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { INSPECTED_BYTES, inspectConverted, inspectImage, refusal } from './inspect-image.ts';
@@ -15,7 +15,7 @@ export interface ViewSource {
   readonly key: ImageKey;
   readonly manifest: Manifest;
   /** Reads its chunks: the cache alone, or the cache with the hosts behind it. */
-  readonly store: StoredImageDeps['store'];
+  readonly cache: CachedImageDeps['cache'];
 }
 
 /** The published view, or the format of an image that has passed the inspection and must be converted. */
@@ -31,8 +31,8 @@ export async function shareChunks(
   source: ViewSource & { readonly declared: string | undefined },
   { signal }: Abortable,
 ): Promise<Shared> {
-  const { key, manifest, store, declared } = source;
-  const read = createRangeReader({ ...deps, store }, manifest, { signal });
+  const { key, manifest, cache, declared } = source;
+  const read = createRangeReader({ ...deps, cache }, manifest, { signal });
   const format = inspectImage(await readHead(read, manifest.imageBytes), declared);
   if (manifest.cutter.name !== fixed64k.name) return { format };
   if (format === 'raw') return { view: await publishView(deps, key, manifest, { signal }) };
@@ -60,16 +60,16 @@ async function publishReordered(
   read: ReadRange,
   { signal }: Abortable,
 ): Promise<Manifest> {
-  const { store } = deps;
+  const { cache } = deps;
   const { manifest, newPacks, head } = await reorderChunks(await deriveImageSecret(deps.signer, key), file, read);
   inspectConverted(head);
-  const reference = store.reference(newPacks.map(({ descriptor }) => descriptor.id));
+  const reference = cache.reference(newPacks.map(({ descriptor }) => descriptor.id));
   try {
     for (const { descriptor, piece } of newPacks) {
-      await store.addPack(descriptor, { signal });
-      await store.writePiece(piece, { signal });
+      await cache.addPack(descriptor, { signal });
+      await cache.writePiece(piece, { signal });
     }
-    if (newPacks.length > 0) await store.sync();
+    if (newPacks.length > 0) await cache.sync();
     return await publishView(deps, key, manifest, { signal });
   } finally {
     reference.release();

@@ -17,7 +17,7 @@ import { createViewSpace } from './view-space.ts';
 import type { DisplaceImages, ViewSpaceDeps } from './view-space.ts';
 import { ViewTask, type TaskOwner } from './view-task.ts';
 
-export interface ViewMakerDeps extends ProvideViewDeps, Omit<ViewSpaceDeps, 'store'> {
+export interface ViewMakerDeps extends ProvideViewDeps, Omit<ViewSpaceDeps, 'cache'> {
   /** Number of conversions for the operator at a time, and as many for all users. Default: the cores, from 2 to 8. */
   readonly maxConversions?: number | undefined;
 }
@@ -30,7 +30,7 @@ const MAX_INSPECTIONS = 2;
 const REFUSED: ViewObstacle = { obstacle: 'image', reason: 'the image cannot be converted safely and in time' };
 
 export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMaker {
-  const { store, catalog, logger } = deps;
+  const { cache, catalog, logger } = deps;
   const { maxConversions = Math.min(MAX_CONVERSIONS, Math.max(MIN_CONVERSIONS, availableParallelism())) } = deps;
   const tasks = new Map<ImageRef, ViewTask>();
   const refused = new Map<ImageRef, ManifestId>();
@@ -64,7 +64,7 @@ export function openViewMaker(deps: ViewMakerDeps, lifecycle: Lifecycle): ViewMa
     tasks.set(ref, task);
     return task;
   };
-  const stopListening = store.onAbsent((pack) => {
+  const stopListening = cache.onAbsent((pack) => {
     for (const task of tasks.values()) if (task.view?.packs.includes(pack)) task.retry();
   });
   const stopWatching = catalog.onChange((ref, records) => {

@@ -35,7 +35,7 @@ export interface ViewMaker {
   /** Why the last attempt for this image has made no view. Undefined if none has failed. */
   findObstacle(ref: ImageRef): ViewObstacle | undefined;
   /**
-   * Deletes views until an image of this size and owner fits into the store. They are made again when there is room. If
+   * Deletes views until an image of this size and owner fits into the cache. They are made again when there is room. If
    * the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still give way.
    */
   giveWay(imageBytes: number, ownership: Ownership): Promise<number>;

@@ -1,5 +1,5 @@
 /** Finds room for conversions and for images. Views give way as `yieldingTo` decides. */
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import { createSemaphore, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
@@ -8,14 +8,14 @@ import { yieldingTo } from './decide-shares.ts';
 import type { Holding, Project } from './decide-shares.ts';
 
 export interface ViewSpaceDeps {
-  readonly store: Pick<PackStore, 'evict'>;
-  /** Bytes that the store can take without evicting anything, while other files take `otherBytes` more of its disk. */
+  readonly cache: Pick<PackCache, 'evict'>;
+  /** Bytes that the cache can take without evicting anything, while other files take `otherBytes` more of its disk. */
   readonly freeBytes: (otherBytes?: number) => Promise<number>;
-  /** Bytes that the images which are being copied into the store still need. A view leaves them this room. */
+  /** Bytes that the images which are being copied into the cache still need. A view leaves them this room. */
   readonly arrivingBytes: () => number;
 }
 
-/** Frees this many bytes of the store if it can, at the cost of users' images. It must not wait for the view maker. */
+/** Frees this many bytes of the cache if it can, at the cost of users' images. It must not wait for the view maker. */
 export type DisplaceImages = (missingBytes: number) => Promise<void>;
 
 export interface Holder extends Holding {
@@ -54,24 +54,24 @@ export function createViewSpace(
   const missingForView = async (space: NeededSpace): Promise<number> => {
     const all = [space, ...reservations()];
     const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
-    return sumOf(all, ({ storedBytes }) => storedBytes) + deps.arrivingBytes() - freeBytes;
+    return sumOf(all, ({ cachedBytes }) => cachedBytes) + deps.arrivingBytes() - freeBytes;
   };
   const missingForImage = async (imageBytes: number): Promise<number> => {
-    const neededBytes = imageBytes + sumOf(reservations(), ({ storedBytes }) => storedBytes);
+    const neededBytes = imageBytes + sumOf(reservations(), ({ cachedBytes }) => cachedBytes);
     const freeBytes = await deps.freeBytes();
     if (freeBytes >= neededBytes) return 0;
-    const { keptBytes, protectedBytes } = await deps.store.evict(Infinity); // evicts nothing
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
     return neededBytes - freeBytes - (keptBytes - protectedBytes);
   };
   const makeRoom = async (project: Project, space: NeededSpace): Promise<void> => {
     let missingBytes = await missingForView(space);
     if (missingBytes <= 0) return;
-    const bytes = space.temporaryBytes + space.storedBytes;
+    const bytes = space.temporaryBytes + space.cachedBytes;
     const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'view', project, bytes }, holders());
     const yieldingBytes = sumOf(findYielding(), ({ viewBytes }) => viewBytes);
-    const { keptBytes, protectedBytes } = await deps.store.evict(Infinity); // evicts nothing
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
     if (missingBytes <= keptBytes - protectedBytes + yieldingBytes) {
-      await deps.store.evict(Math.max(0, keptBytes - missingBytes));
+      await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
       missingBytes = await missingForView(space);
     }
     missingBytes -= yieldingBytes;

@@ -66,7 +66,7 @@ export class ViewTask {
     this.#owner = owner;
     this.ref = ref;
     this.source = outlineOf(source);
-    this.#wasComplete = isAllPresent(deps.store, source, rangeOf(source.imageBytes));
+    this.#wasComplete = isAllPresent(deps.cache, source, rangeOf(source.imageBytes));
   }
 
   /** See `ViewMaker.keep`. */
@@ -124,11 +124,11 @@ export class ViewTask {
   /** A view counts with the plain size of the packs that it does not share with its image. */
   holder(): Holder {
     const { source, view, making } = this;
-    const { store } = this.#deps;
-    const sets = view?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (store.present(pack) ?? [])));
+    const { cache } = this.#deps;
+    const sets = view?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (cache.present(pack) ?? [])));
     const ownBytes = (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
-    const { temporaryBytes = 0, storedBytes = 0 } = making?.attempt.reserved ?? {};
-    const viewBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + storedBytes;
+    const { temporaryBytes = 0, cachedBytes = 0 } = making?.attempt.reserved ?? {};
+    const viewBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + cachedBytes;
     return { project: this.#project(), imageBytes: source.imageBytes, viewBytes, giveWay: () => this.#giveWay() };
   }
 
@@ -164,7 +164,7 @@ export class ViewTask {
   }
 
   async #run(attempt: Attempt): Promise<void> {
-    const reference = this.#deps.store.reference(this.source.packs);
+    const reference = this.#deps.cache.reference(this.source.packs);
     // The chunks of an image that is deleted must go at once.
     const release = (): void => reference.release();
     attempt.signal.addEventListener('abort', release);
@@ -196,7 +196,7 @@ export class ViewTask {
   #retain(view: Outline | undefined): void {
     const earlier = this.#viewReference;
     this.view = view;
-    this.#viewReference = view && this.#deps.store.reference(view.packs);
+    this.#viewReference = view && this.#deps.cache.reference(view.packs);
     earlier?.release();
   }
 

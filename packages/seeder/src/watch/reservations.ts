@@ -6,7 +6,7 @@ import type { Reservation, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface RoomDeps extends Pick<SigningDeps, 'store' | 'viewMaker'> {
+export interface RoomDeps extends Pick<SigningDeps, 'cache' | 'viewMaker'> {
   /** Bytes that the cache can take without evicting anything. Negative if it is too large. */
   readonly freeBytes: () => Promise<number>;
 }
@@ -70,12 +70,12 @@ async function makeRoom(
 
 async function evictFor(deps: RoomDeps, neededBytes: number, sparedPart: number): Promise<boolean> {
   const { maxBytes, missingBytes } = await measure(deps, neededBytes, sparedPart);
-  return missingBytes <= 0 && (await deps.store.evict(maxBytes - neededBytes)).keptBytes <= maxBytes - neededBytes;
+  return missingBytes <= 0 && (await deps.cache.evict(maxBytes - neededBytes)).keptBytes <= maxBytes - neededBytes;
 }
 
 /** The size that the cache may have, and the room that would be missing after all possible evictions. */
-async function measure({ store, freeBytes }: RoomDeps, neededBytes: number, sparedPart: number) {
-  const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing
+async function measure({ cache, freeBytes }: RoomDeps, neededBytes: number, sparedPart: number) {
+  const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing
   const maxBytes = keptBytes + (await freeBytes());
   return { maxBytes, missingBytes: protectedBytes + neededBytes - maxBytes * (1 - sparedPart) };
 }

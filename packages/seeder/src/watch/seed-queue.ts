@@ -23,7 +23,7 @@ interface Read {
   unaskedBytes: number;
 }
 
-/** A large table is not saved after each read. After a crash, the seeder finds such images in its store. */
+/** A large table is not saved after each read. After a crash, the seeder finds such images in its cache. */
 const IMAGES_PER_UNSAVED_READ = 200;
 /** Pause after which the images that wait for an offer are checked again. */
 const OFFER_CHECK_MS = 1000;

@@ -9,7 +9,7 @@ import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface ServedDeps extends Pick<SigningDeps, 'store' | 'catalog' | 'signer' | 'viewMaker'> {
+export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'viewMaker'> {
   readonly signing: Signing;
 }
 
@@ -53,7 +53,7 @@ function needsChunks(need: Need): boolean {
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
-  const { store, catalog, signer, signing, viewMaker } = deps;
+  const { cache, catalog, signer, signing, viewMaker } = deps;
   const ofPublic = new Map<ImageRef, ServedPublic>();
   const ofPrivate = new Map<ImageRef, Served>();
 
@@ -95,11 +95,11 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   };
   const hasParts = (manifest: Manifest, need: Need): boolean =>
     isPrivate(manifest) && !needsChunks(need)
-      ? manifest.packs.every((pack) => store.access(pack) !== undefined)
+      ? manifest.packs.every((pack) => cache.access(pack) !== undefined)
       : isComplete(deps, manifest);
 
   // Referenced packs can lose chunks, too: the disk may be bad, or the file that holds them may be deleted.
-  const stopListening = store.onAbsent((pack) => {
+  const stopListening = cache.onAbsent((pack) => {
     for (const image of ofPublic.values()) if (image.packs.includes(pack)) image.isWhole = false;
   });
   // An image that is purged frees the disk at once.

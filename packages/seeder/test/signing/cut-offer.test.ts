@@ -21,7 +21,7 @@ test.for([
   const bytes = Buffer.concat([...base, Buffer.alloc(65_536), ...changes]);
   const image = await putImage(seeder, 'snapshot', bytes, domain);
   const withGuess = await writePack(host, publicDomain, [...diskChunks(1, 3), ...base], { hasData });
-  const [unknown] = Array.from(host.store.inventory(), ({ pack }) => pack);
+  const [unknown] = Array.from(host.cache.inventory(), ({ pack }) => pack);
   const places = [...withGuess.slice(1), 'zeros' as const, ...(await writePack(host, domain, changes))];
   const offers = [await forgeOffer(host, image, places)];
   seeder.originUse.readBytes = 0;

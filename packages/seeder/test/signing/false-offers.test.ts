@@ -44,8 +44,8 @@ const lies = {
   async 'a pack of another private image'({ seeder, host, image, chunks }) {
     const twin = await putImage(seeder, `twin-of-${host.peer}`, Buffer.concat(chunks));
     const { packs } = (await seeder.signing.signImage(seeder.origin, twin, {})).manifest;
-    const [pack] = (await Promise.all(packs.map((id) => seeder.store.findPack(id)))) as [PackDescriptor];
-    await host.store.addPack(pack);
+    const [pack] = (await Promise.all(packs.map((id) => seeder.cache.findPack(id)))) as [PackDescriptor];
+    await host.cache.addPack(pack);
     const places = chunks.map((_, chunk) => ({ pack, chunk }));
     return await forgeOffer(host, image, places);
   },

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { open, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { addChunk, createChunkSet, imageRef, publicDomain } from '@quarry/content';
-import type { Manifest, PackId, PackStore } from '@quarry/content';
+import type { Manifest, PackId, PackCache } from '@quarry/content';
 import { createImageHasher, ingestImage } from '@quarry/image';
 import fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
@@ -16,7 +16,7 @@ import { CHUNK_BYTES, diskChunks } from './offering.ts';
 
 interface Options {
   readonly onBytes?: (bytes: number) => void;
-  readonly files?: PackStore['chunkFiles'];
+  readonly files?: PackCache['chunkFiles'];
 }
 
 const chunks = diskChunks(200, 1);
@@ -41,17 +41,17 @@ describe.for([
   { where: 'on another thread', isThreaded: true },
   { where: 'on the main thread', isThreaded: false },
 ])('the hash of a manifest $where', ({ isThreaded }) => {
-  async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.store.chunkFiles }: Options = {}) {
-    const { store, logger, compute } = seeder;
+  async function hash(manifest: Manifest, { onBytes = () => {}, files = seeder.cache.chunkFiles }: Options = {}) {
+    const { cache, logger, compute } = seeder;
     const { signal } = new AbortController();
     const slack = createSlack(publicDomain);
     const fetchAbsent = createHostFetch(seeder, { signal, slack, awaitsSource: true, onBytes() {} });
-    const sources = { store, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
+    const sources = { cache, fetchAbsent, readForeign: () => expect.fail('no pack is in the origin') };
     const chunkFiles = isThreaded ? files : undefined;
     const locator = createChunkLocator({ ...sources, chunkFiles, pool: compute.blocks.openPool() }, { signal });
     const hasher = createImageHasher('sha256', isThreaded ? Infinity : 0);
     const options = { freshPacks: new Set<PackId>(), onBytes, signal };
-    return (await hashManifest({ store, logger, locator, hasher }, manifest, options)).value;
+    return (await hashManifest({ cache, logger, locator, hasher }, manifest, options)).value;
   }
   const sha256 = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('hex');
 
@@ -60,7 +60,7 @@ describe.for([
     const anyRun = fc.record({ first: fc.nat(199), count: fc.nat(150), isZeros: fc.boolean() });
     await fc.assert(
       fc.asyncProperty(fc.array(anyRun, { maxLength: 5 }), fc.array(fc.nat(199)), async (runs, absent) => {
-        await seeder.swarm.fetch([{ pack, chunks: seeder.hosts[0]?.store.present(pack) ?? expect.fail('lost') }]);
+        await seeder.swarm.fetch([{ pack, chunks: seeder.hosts[0]?.cache.present(pack) ?? expect.fail('lost') }]);
         const parts = runs.flatMap(({ first, count, isZeros }) =>
           isZeros ? [Buffer.alloc(count * CHUNK_BYTES)] : chunks.slice(first, first + count),
         );
@@ -68,7 +68,7 @@ describe.for([
         const manifest = await cut(image);
         const dropped = createChunkSet(chunks.length);
         for (const chunk of absent) addChunk(dropped, chunk);
-        await seeder.store.dropChunks(pack, dropped);
+        await seeder.cache.dropChunks(pack, dropped);
         let countedBytes = 0;
         expect(await hash(manifest, { onBytes: (bytes) => void (countedBytes += bytes) })).toBe(sha256(image));
         expect(countedBytes).toBe(image.length);
@@ -79,7 +79,7 @@ describe.for([
 
   test('is the same if the cache lends no file', async () => {
     const image = Buffer.concat(chunks);
-    const files = { ...seeder.store.chunkFiles, read: async () => false } as PackStore['chunkFiles'];
+    const files = { ...seeder.cache.chunkFiles, read: async () => false } as PackCache['chunkFiles'];
     expect(await hash(await cut(image), { files })).toBe(sha256(image));
   });
 
@@ -87,7 +87,7 @@ describe.for([
     const image = Buffer.concat(chunks);
     const manifest = await cut(image);
     const [pack] = manifest.packs as [PackId];
-    const directory = join(dirname(seeder.directory), 'store');
+    const directory = join(dirname(seeder.directory), 'cache');
     const names = await readdir(directory, { recursive: true });
     const name = names.find((each) => each.endsWith(`${pack}.pack`)) ?? expect.fail('the pack has no file');
     await using file = await open(join(directory, name), 'r+');

@@ -61,16 +61,16 @@ export async function trueOffer(
   return { peer: host.peer, record: (await ingestImage(host, source)).record };
 }
 
-/** Writes a pack of these chunks into the store of a host. Returns their places. */
+/** Writes a pack of these chunks into the cache of a host. Returns their places. */
 export async function writePack(
-  { store }: Host,
+  { cache }: Host,
   whose: Domain,
   chunks: readonly Uint8Array[],
   { hasData = true } = {},
 ): Promise<Place[]> {
   const pack = samplePack({ seed: 0, chunkCount: 0, shared: chunks, domain: whose });
-  await store.addPack(pack.descriptor);
-  for (const piece of hasData ? pack.pieces() : []) await store.writePiece(piece);
+  await cache.addPack(pack.descriptor);
+  for (const piece of hasData ? pack.pieces() : []) await cache.writePiece(piece);
   return chunks.map((_, chunk) => ({ pack: pack.descriptor, chunk }));
 }
 
@@ -95,9 +95,9 @@ export async function forgeOffer(
   return { peer: host.peer, record: await signImageRecord(fields, host.signer) };
 }
 
-/** The packs in the store that belong to no image. */
-export async function strayPacks({ store, catalog }: Pick<TestSeeder, 'store' | 'catalog'>): Promise<PackId[]> {
-  const packs = new Set(Array.from(store.inventory(), ({ pack }) => pack));
+/** The packs in the cache that belong to no image. */
+export async function strayPacks({ cache, catalog }: Pick<TestSeeder, 'cache' | 'catalog'>): Promise<PackId[]> {
+  const packs = new Set(Array.from(cache.inventory(), ({ pack }) => pack));
   for await (const { manifest } of catalog.listRecords())
     for (const pack of (await catalog.findManifest(manifest))?.packs ?? []) packs.delete(pack);
   return [...packs];

@@ -61,7 +61,7 @@ test('the copy is not kept after its image is deleted', async () => {
   const { seeder } = await startServing();
   await removeImage(seeder, ref);
   await removeUnnamedPacks(seeder);
-  expect([...seeder.store.inventory()]).toEqual([]);
+  expect([...seeder.cache.inventory()]).toEqual([]);
 });
 
 test.for([

@@ -12,7 +12,7 @@ const bytesOf = (seed: number): Uint8Array => createSeededRandom(seed).bytes(2 *
 
 function seeder() {
   const deps = createTestSeeder();
-  const { clock, store, catalog } = deps;
+  const { clock, cache, catalog } = deps;
   const origin = createMemoryOrigin();
   const seeding = createSeeding({ ...deps, labels: { note() {} } });
   /** As a bad disk does. */
@@ -20,14 +20,14 @@ function seeder() {
     const [record] = await catalog.findRecords(a);
     const manifest = record && (await catalog.findManifest(record.manifest));
     const pack = manifest?.packs[0];
-    const present = pack && store.present(pack);
+    const present = pack && cache.present(pack);
     if (!pack || !present) throw new Error('the image has a pack');
     const lost = createChunkSet(present.chunkCount);
     addChunk(lost, 0);
-    await store.dropChunks(pack, lost);
+    await cache.dropChunks(pack, lost);
   };
-  const presentBytes = (): number => store.usage().presentBytes;
-  return { clock, store, catalog, origin, seeding, loseChunk, presentBytes };
+  const presentBytes = (): number => cache.usage().presentBytes;
+  return { clock, cache, catalog, origin, seeding, loseChunk, presentBytes };
 }
 
 test('an image that has lost chunks is read again, each time after a longer pause', async () => {
@@ -52,7 +52,7 @@ test('an image that has lost chunks is read again, each time after a longer paus
 });
 
 test('an image that was purged is not read again', async () => {
-  const { clock, store, catalog, origin, seeding, presentBytes } = seeder();
+  const { clock, cache, catalog, origin, seeding, presentBytes } = seeder();
   origin.put(a, bytesOf(1));
   let reads = 0;
   const counted: Origin = {
@@ -63,29 +63,29 @@ test('an image that was purged is not read again', async () => {
     },
   };
   await seeding.seed([{ origin: counted, ref: a }], {});
-  await removeImage({ store, catalog }, a);
+  await removeImage({ cache, catalog }, a);
   await clock.advance(10_000);
   expect(reads).toBe(1);
   expect(presentBytes()).toBe(0);
 });
 
-test('a seeded image survives eviction, and its packs leave the store as soon as it is purged', async () => {
-  const { store, catalog, origin, seeding, presentBytes } = seeder();
+test('a seeded image survives eviction, and its packs leave the cache as soon as it is purged', async () => {
+  const { cache, catalog, origin, seeding, presentBytes } = seeder();
   for (const [i, ref] of ['kept', 'purged'].entries()) {
     origin.put(imageRef(ref), bytesOf(i));
     await seeding.seed([{ origin, ref }], {});
   }
-  await store.evict(0);
+  await cache.evict(0);
   expect(presentBytes()).toBe(2 * 2 ** 20);
-  const { packs } = await removeImage({ store, catalog }, imageRef('purged'));
-  // The store still finds a purged pack while a reference keeps its file on the disk.
-  for (const pack of packs) expect(await store.findPack(pack)).toBeUndefined();
+  const { packs } = await removeImage({ cache, catalog }, imageRef('purged'));
+  // The cache still finds a purged pack while a reference keeps its file on the disk.
+  for (const pack of packs) expect(await cache.findPack(pack)).toBeUndefined();
   expect(packs.length).toBeGreaterThan(0);
   expect(presentBytes()).toBe(2 ** 20);
 });
 
 test('an image that is purged while it is read again stays away', async () => {
-  const { clock, store, catalog, origin, seeding, loseChunk, presentBytes } = seeder();
+  const { clock, cache, catalog, origin, seeding, loseChunk, presentBytes } = seeder();
   origin.put(a, bytesOf(1));
   const reading = Promise.withResolvers<void>();
   const purged = Promise.withResolvers<void>();
@@ -105,7 +105,7 @@ test('an image that is purged while it is read again stays away', async () => {
   await loseChunk();
   await clock.advance(1000);
   await reading.promise;
-  await removeImage({ store, catalog }, a);
+  await removeImage({ cache, catalog }, a);
   purged.resolve();
   await expect.poll(presentBytes).toBe(0);
   await clock.advance(3_600_000);

@@ -64,7 +64,7 @@ describe('a seeder', () => {
       const bytes = Buffer.concat([disk, ...diskChunks(2, seed)]);
       const image = await putImage(seeder, `snapshot-${seed}`, bytes);
       const offers = [await trueOffer(host, image, bytes)];
-      if (!isBaseOnHost) await host.store.discard(packs);
+      if (!isBaseOnHost) await host.cache.discard(packs);
       const signed = await seeder.signing.signImage(seeder.origin, image, { offers, ...(!hasRoom && FULL) });
       expect(signed).toMatchObject({ way: 'offered', newBytes: 2 * CHUNK_BYTES });
       if (hasRoom) expect((await seeder.read(image.ref)).equals(bytes)).toBe(true);
@@ -82,7 +82,7 @@ describe('a seeder', () => {
         const offer = await trueOffer(seeder.addHost(), image, bytes);
         const { manifest } = await seeder.signing.signImage(seeder.origin, image, { offers: [offer], ...FULL });
         expect(manifest.id).toBe(offer.record.manifest);
-        expect(seeder.store.usage()).toMatchObject({ presentBytes: 0, packs: manifest.packs.length });
+        expect(seeder.cache.usage()).toMatchObject({ presentBytes: 0, packs: manifest.packs.length });
         expect(seeder.originUse.readBytes).toBe(0);
       },
     );
@@ -104,7 +104,7 @@ describe('a seeder', () => {
     await signOn(addSeeder(seeder), image, disk);
     const signed = await seeder.signing.signImage(seeder.origin, image, { demand: () => 'awaited' });
     expect(signed.way).toBe('adopted');
-    expect(seeder.store.usage()).toMatchObject({ presentBytes: 0, packs: 1 });
+    expect(seeder.cache.usage()).toMatchObject({ presentBytes: 0, packs: 1 });
     expect(seeder.traffic.receivedBytes + seeder.originUse.readBytes).toBe(0);
   });
 
@@ -169,6 +169,6 @@ describe('a seeder', () => {
     const confirm = () => Promise.reject(new SeederError('SEEDER_WITHDRAWN', 'it was deleted'));
     await expect(seeder.signing.signImage(seeder.origin, image, { offers, confirm })).rejects.toThrow('deleted');
     expect(await seeder.catalog.findRecords(image.ref)).toEqual([]);
-    expect([...seeder.store.inventory()]).toEqual([]);
+    expect([...seeder.cache.inventory()]).toEqual([]);
   });
 });

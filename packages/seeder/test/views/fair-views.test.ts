@@ -99,18 +99,18 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
 
   test('a conversion of a user gives its room to a view of the operator', async () => {
     await keepBusy(['eve'], 1);
-    seeder.limits.maxBytes = seeder.store.usage().storedBytes + 2 * BYTES;
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 2 * BYTES;
     await seedAndConvert('of-operator', 1);
     expect(await seeder.outcome('eve-1')).toContain('tries again later');
   });
 });
 
-describe('in a full store', () => {
+describe('in a full cache', () => {
   test('no image of a user displaces a view of the operator or of a smaller project', async () => {
     await seedAndConvert('of-operator', 1);
     await seedAndConvert('of-alice', 2, 'alice');
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
-    seeder.limits.maxBytes = seeder.store.usage().storedBytes;
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes;
     const eve = { isOfUser: true, owner: 'eve' };
     expect(await seeder.maker().giveWay(3 * BYTES, eve)).toBe(2 * BYTES);
     expect(await seeder.maker().giveWay(2 * BYTES, eve)).toBe(0);
@@ -125,7 +125,7 @@ describe('in a full store', () => {
     table.list([listed], { isWhole: true, wallMs: 1 });
     table.seeded(table.find(listed.ref) as WatchedImage, 1);
     const seedService = { letGo: () => image.release() };
-    seeder.maker().onNoRoom((bytes) => displaceImages({ store: seeder.store, table, seedService }, bytes));
+    seeder.maker().onNoRoom((bytes) => displaceImages({ cache: seeder.cache, table, seedService }, bytes));
     seeder.limits.maxBytes = 3 * BYTES;
     await seedAndConvert('first', 2);
     expect([await withViews('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);

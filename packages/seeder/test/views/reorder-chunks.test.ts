@@ -24,17 +24,17 @@ afterEach(async () => {
   await seeder.close();
 });
 
-test('the view of a snapshot stores nothing, and reads only the header, the tables and the first chunk', async () => {
+test('the view of a snapshot caches nothing, and reads only the header, the tables and the first chunk', async () => {
   await seeder.seed('original', writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(0, 1, 2, 3) }));
   expect(await seeder.outcome('original')).toBe(PUBLISHED);
-  const reads = vi.spyOn(seeder.store, 'readChunks');
+  const reads = vi.spyOn(seeder.cache, 'readChunks');
   const file = writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(9, 0, 2, 7, 8, 19), zeroed: [8] });
   const { manifest } = await seeder.seed('vm-shelved', file, { format: 'qcow2', domain: domain('project:a') });
-  const { storedBytes } = seeder.store.usage();
+  const { cachedBytes } = seeder.cache.usage();
   expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   const readChunks = new Set(reads.mock.calls.map(([pack, first, count]) => `${pack} ${first} ${count}`));
   expect([...readChunks].map((read) => read.at(-1))).toEqual(['1', '1', '1', '1']);
-  expect(seeder.store.usage().storedBytes).toBe(storedBytes);
+  expect(seeder.cache.usage().cachedBytes).toBe(cachedBytes);
   const view = (await seeder.viewOf('vm-shelved')) as Manifest;
   expect(view.secrets).toEqual(manifest.secrets);
   const disk = Buffer.alloc(20 * CHUNK);

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { guestViewRef, imageRef, publicDomain } from '@quarry/content';
-import type { Domain, ImageCatalog, Manifest, OriginImage, PackReference, PackStore } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import type { Domain, ImageCatalog, Manifest, OriginImage, PackReference, PackCache } from '@quarry/content';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createCompute, ingestImage, removeImage } from '@quarry/image';
 import { createDirectoryOrigin } from '@quarry/origin';
 import { createLifecycle, createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -21,9 +21,9 @@ interface SeedOptions {
   readonly owner?: string;
 }
 
-/** A store in memory with a view maker. Its clock is virtual, so no attempt is repeated or ended by itself. */
+/** A cache in memory with a view maker. Its clock is virtual, so no attempt is repeated or ended by itself. */
 export interface SeederWithViews {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly catalog: ImageCatalog;
   readonly clock: VirtualClock;
   readonly logger: typeof silentLogger;
@@ -43,7 +43,7 @@ export interface SeederWithViews {
 }
 
 export function createSeederWithViews(directory: string, more: Partial<ViewMakerDeps> = {}): SeederWithViews {
-  const [store, catalog, clock] = [createMemoryPackStore(), createMemoryImageCatalog(), createVirtualClock()];
+  const [cache, catalog, clock] = [createMemoryPackCache(), createMemoryImageCatalog(), createVirtualClock()];
   const lines: [string, LogFields | undefined][] = [];
   let logged = Promise.withResolvers<void>();
   const log = (message: string, fields?: LogFields): void => {
@@ -56,7 +56,7 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
   const limits = { maxBytes: Infinity, arrivingBytes: 0 };
   let warning: string | undefined;
   const deps = {
-    store,
+    cache,
     catalog,
     clock,
     logger,
@@ -70,7 +70,7 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
       warning = message;
     },
     arrivingBytes: () => limits.arrivingBytes,
-    freeBytes: async () => limits.maxBytes - store.usage().storedBytes,
+    freeBytes: async () => limits.maxBytes - cache.usage().cachedBytes,
     maxConversions: 2,
     ...more,
   };
@@ -79,7 +79,7 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
   let maker = openViewMaker({ ...deps, forget }, lifecycle);
   const seen = new Set<unknown>();
   return {
-    store,
+    cache,
     catalog,
     clock,
     logger,
@@ -108,7 +108,7 @@ export function createSeederWithViews(directory: string, more: Partial<ViewMaker
         owner,
         isOfUser: owner !== undefined,
       };
-      const references = [store.reference(manifest.packs), maker.keep(ref, manifest, image)];
+      const references = [cache.reference(manifest.packs), maker.keep(ref, manifest, image)];
       const release = (): void => {
         for (const reference of references) reference.release();
       };

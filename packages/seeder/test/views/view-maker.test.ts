@@ -47,7 +47,7 @@ test.each([publicDomain, domain('project:a')])('the view of a raw disk in %s tak
   const { manifest } = await seeder.seed('a', disk(1), { format: 'raw', domain: owner });
   await expectView('a', disk(1));
   expect(await viewOf('a')).toMatchObject({ domain: owner, packs: manifest.packs, hash: undefined });
-  expect(seeder.store.usage().presentBytes).toBe(BYTES);
+  expect(seeder.cache.usage().presentBytes).toBe(BYTES);
 });
 
 test('the view of a private image has only private packs', async () => {
@@ -81,10 +81,10 @@ test('a view is made once, also across a restart, and is not evicted while its i
     await seeder.seed('a', noise(1), { format: 'raw' }),
   ];
   references[0]?.release();
-  await expect.poll(async () => (await seeder.store.evict(Infinity)).protectedBytes).toBe(2 * BYTES);
+  await expect.poll(async () => (await seeder.cache.evict(Infinity)).protectedBytes).toBe(2 * BYTES);
   expect(seeder.lines).toHaveLength(1);
   references[1]?.release();
-  expect((await seeder.store.evict(0)).keptBytes).toBe(0);
+  expect((await seeder.cache.evict(0)).keptBytes).toBe(0);
 });
 
 test.each([0, 1, 2, 5, 10, 20, 50, 200])(
@@ -96,7 +96,7 @@ test.each([0, 1, 2, 5, 10, 20, 50, 200])(
     await removeImage(seeder, imageRef('a'));
     await seeder.close();
     expect(await Array.fromAsync(seeder.catalog.listRecords())).toEqual([]);
-    expect(seeder.store.usage().presentBytes).toBe(0);
+    expect(seeder.cache.usage().presentBytes).toBe(0);
   },
 );
 
@@ -105,7 +105,7 @@ test('a view that loses a chunk is made again', async () => {
   await expectView('a', noise(1));
   const lost = createChunkSet(BYTES / 65_536);
   addChunk(lost, 1);
-  await seeder.store.dropChunks((await viewOf('a')).packs[0] as PackId, lost);
+  await seeder.cache.dropChunks((await viewOf('a')).packs[0] as PackId, lost);
   await seeder.clock.advance(1000);
   await expectView('a', noise(1));
 });
@@ -117,7 +117,7 @@ test('a view gives way to an image that then fits, and comes back when there is 
   for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes, {})).toBe(BYTES);
   expect(await seeder.maker().giveWay(BYTES, {})).toBe(0);
   expect(await seeder.outcome('a')).toContain('the cache is full');
-  expect([await seeder.viewOf('a'), seeder.store.usage().storedBytes]).toEqual([undefined, BYTES]);
+  expect([await seeder.viewOf('a'), seeder.cache.usage().cachedBytes]).toEqual([undefined, BYTES]);
   await seeder.clock.advance(1000);
   await expectView('a', noise(1));
 });
@@ -139,7 +139,7 @@ test('a view waits for room, and evicts only chunks that no image keeps', async 
   const other = await seeder.seed('b', disk(2), { format: 'raw' });
   await seeder.seed('a', noise(1), { format: 'raw' });
   expect(await seeder.outcome('a')).toContain('tries again later');
-  expect(seeder.store.usage().storedBytes).toBe(2 * BYTES);
+  expect(seeder.cache.usage().cachedBytes).toBe(2 * BYTES);
   other.release();
   await seeder.clock.advance(1000);
   await expectView('a', noise(1));
@@ -208,6 +208,6 @@ test('the view of another seeder replaces a conversion, but no view that needs n
   await adopting.seed('b', disk(1));
   expect([await adopting.outcome('a'), await adopting.outcome('b')]).toEqual([PUBLISHED, PUBLISHED]);
   expect(asked).toEqual([{ ...guestViewKey(imageKeyOf(await recordOf('a')) as ImageKey), domain: publicDomain }]);
-  expect(adopting.store.usage().storedBytes).toBe(2 * BYTES);
+  expect(adopting.cache.usage().cachedBytes).toBe(2 * BYTES);
   await adopting.close();
 });

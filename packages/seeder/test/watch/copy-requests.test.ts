@@ -36,16 +36,16 @@ async function start(settingsOf: Parameters<typeof startGlanceSeeder>[0] = () =>
 }
 
 test('a snapshot is read when it has a place, and not again after an eviction and any number of lists', async () => {
-  const { glance, watcher, store, delivered, clock, shelve, copy } = await start();
+  const { glance, watcher, cache, delivered, clock, shelve, copy } = await start();
   const key = await shelve(1);
   expect(glance.use.opened).toEqual([]);
   expect(await copy(key)).toMatchObject({ state: 'signed' });
-  expect((await store.evict(0)).keptBytes).toBe(IMAGE_BYTES);
+  expect((await cache.evict(0)).keptBytes).toBe(IMAGE_BYTES);
   expect(await copy(key)).toMatchObject({ state: 'signed' });
 
   delivered.add(key.ref);
   await clock.advance(3_600_000);
-  await store.evict(0);
+  await cache.evict(0);
   await shelve(2);
   expect(await copy(key)).toMatchObject({ state: 'refused', obstacle: 'read-before' });
   expect(glance.link.sentBytes).toBe(IMAGE_BYTES);
@@ -53,18 +53,18 @@ test('a snapshot is read when it has a place, and not again after an eviction an
 });
 
 test('a read for a waiting host does not use up the unasked one', async () => {
-  const { glance, watcher, ask, store, clock, shelve, copy } = await start();
+  const { glance, watcher, ask, cache, clock, shelve, copy } = await start();
   const key = await shelve(1);
   await ask({ kind: 'await', key });
   await idle(watcher);
   await clock.advance(3_600_000);
-  await store.evict(0);
+  await cache.evict(0);
   expect(await copy(key)).toMatchObject({ state: 'signed' });
   expect([glance.link.sentBytes, watcher.unaskedReads().bytes]).toEqual([2 * IMAGE_BYTES, IMAGE_BYTES]);
 });
 
 test('a full cache makes room, but keeps the snapshots that their hosts still lack', async () => {
-  const { glance, delivered, shelve, copy } = await start(() => ({ storeMaxBytes: 1.5 * IMAGE_BYTES }));
+  const { glance, delivered, shelve, copy } = await start(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
   const [first, second] = [await shelve(1), await shelve(2)];
   await copy(first);
   expect(await copy(second)).toMatchObject({ state: 'refused', obstacle: 'no-room' });

@@ -1,4 +1,4 @@
-// What waiting hosts and their offers experience when a read of the seeder fails, or its store is full.
+// What waiting hosts and their offers experience when a read of the seeder fails, or its cache is full.
 import { publicDomain } from '@quarry/content';
 import { CodedError, createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -47,7 +47,7 @@ test('hosts wait for a read that runs, however many have failed before', async (
 });
 
 test('an offer is still used after other images have made room for it', async () => {
-  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ storeMaxBytes: IMAGE_BYTES }));
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ cacheMaxBytes: IMAGE_BYTES }));
   const ofUser = glance.add(bytesOf(1));
   await ask({ kind: 'await', key: ofUser });
   await idle(watcher);
@@ -71,8 +71,8 @@ test('a host that repeats its offer does not shorten the pause after a failure',
   expect(glance.use.opened).toEqual([key.ref]);
 });
 
-test('reads that run at the same time do not overfill the store', async () => {
-  const { glance, watcher, ask, store } = await startGlanceSeeder(() => ({ storeMaxBytes: 1.5 * IMAGE_BYTES }));
+test('reads that run at the same time do not overfill the cache', async () => {
+  const { glance, watcher, ask, cache } = await startGlanceSeeder(() => ({ cacheMaxBytes: 1.5 * IMAGE_BYTES }));
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
   await ask({ kind: 'await', key: glance.add(bytesOf(1), PUBLIC) });
@@ -81,11 +81,11 @@ test('reads that run at the same time do not overfill the store', async () => {
   await expect.poll(() => glance.use.opened.length + watcher.summary().counts.skipped).toBe(2);
   gate.resolve();
   await idle(watcher);
-  expect(store.usage().presentBytes).toBe(IMAGE_BYTES);
+  expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
 });
 
 test('an offer needs room only for its new chunks', async () => {
-  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ storeMaxBytes: 8 * CHUNK_BYTES }));
+  const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ cacheMaxBytes: 8 * CHUNK_BYTES }));
   const host = addHost();
   const disk = Buffer.concat(diskChunks(6, 1));
   const original = glance.add(disk, PUBLIC);

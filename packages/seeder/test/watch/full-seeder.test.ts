@@ -12,10 +12,10 @@ const IMAGE_BYTES = 4 * CHUNK_BYTES;
 const PUBLIC = { visibility: 'public', owner: 'admin', disk_format: 'raw' };
 const diskOf = (seed: number, bytes = IMAGE_BYTES): Buffer => Buffer.concat(diskChunks(bytes / CHUNK_BYTES, seed));
 
-async function start(storeMaxBytes: number) {
+async function start(cacheMaxBytes: number) {
   const onDisk = await openDiskSeeder({});
   onTestFinished(onDisk.close);
-  const seeder = await startGlanceSeeder(() => ({ storeMaxBytes }), onDisk);
+  const seeder = await startGlanceSeeder(() => ({ cacheMaxBytes }), onDisk);
   const { watcher, ask, clock } = seeder;
   return {
     ...seeder,
@@ -42,7 +42,7 @@ async function start(storeMaxBytes: number) {
 }
 
 test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and stays signed', async (images) => {
-  const { glance, watcher, ask, addHost, store, shelved, list, wait } = await start(images * IMAGE_BYTES);
+  const { glance, watcher, ask, addHost, cache, shelved, list, wait } = await start(images * IMAGE_BYTES);
   const host = addHost();
   const keys = [];
   for (const seed of [1, 2, 3, 4, 5]) {
@@ -54,7 +54,7 @@ test.for([0, 0.5, 1, 2.5])('with room for %d snapshots, each offer is signed and
   }
   await list();
   for (const key of keys) expect(await wait(key)).toBe('signed');
-  expect(store.usage()).toMatchObject({ packs: 5, storedBytes: Math.floor(images) * IMAGE_BYTES });
+  expect(cache.usage()).toMatchObject({ packs: 5, cachedBytes: Math.floor(images) * IMAGE_BYTES });
   expect(glance.use.opened).toEqual([]);
 });
 
@@ -84,14 +84,14 @@ test('a full seeder checks a false offer once, however often its host repeats it
 });
 
 test('unasked, it reads only recent snapshots with a hash, into free room, and none twice', async () => {
-  const { glance, watcher, store, shelved, list } = await start(2 * IMAGE_BYTES);
+  const { glance, watcher, cache, shelved, list } = await start(2 * IMAGE_BYTES);
   glance.add(diskOf(1), shelved(31));
   const { ref } = glance.add(diskOf(2), { ...PUBLIC, os_hash_value: null });
   const recent = [3, 4, 5].map((seed) => glance.add(diskOf(seed), shelved(29)).ref);
   await list();
   expect(glance.use.opened).toEqual(recent.slice(0, 2));
   expect(watcher.table.images().filter(({ problem }) => problem)).toMatchObject([{ ref, problem: 'no-hash' }]);
-  await store.evict(0);
+  await cache.evict(0);
   await list();
   expect(glance.use.opened).toEqual(recent);
 });
@@ -163,12 +163,12 @@ test.for([
 });
 
 test('at the first start, snapshots are cut after their base image', async () => {
-  const { glance, store, shelved, list } = await start(Infinity);
+  const { glance, cache, shelved, list } = await start(Infinity);
   const base = glance.add(diskOf(1), PUBLIC);
   for (const seed of [2, 3, 4])
     glance.add(Buffer.concat([diskOf(1), diskOf(seed)]), { ...shelved(), owner: `p${seed}`, base_image_ref: base.ref });
   await list();
-  expect(store.usage().storedBytes).toBe(4 * IMAGE_BYTES);
+  expect(cache.usage().cachedBytes).toBe(4 * IMAGE_BYTES);
 });
 
 test('community images leave room for a snapshot that a host waits for', async () => {

@@ -220,7 +220,7 @@ test.for([
   ['fails', false],
   ['has deleted it', true],
 ] as const)('after a report of a deletion, only the answer of Glance counts: Glance %s', async ([answer, isGone]) => {
-  const { glance, watcher, ask, tombstoned, store } = await startGlanceSeeder();
+  const { glance, watcher, ask, tombstoned, cache } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1));
   await ask(awaiting(key));
   await idle(watcher);
@@ -229,11 +229,11 @@ test.for([
   if (answer === 'has deleted it') glance.remove(key.ref);
   await ask({ kind: 'deleted', key });
   expect(tombstoned).toEqual(isGone ? [key.ref] : []);
-  expect(store.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
+  expect(cache.usage().presentBytes).toBe(isGone ? 0 : key.imageBytes);
 });
 
 test.for([PUBLIC, SNAPSHOT])('an image that is deleted while the seeder reads it does not stay (%#)', async (kind) => {
-  const { glance, watcher, ask, catalog, store } = await startGlanceSeeder();
+  const { glance, watcher, ask, catalog, cache } = await startGlanceSeeder();
   const key = glance.add(bytesOf(1), kind);
   const gate = Promise.withResolvers<void>();
   glance.faults.readWaitsFor = gate.promise;
@@ -244,7 +244,7 @@ test.for([PUBLIC, SNAPSHOT])('an image that is deleted while the seeder reads it
   await idle(watcher);
   expect(glance.use.opened).toEqual([key.ref]);
   expect(await catalog.findRecords(key.ref)).toEqual([]);
-  expect(store.usage().presentBytes).toBe(0);
+  expect(cache.usage().presentBytes).toBe(0);
 });
 
 test('a deactivated image is withdrawn if it is private, and stays if it is public', async () => {
@@ -263,12 +263,12 @@ test('a deactivated image is withdrawn if it is private, and stays if it is publ
 test.for([PUBLIC, SNAPSHOT])(
   'lost chunks are read again, private ones only for a host without Glance (%#)',
   async (kind) => {
-    const { glance, watcher, ask, store, manifestOf, read } = await startGlanceSeeder();
+    const { glance, watcher, ask, cache, manifestOf, read } = await startGlanceSeeder();
     const key = glance.add(bytesOf(1), kind);
     await ask(awaiting(key));
     await idle(watcher);
     const { id, packs } = await manifestOf(key.ref);
-    for (const pack of packs) await store.dropChunks(pack, store.present(pack) ?? expect.fail('the pack is here'));
+    for (const pack of packs) await cache.dropChunks(pack, cache.present(pack) ?? expect.fail('the pack is here'));
     expect(await ask(awaiting(key))).toMatchObject({ state: kind === PUBLIC ? 'working' : 'signed' });
     await ask({ kind: 'refill', key });
     await idle(watcher);

@@ -1,4 +1,4 @@
-// How a watching seeder updates its store when the list or the policy changes. Runs in memory with a virtual clock.
+// How a watching seeder updates its cache when the list or the policy changes. Runs in memory with a virtual clock.
 import { domain, imageRef, publicDomain } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import { createSeededRandom } from '@quarry/runtime';
@@ -20,7 +20,7 @@ function seeder(
   whose = publicDomain,
 ) {
   const deps = createTestSeeder();
-  const { clock, store } = deps;
+  const { clock, cache } = deps;
   const origin = createMemoryOrigin();
   const bornMs = new Map<string, number>();
   const unlisted = new Set<string>();
@@ -54,7 +54,7 @@ function seeder(
   const watcher = watcherOf({ ...deps, lister, seedService, glance: undefined }, { policy: MONTH, hours });
   return {
     clock,
-    store,
+    cache,
     watcher,
     put: (name: string, seed: number, bytes = IMAGE_BYTES): void => {
       origin.put(imageRef(name), createSeededRandom(seed).bytes(bytes));
@@ -78,7 +78,7 @@ async function pass(watcher: Watcher): Promise<Record<string, string>> {
 }
 
 test('an image that no rule takes any more makes room for one that a rule takes', async () => {
-  const { clock, watcher, put, store } = seeder(2);
+  const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   expect(await pass(watcher)).toEqual({ old: 'seeded' });
   await clock.advance(20 * DAY_MS);
@@ -88,19 +88,19 @@ test('an image that no rule takes any more makes room for one that a rule takes'
   expect(await pass(watcher)).toEqual({ old: 'seeded', middle: 'seeded', young: 'skipped' });
   await clock.advance(11 * DAY_MS);
   expect(await pass(watcher)).toEqual({ old: 'skipped', middle: 'seeded', young: 'seeded' });
-  expect(store.usage().presentBytes).toBe(2 * IMAGE_BYTES);
+  expect(cache.usage().presentBytes).toBe(2 * IMAGE_BYTES);
   await watcher.close();
 });
 
 test('a private image is not read while its tombstone is valid, and is read afterwards', async () => {
-  const { clock, watcher, put, store, tombstoned } = seeder(2, undefined, domain('project:a'));
+  const { clock, watcher, put, cache, tombstoned } = seeder(2, undefined, domain('project:a'));
   put('reactivated', 1);
   tombstoned.push('reactivated');
   for (let hour = 0; hour < 24; hour += 1) {
     expect(await pass(watcher)).toEqual({ reactivated: 'queued' });
     await clock.advance(DAY_MS / 24);
   }
-  expect(store.usage().presentBytes).toBe(0);
+  expect(cache.usage().presentBytes).toBe(0);
   tombstoned.pop();
   await clock.advance(DAY_MS / 24);
   expect(await pass(watcher)).toEqual({ reactivated: 'seeded' });
@@ -108,26 +108,26 @@ test('a private image is not read while its tombstone is valid, and is read afte
 });
 
 test('an image that could never fit evicts nothing', async () => {
-  const { clock, watcher, put, store } = seeder(2);
+  const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   await pass(watcher);
   await clock.advance(31 * DAY_MS);
   put('huge', 2, 3 * IMAGE_BYTES);
   expect(await pass(watcher)).toEqual({ old: 'skipped', huge: 'skipped' });
-  expect(store.usage().presentBytes).toBe(IMAGE_BYTES);
+  expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
   await watcher.close();
 });
 
 test('an image that is taken again after its room was wanted is read again', async () => {
-  const { clock, watcher, put, store } = seeder(2);
+  const { clock, watcher, put, cache } = seeder(2);
   put('old', 1);
   await pass(watcher);
   await clock.advance(31 * DAY_MS);
   expect(await pass(watcher)).toEqual({ old: 'skipped' });
-  await store.evict(0);
+  await cache.evict(0);
   put('old', 1);
   expect(await pass(watcher)).toEqual({ old: 'seeded' });
-  expect(store.usage().presentBytes).toBe(IMAGE_BYTES);
+  expect(cache.usage().presentBytes).toBe(IMAGE_BYTES);
   await watcher.close();
 });
 

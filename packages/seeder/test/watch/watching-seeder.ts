@@ -18,7 +18,7 @@ interface WatchSettings {
   readonly hours?: readonly HourSpan[];
   /** The state that an earlier process has saved. */
   readonly saved?: WatchState;
-  readonly storeMaxBytes?: number;
+  readonly cacheMaxBytes?: number;
   readonly everyMs?: number;
   readonly needsPlace?: boolean;
 }
@@ -26,7 +26,7 @@ interface WatchSettings {
 export function seedServiceOf(
   deps: TestSeeder,
   origin: Origin,
-  storeMaxBytes: number,
+  cacheMaxBytes: number,
   glance?: SeedServiceDeps['glance'],
 ) {
   const tombstoned: string[] = [];
@@ -35,7 +35,7 @@ export function seedServiceOf(
     ...deps,
     origin,
     glance,
-    freeBytes: async () => storeMaxBytes - deps.store.usage().storedBytes,
+    freeBytes: async () => cacheMaxBytes - deps.cache.usage().cachedBytes,
     isOnHosts: async (ref) => delivered.has(ref),
     rate: createRateLimit(deps.clock, Infinity),
     swarm: { hasTombstone: ({ ref }) => tombstoned.includes(ref) },
@@ -171,7 +171,7 @@ export async function startGlanceSeeder(
   const { seedService, tombstoned, delivered } = seedServiceOf(
     seeder,
     glance.api,
-    settings.storeMaxBytes ?? Infinity,
+    settings.cacheMaxBytes ?? Infinity,
     glance.api,
   );
   const lister = listGlance(glance.api, { during: (_, list) => list(() => {}) });

@@ -23,7 +23,7 @@ export class AssignedStream {
   constructor(request: AssignedRequest) {
     const { reader, segment, assignment, target, onEnd } = request;
     const { world } = reader;
-    const copy = reader.store.copyOf(segment);
+    const copy = reader.cache.copyOf(segment);
     const chunks = [...target.keys()].filter((chunk) => target[chunk] === 1 && !copy.has(chunk));
     const source = assignment.source === undefined ? undefined : world.hostOf(assignment.source);
     const bytes = chunks.length * CHUNK_BYTES;
@@ -36,7 +36,7 @@ export class AssignedStream {
       this.#stream = new OriginRead({
         reader,
         bytes,
-        isStored: true,
+        isCached: true,
         onEnd: (isOk) => onEnd(isOk ? 'complete' : 'failed'),
       });
     }
@@ -70,7 +70,7 @@ export class AssignedStream {
     this.#countRead();
     for (const chunk of this.#chunks.slice(0, this.#received)) {
       invariants.leftOrigin(segment, chunk, 'origin');
-      reader.store.copyOf(segment).add(chunk, queue.nowMs);
+      reader.cache.copyOf(segment).add(chunk, queue.nowMs);
     }
   }
 

@@ -66,8 +66,8 @@ export function createWorld(storm: Storm, trace?: TraceSink, defects: Defects = 
   const everything = packs.chunksOfRuns(
     storm.packs.flatMap(({ chunks }, pack) => (unread.has(pack) ? [] : [{ pack, firstChunk: 0, chunkCount: chunks }])),
   );
-  for (const host of hosts) if (host.isSeeder) host.store.add(everything, -Infinity);
-  for (const { host, run } of storm.holdings) hosts[host]?.store.add(packs.chunksOfRuns([run]), -Infinity);
+  for (const host of hosts) if (host.isSeeder) host.cache.add(everything, -Infinity);
+  for (const { host, run } of storm.holdings) hosts[host]?.cache.add(packs.chunksOfRuns([run]), -Infinity);
   for (const host of candidates) host.client.connectAtOnce();
   return world;
 }

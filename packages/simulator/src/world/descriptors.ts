@@ -17,7 +17,7 @@ const TIMEOUT_MS = 1000;
 /** Calls `onDone` later, when the host has all descriptors. It is not called if the process dies. */
 export function findDescriptors(host: Host, packs: readonly SimPack[], onDone: () => void): void {
   const { wire } = host.world;
-  const missing = packs.filter((pack) => !host.store.descriptors.has(pack));
+  const missing = packs.filter((pack) => !host.cache.descriptors.has(pack));
   if (missing.length === 0) return host.after(0, onDone);
   const tracker = host.client.session?.tracker.host;
   if (tracker?.isAlive) {
@@ -39,7 +39,7 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
   const { wire, requesters, candidates } = host.world;
   const { order, waiting } = requesters.get(pack) ?? { order: [], waiting: new Map<Host, (() => void)[]>() };
   requesters.set(pack, { order, waiting });
-  if (host.store.descriptors.has(pack)) return onDone();
+  if (host.cache.descriptors.has(pack)) return onDone();
   const running = host.descriptorSearches.get(pack);
   if (running) return void running.push(onDone);
   const callers = [onDone];
@@ -49,7 +49,7 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
   const arrive = (): void => {
     if (isDone || host.life !== life) return;
     isDone = true;
-    host.store.descriptors.add(pack);
+    host.cache.descriptors.add(pack);
     for (const answer of waiting.get(host)?.splice(0) ?? []) answer();
     host.descriptorSearches.delete(pack);
     for (const caller of callers) caller();
@@ -57,14 +57,14 @@ function findDescriptor(host: Host, pack: SimPack, bytes: number, onDone: () => 
   const isUsable = (other: Host): boolean => other.isAlive && !wire.isBlocked(other.endpoint, host.endpoint);
   const request = (parent: Host | undefined, timeoutMs: number): void => {
     if (isDone) return;
-    const source = parent ?? candidates.find((other) => isUsable(other) && other.store.descriptors.has(pack));
+    const source = parent ?? candidates.find((other) => isUsable(other) && other.cache.descriptors.has(pack));
     // The model assumes that a host can always get a signed manifest from somewhere.
-    if (!source || host.store.descriptors.has(pack)) return arrive();
+    if (!source || host.cache.descriptors.has(pack)) return arrive();
     const answer = (): void => {
       if (source.isAlive) wire.send(source.endpoint, host.endpoint, bytes, arrive);
     };
     wire.send(host.endpoint, source.endpoint, LOOKUP_BYTES, () => {
-      if (source.store.descriptors.has(pack)) answer();
+      if (source.cache.descriptors.has(pack)) answer();
       else waiting.set(source, [...(waiting.get(source) ?? []), answer]);
     });
     host.after(timeoutMs, () => request(undefined, 2 * timeoutMs));

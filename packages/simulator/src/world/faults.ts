@@ -67,7 +67,7 @@ function beginOnHost(host: Host, fault: Extract<StormFault, { readonly host: num
       return undefined;
     case 'restart':
       if (host.isAlive) return undefined;
-      host.store.tear(fault.tornChunks);
+      host.cache.tear(fault.tornChunks);
       host.restart();
       return undefined;
     case 'stall': {

@@ -8,7 +8,7 @@ export interface OriginRequest {
   readonly reader: Host;
   readonly bytes: number;
   /** Whether the bytes go to the disk of the host. */
-  readonly isStored: boolean;
+  readonly isCached: boolean;
   /** Never called during another call, or after `stop`. */
   readonly onEnd: (isComplete: boolean) => void;
 }
@@ -29,9 +29,9 @@ export class OriginRead implements Flow {
   #isStopped = false;
 
   constructor(request: OriginRequest) {
-    const { reader, bytes, isStored } = request;
+    const { reader, bytes, isCached } = request;
     const { topology, net } = reader.world;
-    const others = [isStored ? topology.disks[reader.endpoint] : undefined, reader.quota.link];
+    const others = [isCached ? topology.disks[reader.endpoint] : undefined, reader.quota.link];
     this.links = [...topology.path(topology.glance, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#sentBytes = bytes;

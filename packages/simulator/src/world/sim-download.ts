@@ -148,14 +148,14 @@ export class SimDownload implements Download {
     else this.#closeDirect();
   }
 
-  /** Skips what the store has, and reads from the first missing chunk on. */
+  /** Skips what the cache has, and reads from the first missing chunk on. */
   #readDirectly(): void {
     const reader = this.#host;
     const { queue, trace, counts } = reader.world;
     const chunks = (this.#chunks ??= [...this.#wants].flatMap(([segment, set]) =>
       [...set.keys()].flatMap((chunk) => (set[chunk] === 1 ? [[segment, chunk] as const] : [])),
     ));
-    const isPresent = (at: number): boolean => reader.store.copyOf(chunks[at]![0]).has(chunks[at]![1]);
+    const isPresent = (at: number): boolean => reader.cache.copyOf(chunks[at]![0]).has(chunks[at]![1]);
     const before = this.#position;
     while (this.#position < chunks.length && isPresent(this.#position)) this.#position += 1;
     if (this.#position === chunks.length) return this.#end();
@@ -171,7 +171,7 @@ export class SimDownload implements Download {
       this.#retryAtMs = queue.nowMs - this.#failsSinceMs < ORIGIN_FAILS_MS ? queue.nowMs + RETRY_MS : Infinity;
     };
     const span = trace?.begin(queue.nowMs, reader.endpoint, 'originRead', 'direct', { bytes });
-    const read = new OriginRead({ reader, bytes, isStored: false, onEnd });
+    const read = new OriginRead({ reader, bytes, isCached: false, onEnd });
     this.#direct = { read, from: this.#position, seenBytes: 0, span };
     counts.directReads += 1;
   }
@@ -216,10 +216,10 @@ export class SimDownload implements Download {
     if (this.#span !== undefined) trace?.end(queue.nowMs, this.#span, why === undefined ? {} : { error: why });
   }
 
-  /** A download that ends well has delivered all chunks directly, or has them in the store. */
+  /** A download that ends well has delivered all chunks directly, or has them in the cache. */
   #findMissing(): string | undefined {
     if (this.#position === this.#chunks?.length) return undefined;
-    const [segment] = [...this.#wants].find(([one, set]) => this.#host.store.missingOf(one, set) > 0) ?? [];
+    const [segment] = [...this.#wants].find(([one, set]) => this.#host.cache.missingOf(one, set) > 0) ?? [];
     return segment && `the host lacks chunks of pack ${segment.of.index} segment ${segment.segment}`;
   }
 }

@@ -24,7 +24,7 @@ export class SimFetcher implements Fetcher {
   /** `onDone` is never called during this call. */
   fetch(wants: SegmentChunks, onDone: () => void): Fetch {
     const host = this.#host;
-    const open = [...wants].flatMap(([segment, set]) => (host.store.missingOf(segment, set) > 0 ? [segment] : []));
+    const open = [...wants].flatMap(([segment, set]) => (host.cache.missingOf(segment, set) > 0 ? [segment] : []));
     const fetch = { wants, open: new Set(open), receivedBytes: 0, spreadAtMs: -Infinity, onDone };
     this.#fetches.add(fetch);
     if (open.length === 0) host.after(0, () => this.#settle([]));
@@ -39,9 +39,9 @@ export class SimFetcher implements Fetcher {
   }
 
   /** The host has got chunks in another way than by a stream. */
-  stored(segments: readonly Segment[]): void {
+  cached(segments: readonly Segment[]): void {
     const packs = packsOf(segments);
-    this.#send({ holdings: packs.map((pack) => this.#host.store.holding(pack)) });
+    this.#send({ holdings: packs.map((pack) => this.#host.cache.holding(pack)) });
     this.#settle(segments);
     this.#send({ needs: this.#needsOf(packs) });
   }
@@ -53,12 +53,12 @@ export class SimFetcher implements Fetcher {
 
   /** Sends all state to a tracker that does not know this host. */
   onConnect(): void {
-    const { store, world, claimsEverything } = this.#host;
+    const { cache, world, claimsEverything } = this.#host;
     const holdings = claimsEverything
       ? world.packs.all.map(({ id, segments }) => ({ pack: id, whole: [...segments.keys()], partial: [] }))
-      : Array.from(store.descriptors, (pack) => store.holding(pack));
-    const stored = holdings.filter(({ whole, partial }) => whole.length + partial.length > 0);
-    for (let at = 0; at < stored.length; at += MAX_ITEMS) this.#send({ holdings: stored.slice(at, at + MAX_ITEMS) });
+      : Array.from(cache.descriptors, (pack) => cache.holding(pack));
+    const cached = holdings.filter(({ whole, partial }) => whole.length + partial.length > 0);
+    for (let at = 0; at < cached.length; at += MAX_ITEMS) this.#send({ holdings: cached.slice(at, at + MAX_ITEMS) });
     this.#sendAllNeeds();
   }
 
@@ -118,17 +118,17 @@ export class SimFetcher implements Fetcher {
 
   /** Without an outcome, the tracker has cancelled the stream. */
   #end(segment: Segment, outcome: StreamOutcome | 'dropped' | undefined): void {
-    const { store } = this.#host;
+    const { cache } = this.#host;
     const wasNeeded = this.#isNeeded(segment);
     const source = this.#running.get(segment)?.assignment.source;
     this.#stop(segment, outcome ?? 'cancelled');
     let result: StreamEnd['outcome'] | undefined = outcome === 'complete' ? 'partial' : outcome;
-    if (store.copyOf(segment).missing === 0) result = 'whole';
+    if (cache.copyOf(segment).missing === 0) result = 'whole';
     else if (!wasNeeded) result = 'dropped';
-    else if (store.missingOf(segment, this.#wanted(segment)) === 0) result = 'partial';
+    else if (cache.missingOf(segment, this.#wanted(segment)) === 0) result = 'partial';
     if (result) this.#send({ ended: [{ pack: segment.pack, segment: segment.segment, source, outcome: result }] });
-    if (result !== 'whole' && store.copyOf(segment).missing < segment.count && !this.#host.claimsEverything)
-      this.#send({ holdings: [store.holding(segment.of)] });
+    if (result !== 'whole' && cache.copyOf(segment).missing < segment.count && !this.#host.claimsEverything)
+      this.#send({ holdings: [cache.holding(segment.of)] });
     this.#settle([segment]);
     // A fetch that began during the stream needs more of the segment.
     if (result === 'partial' && this.#isNeeded(segment)) this.#send({ needs: this.#needsOf([segment.of]) });
@@ -145,7 +145,7 @@ export class SimFetcher implements Fetcher {
     for (const fetch of this.#fetches) {
       for (const segment of segments) {
         const set = fetch.wants.get(segment);
-        if (set && this.#host.store.missingOf(segment, set) === 0) fetch.open.delete(segment);
+        if (set && this.#host.cache.missingOf(segment, set) === 0) fetch.open.delete(segment);
       }
       if (fetch.open.size > 0) continue;
       this.#fetches.delete(fetch);
@@ -169,12 +169,12 @@ export class SimFetcher implements Fetcher {
   }
 
   #needsOf(packs: readonly SimPack[]): PackNeed[] {
-    const { store, world, claimsEverything } = this.#host;
+    const { cache, world, claimsEverything } = this.#host;
     const open = claimsEverything ? [] : [...new Set([...this.#fetches].flatMap((fetch) => [...fetch.open]))];
     return packs.map((pack) => {
       const segments = open.filter((segment) => segment.of === pack);
       const shares = segments.map((segment) => {
-        const left = store.copyOf(segment).missing - store.missingOf(segment, this.#wanted(segment));
+        const left = cache.copyOf(segment).missing - cache.missingOf(segment, this.#wanted(segment));
         return Math.max(1, Math.floor(WHOLE_SHARE * (1 - left / segment.count)));
       });
       return {

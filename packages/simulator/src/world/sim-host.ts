@@ -5,20 +5,20 @@ import { SimFetcher } from './sim-fetcher.ts';
 import type { SimPack } from './sim-packs.ts';
 import { SimQuota } from './sim-quota.ts';
 import { SimSeeding } from './sim-seeding.ts';
-import { SimStore } from './sim-store.ts';
+import { SimCache } from './sim-cache.ts';
 import { SimTracker } from './sim-tracker.ts';
 import type { Download, Host, World } from './world.ts';
 
 /** As long as a real peer id, so that messages have their real size. */
 const PEER_ID_LENGTH = 52;
 
-/** A node or a seeder. Its store survives a restart, and all else belongs to one process. */
+/** A node or a seeder. Its cache survives a restart, and all else belongs to one process. */
 export class SimHost implements Host {
   readonly world: World;
   readonly endpoint: number;
   readonly peer: PeerId;
   readonly isSeeder: boolean;
-  readonly store: SimStore = new SimStore();
+  readonly cache: SimCache = new SimCache();
   readonly downloads: Set<Download> = new Set();
   /** The downloads that wait for the descriptor of each pack. They share one request. */
   readonly descriptorSearches: Map<SimPack, (() => void)[]> = new Map();

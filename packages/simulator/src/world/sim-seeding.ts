@@ -28,8 +28,8 @@ export class SimSeeding {
     this.#freeAtMs = Math.max(this.#freeAtMs, queue.nowMs) + storm.origin.readDelayMs + readMs;
     seeder.after(this.#freeAtMs - queue.nowMs, () => {
       const wants = packs.chunksOfImage(image);
-      seeder.store.add(wants, queue.nowMs);
-      seeder.fetcher.stored([...wants.keys()]);
+      seeder.cache.add(wants, queue.nowMs);
+      seeder.fetcher.cached([...wants.keys()]);
       signed.add(image);
     });
   }

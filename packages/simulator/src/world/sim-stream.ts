@@ -2,7 +2,7 @@ import type { SegmentResult } from '@quarry/content';
 import type { Flow, FlowEntry, Link } from '../engine/flow-network.ts';
 import { CHUNK_BYTES } from './sim-packs.ts';
 import type { Segment } from './sim-packs.ts';
-import type { Copy } from './sim-store.ts';
+import type { Copy } from './sim-cache.ts';
 import type { Host } from './world.ts';
 
 /** A host verifies and passes on 256 KiB at a time. On a slow link it does so at the latest after this time. */
@@ -61,8 +61,8 @@ export class SimStream implements Flow {
     this.links = [...topology.path(source.endpoint, reader.endpoint), ...others.filter((link) => link !== undefined)];
     this.#request = request;
     this.#chunks = chunks;
-    this.#from = source.store.copyOf(segment);
-    this.#to = reader.store.copyOf(segment);
+    this.#from = source.cache.copyOf(segment);
+    this.#to = reader.cache.copyOf(segment);
     this.#sourceLife = source.isAlive ? source.life : -1;
     const isNew = !reader.takeConnection(source);
     const roundTripMs = wire.hopMs(source.endpoint) + wire.hopMs(reader.endpoint);
@@ -140,7 +140,7 @@ export class SimStream implements Flow {
     this.#lacksSinceMs = Math.min(this.#lacksSinceMs, atMs);
     if (atMs - this.#lacksSinceMs < RECHECK_MS) return 0;
     if (source.fetcher.expects(segment, next)) this.#lacksSinceMs = atMs;
-    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS && source.store.descriptors.has(segment.of)) return 0;
+    if (atMs - this.#lacksSinceMs < ABSENT_AFTER_MS && source.cache.descriptors.has(segment.of)) return 0;
     this.#entry.idleUntilMs = atMs;
     this.#hasSkipped = true;
     this.#chunks = this.#chunks.filter(

@@ -69,8 +69,8 @@ export async function runWorld(world: World, options: SimulationOptions = {}): P
   for (const { host, image, atMs } of storm.shelves)
     queue.at(atMs, () =>
       hosts[host]?.after(0, () => {
-        hosts[host]?.store.add(packs.chunksOfImage(image), queue.nowMs);
-        hosts[host]?.fetcher.stored([...packs.chunksOfImage(image).keys()]);
+        hosts[host]?.cache.add(packs.chunksOfImage(image), queue.nowMs);
+        hosts[host]?.fetcher.cached([...packs.chunksOfImage(image).keys()]);
       }),
     );
   const lastEventMs = Math.max(0, ...storm.unshelves.map(({ atMs }) => atMs), ...restartTimes(storm));

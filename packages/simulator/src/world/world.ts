@@ -17,7 +17,7 @@ import type { SimulatedUnshelve } from '../simulation.ts';
 import type { TraceSink } from '../trace.ts';
 import type { Invariants } from './invariants.ts';
 import type { Segment, SegmentChunks, SimPack, SimPacks } from './sim-packs.ts';
-import type { SimStore } from './sim-store.ts';
+import type { SimCache } from './sim-cache.ts';
 import type { Topology } from './topology.ts';
 import type { Wire } from './wire.ts';
 
@@ -71,7 +71,7 @@ export interface Host {
   readonly endpoint: number;
   readonly peer: PeerId;
   readonly isSeeder: boolean;
-  readonly store: SimStore;
+  readonly cache: SimCache;
   readonly downloads: Set<Download>;
   readonly descriptorSearches: Map<SimPack, (() => void)[]>;
   readonly client: Client;
@@ -139,7 +139,7 @@ export interface Fetch {
 export interface Fetcher {
   fetch(wants: SegmentChunks, onDone: () => void): Fetch;
   abort(fetch: Fetch): void;
-  stored(segments: readonly Segment[]): void;
+  cached(segments: readonly Segment[]): void;
   expects(segment: Segment, chunk: number): boolean;
   readsOrigin(fetch: Fetch): boolean;
   onConnect(): void;

@@ -14,7 +14,7 @@ const HOP_MS = 1.1;
 function idleWorld(): World {
   const hosts = evenStorm(9).hosts.map((host) => ({ ...host, upBytesPerSecond: RATE, downBytesPerSecond: RATE }));
   const world = createWorld(evenStorm(9, { hosts, packs: [{ chunks: 4096 }], origin: { bytesPerSecond: RATE } }));
-  for (const { store } of world.hosts) for (const pack of world.packs.all) store.descriptors.add(pack);
+  for (const { cache } of world.hosts) for (const pack of world.packs.all) cache.descriptors.add(pack);
   return world;
 }
 
@@ -73,14 +73,14 @@ describe('a stream', () => {
     runUntil(world, SEGMENT_MS / 2);
     world.hosts[9]?.die();
     runUntil(world, 1000);
-    const copy = world.hosts[0]?.store.copyOf(world.packs.all[0]?.segments[0] as Segment);
+    const copy = world.hosts[0]?.cache.copyOf(world.packs.all[0]?.segments[0] as Segment);
     expect([seen.outcome, copy?.missing]).toEqual(['failed', 256 - seen.chunksAtMs.length]);
     expect(seen.chunksAtMs.length).toBeGreaterThan(100);
   });
 
   test('gets the chunks that its source has, and hears after a grace time that the others are absent', () => {
     const world = idleWorld();
-    world.hosts[1]?.store.add(world.packs.chunksOfRuns([{ pack: 0, firstChunk: 100, chunkCount: 50 }]), 0);
+    world.hosts[1]?.cache.add(world.packs.chunksOfRuns([{ pack: 0, firstChunk: 100, chunkCount: 50 }]), 0);
     const seen = read(world, 0, 1);
     runUntil(world, 5000);
     expect([seen.outcome, seen.chunksAtMs.length]).toEqual(['absent', 50]);
@@ -95,7 +95,7 @@ describe('a stream', () => {
   ] as const)('from a liar of the kind %s is %s after a second', (lie, outcome, chunks) => {
     const world = idleWorld();
     const liar = world.hosts[1] as Host;
-    liar.store.add(world.packs.chunksOfImage(0), 0);
+    liar.cache.add(world.packs.chunksOfImage(0), 0);
     liar.lie = lie;
     const seen = read(world, 0, 1);
     runUntil(world, 1000);

@@ -38,7 +38,7 @@ const INSTANCES_PER_HOST = 3;
 const SIGNING = { everyMs: 200, limitMs: 600_000 };
 const LISTING = { everyMs: 20, limitMs: 60_000 };
 const REDRAW_MS = 200;
-/** Space for the snapshots, their copies in Glance and on the hosts, and the stores, as a multiple of one image. */
+/** Space for the snapshots, their copies in Glance and on the hosts, and the caches, as a multiple of one image. */
 const ROOM = 40;
 const NOTHING: HostSummary = { disk: 0, peers: 0, store: 0 };
 

@@ -30,7 +30,7 @@ export async function awaitRest(
   let before = '';
   for (let poll = 1; ; poll += 1) {
     const statuses = await Promise.all(machines.map(({ daemon }) => daemon.client.call(showStatus, {}, { signal })));
-    const state = JSON.stringify(statuses.map(({ store, members }) => [store, members]));
+    const state = JSON.stringify(statuses.map(({ cache, members }) => [cache, members]));
     quietPolls = state === before && !statuses.some(isWorking) ? quietPolls + 1 : 0;
     before = state;
     const isReached = quietPolls >= QUIET_POLLS[length];

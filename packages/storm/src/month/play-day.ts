@@ -48,7 +48,7 @@ export async function playDay(stage: MonthStage, planned: PlannedDay): Promise<D
     storeBytes: sumOf([...evening.storeBytes, ...morning.storeBytes], ([, bytes]) => bytes),
     aloneBytes: evening.aloneBytes + morning.aloneBytes,
     cpuSeconds,
-    cacheParts: Object.fromEntries(statuses.map(({ host, store }) => [host, store.presentBytes / store.maxBytes])),
+    cacheParts: Object.fromEntries(statuses.map(({ host, cache }) => [host, cache.presentBytes / cache.maxBytes])),
     isCutShort: rests.some(({ isReached }) => !isReached),
     seconds: (clock.now() - beganMs) / 1000,
   };

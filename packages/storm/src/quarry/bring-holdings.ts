@@ -50,7 +50,7 @@ export async function bringHoldings(stage: Stage, cluster: StormCluster, plan: H
   if (storm.holdings.length === 0) return;
   await Promise.all(
     storm.hosts.map((_, host) =>
-      slots.run(() => checkStored(stage, nodeOf(cluster, host), host, copiedBytes), { signal }),
+      slots.run(() => checkCached(stage, nodeOf(cluster, host), host, copiedBytes), { signal }),
     ),
   );
 }
@@ -127,8 +127,8 @@ async function prefetch(at: ClusterDaemon, images: readonly string[], { signal }
     );
 }
 
-/** A node stores chunks shortly after it has sent them to the client. */
-async function checkStored(
+/** A node caches chunks shortly after it has sent them to the client. */
+async function checkCached(
   { storm, clock, signal }: Stage,
   node: ClusterDaemon,
   host: number,
@@ -136,7 +136,7 @@ async function checkStored(
 ): Promise<void> {
   const chunks = storm.holdings.reduce((sum, stored) => (stored.host === host ? sum + stored.run.chunkCount : sum), 0);
   const wantedBytes = chunks * limits.fixedChunkBytes + (copiedBytes.get(node.nodeId) ?? 0);
-  // The storm counts all tables of a qcow2 file, but a node does not store those that are empty or equal.
+  // The storm counts all tables of a qcow2 file, but a node does not cache those that are empty or equal.
   const hasShelved = storm.images.some(({ shelvedOn }) => shelvedOn === host);
   // A copy also brings the chunks of its base image, if the host lacks them.
   const hasCopies = hasShelved || copiedBytes.has(node.nodeId);
@@ -144,7 +144,7 @@ async function checkStored(
   const baseChunks = storm.images.reduce((sum, { runs }, image) => sum + (bases.has(image) ? chunksOf(runs) : 0), 0);
   const maxBytes = wantedBytes + (hasCopies ? baseChunks * limits.fixedChunkBytes : 0);
   await pollUntilSolved({ clock, signal }, { everyMs: POLL_MS, limitMs: PRESENT_WITHIN_MS }, async () => {
-    const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).store;
+    const { presentBytes } = (await node.client.call(showStatus, {}, { signal })).cache;
     if (presentBytes <= maxBytes && (hasShelved || presentBytes >= wantedBytes)) return undefined;
     return `${node.name} must have ${wantedBytes} bytes when the storm begins, but has ${presentBytes}`;
   });

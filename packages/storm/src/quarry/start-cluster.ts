@@ -120,13 +120,13 @@ export async function startCluster(stage: Stage, options: ClusterOptions): Promi
     return node;
   };
 
-  // The default size of a store can be more than is free here. The console would then warn about it.
+  // The default size of a cache can be more than is free here. The console would then warn about it.
   const { bavail, bsize } = await statfs(directory);
-  const storeSize = ['--cache-size', `${Math.ceil((bavail * bsize) / 2 / 2 ** 20)}MiB`];
+  const cacheSize = ['--cache-size', `${Math.ceil((bavail * bsize) / 2 / 2 ** 20)}MiB`];
   for (let index = 0; index < options.seeders; index += 1) {
     const seeder = await start(
       { name: `s${index}`, place: network.origin, host: undefined },
-      (at) => [...seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...storeSize],
+      (at) => [...seederWords(plan, { index, images: options.seeded, bootstrap: bootstrap(), ...at }), ...cacheSize],
       stage,
     );
     seeders.push(seeder);

@@ -80,7 +80,7 @@ export async function warmUp(stage: Stage, cluster: StormCluster, ids: readonly 
   const holders = new Set(cluster.nodes.filter((node) => node !== undefined));
   await pollUntilSolved(stage, { everyMs: POLL_MS, limitMs: emptyWithinMs(holders.size) }, async () => {
     for (const node of holders) {
-      if ((await node.client.call(showStatus, {}, { signal })).store.presentBytes === 0) holders.delete(node);
+      if ((await node.client.call(showStatus, {}, { signal })).cache.presentBytes === 0) holders.delete(node);
       else await node.client.call(evictPacks, { maxBytes: 0 }, { signal });
     }
     const names = [...holders].map(({ name }) => name).join(', ');

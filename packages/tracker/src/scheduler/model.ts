@@ -133,7 +133,7 @@ export class Need {
   bytes = 1;
   share = 0;
   /** The share that the host had when the need began. */
-  storedShare = 0;
+  cachedShare = 0;
   /** See `UrgentNeed.position`. Undefined: the need is not urgent. */
   urgentPosition: number | undefined;
   /** See `StreamProgress.position`. */

@@ -32,7 +32,7 @@ interface Report {
 export function recordProgress(stream: Stream, { permille, usualRate, nowMs }: Report): void {
   const { need, source, parent, total, lag, stall, urgentStall } = stream;
   const share = stream.isWhole ? 1 : need.share;
-  const streamBytes = need.bytes * Math.max(1 / WHOLE_SHARE, share - need.storedShare);
+  const streamBytes = need.bytes * Math.max(1 / WHOLE_SHARE, share - need.cachedShare);
   const bytes = (Math.max(0, permille - need.permille) * streamBytes) / 1000;
   const elapsedMs = nowMs - stream.reportedAtMs;
 

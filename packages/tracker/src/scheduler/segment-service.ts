@@ -35,7 +35,7 @@ export function serveSegments(
     const byHost = new Map<PeerId, PackHolding[]>();
     for (const pack of new Set(holdingsQuery.decode(bytes).packs))
       for (const [peer, holding] of scheduler.holdings(pack)) byHost.set(peer, [...(byHost.get(peer) ?? []), holding]);
-    return holdingsAnswer.encode({ hosts: [...byHost].map(([peer, stored]) => ({ peer, holdings: stored })) });
+    return holdingsAnswer.encode({ hosts: [...byHost].map(([peer, cached]) => ({ peer, holdings: cached })) });
   };
   const atRisk: Answerer = ({ peer, bytes }) =>
     atRiskAnswer.encode(scheduler.atRisk(peer, atRiskQuery.decode(bytes).minHolders));

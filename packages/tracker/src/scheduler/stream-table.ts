@@ -111,7 +111,7 @@ export class StreamTable {
   }
 
   #activate(host: Host, wanted: PackNeed): void {
-    const { pack, segments, shares, storedShares, segmentBytes, hasOrigin, isBackground = false, urgent } = wanted;
+    const { pack, segments, shares, cachedShares, segmentBytes, hasOrigin, isBackground = false, urgent } = wanted;
     host.backlog.delete(pack);
     for (const [position, index] of segments.entries()) {
       if (index >= MAX_SEGMENTS_PER_PACK) continue;
@@ -122,7 +122,7 @@ export class StreamTable {
       this.idleSegments.delete(segment);
       const need = host.needs.get(segment) ?? new Need(host, segment, this.#nextRank++);
       if (!host.needs.has(segment)) {
-        need.storedShare = (storedShares?.[position] ?? 0) / WHOLE_SHARE;
+        need.cachedShare = (cachedShares?.[position] ?? 0) / WHOLE_SHARE;
         this.#enqueue(need);
       }
       host.needs.set(segment, need);

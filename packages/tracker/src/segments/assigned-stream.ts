@@ -28,7 +28,7 @@ export class AssignedStream {
   waitedAtMs: number | undefined;
   /** Whether a reader waited for it at the last decision. */
   isAwaited = false;
-  /** Whether the store had all its chunks at the last tick. */
+  /** Whether the cache had all its chunks at the last tick. */
   wasOvertaken = false;
   readonly #beganAtMs: number;
   /** Plain bytes that this stream is to bring, and that the first of the streams that it replaces was to bring. */

@@ -43,11 +43,11 @@ export class FetchTable {
       const entry = fetch.packs.get(pack);
       if (!entry) continue;
       descriptor = entry.descriptor;
-      const kind = fetch.isUnstored ? 'unstored' : fetch.priority;
+      const kind = fetch.isUncached ? 'uncached' : fetch.priority;
       addAll((sets[kind] ??= createChunkSet(descriptor.chunkCount)), entry.missing);
     }
     const inSegment = (segment: number): SegmentLack => ({
-      unstored: chunksIn(sets.unstored, segment),
+      uncached: chunksIn(sets.uncached, segment),
       urgent: chunksIn(sets.urgent, segment),
       normal: chunksIn(sets.normal, segment),
       readAhead: chunksIn(sets.readAhead, segment),
@@ -108,21 +108,21 @@ export class FetchTable {
 
   /** Records stored chunks, and returns the fetches that lacked them. Unstored fetches still need the bytes. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
-    const served = [...this.all].filter((fetch) => !fetch.isUnstored && fetch.lacking(pack, want) !== 0);
+    const served = [...this.all].filter((fetch) => !fetch.isUncached && fetch.lacking(pack, want) !== 0);
     creditOnce(served, pack, want, from);
     for (const fetch of served) this.#advanced(fetch);
     return served;
   }
 
   /** Records that the chunks have arrived in memory. Resolves when no fetch uses their bytes any more. */
-  arrivedUnstored(piece: VerifiedPiece, from: Provenance): Promise<unknown> {
+  arrivedUncached(piece: VerifiedPiece, from: Provenance): Promise<unknown> {
     const pack = piece.descriptor.id;
-    const served = [...this.all].filter((fetch) => fetch.isUnstored && fetch.lacking(pack, piece) !== 0);
+    const served = [...this.all].filter((fetch) => fetch.isUncached && fetch.lacking(pack, piece) !== 0);
     creditOnce(served, pack, piece, from);
     const uses: Promise<void>[] = [];
     for (const fetch of served) {
       try {
-        uses.push(Promise.resolve(fetch.options.onUnstored?.(piece)));
+        uses.push(Promise.resolve(fetch.options.onUncached?.(piece)));
         this.#advanced(fetch);
       } catch (error) {
         this.fail(fetch, error);
@@ -131,12 +131,12 @@ export class FetchTable {
     return Promise.allSettled(uses);
   }
 
-  /** An upload or a copy has written chunks, or the store has dropped some. Undefined: the pack is gone. */
-  storeChanged(pack: PackId, present: ChunkSet | undefined): void {
+  /** An upload or a copy has written chunks, or the cache has dropped some. Undefined: the pack is gone. */
+  cacheChanged(pack: PackId, present: ChunkSet | undefined): void {
     for (const fetch of this.all) {
-      if (!fetch.packs.has(pack) || fetch.isUnstored) continue;
+      if (!fetch.packs.has(pack) || fetch.isUncached) continue;
       if (!present) this.giveUp(fetch, 'The image was deleted');
-      else if (fetch.storeChanged(pack, present)) this.#advanced(fetch);
+      else if (fetch.cacheChanged(pack, present)) this.#advanced(fetch);
     }
   }
 

@@ -1,5 +1,5 @@
 import type { ChunkSet, PackId, PeerId, SegmentResult, SourceKind, Swarm } from '@quarry/content';
-import type { PackStore, Transfer } from '@quarry/content';
+import type { PackCache, Transfer } from '@quarry/content';
 import type { Network } from '@quarry/network';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
@@ -8,7 +8,7 @@ export interface FetcherDeps {
   readonly client: TrackerClient;
   readonly network: Pick<Network, 'call'>;
   readonly transfer: Pick<Transfer, 'receive'>;
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly clock: Clock;
   readonly logger: Logger;
   /** Called for a source that has sent wrong data on purpose. */

@@ -6,7 +6,7 @@ import type { Fetcher, FetcherDeps, FetcherFigures, StreamEvent } from './fetche
 import { Receiving } from './receiving.ts';
 import { createReporter } from './reporter.ts';
 import type { Reporter } from './reporter.ts';
-import { isUnstored, RunningFetch } from './running-fetch.ts';
+import { isUncached, RunningFetch } from './running-fetch.ts';
 import type { FetchOptions, WantedPack } from './running-fetch.ts';
 import { REPORT_MS, segmentChannel, UNTRUSTED_SPREAD_MS } from './segment-messages.ts';
 import type { SegmentNotice } from './segment-messages.ts';
@@ -36,7 +36,7 @@ class SegmentFetcher {
   #closed: SwarmError | undefined;
 
   constructor(deps: FetcherDeps, giveUpMs: number) {
-    const { client, store, clock } = deps;
+    const { client, cache, clock } = deps;
     this.#deps = deps;
     this.#giveUpMs = giveUpMs;
     this.#fetches = new FetchTable(clock, (fetch) => this.#reportNeeds(fetch));
@@ -48,7 +48,7 @@ class SegmentFetcher {
       onNotice: (notice) => this.#handle(notice),
     });
     this.#reporter = createReporter({
-      store,
+      cache,
       send,
       review: (changed) => this.#review(changed),
       needsOf: (pack) => this.#receiving.planner.needsOf(pack),
@@ -56,17 +56,17 @@ class SegmentFetcher {
     });
     this.#receiving = new Receiving(deps, this.#fetches, this.#reporter);
     this.#stop = [
-      store.onPresent(
+      cache.onPresent(
         (pack, piece, mask) => this.#receiving.notePresent(pack, { piece, mask }) || this.#reporter.changed(pack),
       ),
-      store.onAbsent((pack) => this.#reporter.changed(pack)),
+      cache.onAbsent((pack) => this.#reporter.changed(pack)),
     ];
   }
 
   async fetch(wants: readonly PackWant[], options: FetchOptions): Promise<FetchReport> {
-    const { store, clock } = this.#deps;
+    const { cache, clock } = this.#deps;
     const { signal } = options;
-    const reference = store.reference(wants.map(({ pack }) => pack));
+    const reference = cache.reference(wants.map(({ pack }) => pack));
     let onAbort = (): void => {};
     try {
       const isDescribed = wants.every(({ descriptor }) => descriptor !== undefined);
@@ -121,12 +121,12 @@ class SegmentFetcher {
   }
 
   async #describe(want: PackWant, { signal }: FetchOptions): Promise<PackWant> {
-    return { ...want, descriptor: want.descriptor ?? (await this.#deps.store.findPack(want.pack, { signal })) };
+    return { ...want, descriptor: want.descriptor ?? (await this.#deps.cache.findPack(want.pack, { signal })) };
   }
 
   #wantedPackOf({ pack, chunks, descriptor }: PackWant, options: FetchOptions): WantedPack {
-    const present = isUnstored(options) ? undefined : this.#deps.store.present(pack);
-    if (descriptor && (present || isUnstored(options))) return { descriptor, chunks, present };
+    const present = isUncached(options) ? undefined : this.#deps.cache.present(pack);
+    if (descriptor && (present || isUncached(options))) return { descriptor, chunks, present };
     throw new SwarmError('SWARM_NO_SOURCE', `pack ${pack} is not in the cache of this host`, { details: { pack } });
   }
 
@@ -144,7 +144,7 @@ class SegmentFetcher {
   #review(changed: ReadonlySet<PackId>): void {
     if (this.#closed) return;
     for (const pack of changed) {
-      this.#fetches.storeChanged(pack, this.#deps.store.present(pack));
+      this.#fetches.cacheChanged(pack, this.#deps.cache.present(pack));
       this.#fetches.forgetUnneeded(pack);
     }
     this.#receiving.review();

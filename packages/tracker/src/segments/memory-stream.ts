@@ -6,7 +6,7 @@ import { createBufferAllocator, type Abortable, type Clock } from '@quarry/runti
 const BUFFER_BYTES = 2 * 2 ** 20;
 
 /**
- * Like `Transfer.receive`, without the store. If the stream is complete, `onPiece` gets its pieces before `done`. Their
+ * Like `Transfer.receive`, without the cache. If the stream is complete, `onPiece` gets its pieces before `done`. Their
  * bytes are valid until its promise has settled.
  */
 export type ReceiveInMemory = (

@@ -1,4 +1,4 @@
-/** Starts the transfer of an assigned stream: from a host into the store or into memory, or from the origin. */
+/** Starts the transfer of an assigned stream: from a host into the cache or into memory, or from the origin. */
 import { intersect, isEmpty } from '@quarry/content';
 import type { ChunkSet, PackId, SegmentStream, VerifiedPiece } from '@quarry/content';
 import { isCodedError } from '@quarry/runtime';
@@ -16,14 +16,14 @@ const ORIGIN_RETRY_MS = 2000;
 
 interface OpenerEvents {
   readonly onOriginFailure: (fetch: RunningFetch) => void;
-  readonly onUnstored: (stream: AssignedStream, piece: VerifiedPiece) => Promise<unknown>;
+  readonly onUncached: (stream: AssignedStream, piece: VerifiedPiece) => Promise<unknown>;
 }
 
 /** The result returns undefined if the source is unknown. */
 export function createStreamOpener(
-  { client, transfer, store, clock, logger }: FetcherDeps,
+  { client, transfer, cache, clock, logger }: FetcherDeps,
   fetches: FetchTable,
-  { onOriginFailure, onUnstored }: OpenerEvents,
+  { onOriginFailure, onUncached }: OpenerEvents,
 ): (stream: AssignedStream) => SegmentStream | undefined {
   const receiveInMemory = createMemoryStreams(transfer, clock);
 
@@ -49,14 +49,14 @@ export function createStreamOpener(
     const { assignment, descriptor, isInMemory } = stream.plan;
     const { pack, segment } = assignment;
     const { signal } = stream.abort;
-    const chunks = chunkSetOf(descriptor.chunkCount, stream.left(store.present(pack)));
+    const chunks = chunkSetOf(descriptor.chunkCount, stream.left(cache.present(pack)));
     if (assignment.source === undefined)
-      return receiveFromOrigin({ store, clock }, { descriptor, parts: originParts(pack, chunks) }, { signal });
+      return receiveFromOrigin({ cache, clock }, { descriptor, parts: originParts(pack, chunks) }, { signal });
     const source = client.members().get(assignment.source);
     if (!source) return undefined;
     const isUrgent = stream.plan.urgent.length > 0 || stream.isAwaited;
     const request = { source, descriptor, segment, chunks, isUrgent, skipsMissing: assignment.isFromPart };
     if (!isInMemory) return transfer.receive(request, { signal });
-    return receiveInMemory(request, { signal, onPiece: (piece) => onUnstored(stream, piece) });
+    return receiveInMemory(request, { signal, onPiece: (piece) => onUncached(stream, piece) });
   };
 }

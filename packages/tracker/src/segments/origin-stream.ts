@@ -1,5 +1,5 @@
 import { intersect, plainBytesOf } from '@quarry/content';
-import type { ChunkSet, OriginSource, PackDescriptor, PackStore, SegmentStream } from '@quarry/content';
+import type { ChunkSet, OriginSource, PackDescriptor, PackCache, SegmentStream } from '@quarry/content';
 import type { Abortable, Clock } from '@quarry/runtime';
 
 /** Chunks of one segment that an origin is to bring. */
@@ -9,13 +9,13 @@ export interface OriginPart {
   readonly onError: (error: unknown) => void;
 }
 
-/** Reads a segment that no host has from origins into the store. The origins apply the limit. */
+/** Reads a segment that no host has from origins into the cache. The origins apply the limit. */
 export function receiveFromOrigin(
-  deps: { readonly store: Pick<PackStore, 'present'>; readonly clock: Clock },
+  deps: { readonly cache: Pick<PackCache, 'present'>; readonly clock: Clock },
   { descriptor, parts }: { readonly descriptor: PackDescriptor; readonly parts: Iterable<OriginPart> },
   { signal }: Abortable,
 ): SegmentStream {
-  const { store, clock } = deps;
+  const { cache, clock } = deps;
   const beganAtMs = clock.now();
   let wireBytes = 0;
   let plainBytes = 0;
@@ -33,7 +33,7 @@ export function receiveFromOrigin(
       if (!signal.aborted) onError(error);
       return false;
     } finally {
-      const present = store.present(descriptor.id);
+      const present = cache.present(descriptor.id);
       if (present) plainBytes += plainBytesOf(descriptor, intersect(chunks, present));
     }
   };

@@ -10,7 +10,7 @@ import { countInSegment } from './segment-sets.ts';
 export interface SegmentNeed {
   readonly segment: number;
   readonly share: number;
-  readonly storedShare: number;
+  readonly cachedShare: number;
   /** See `UrgentNeed.position`. Undefined: the need is not urgent. */
   readonly position: number | undefined;
   readonly hasStream: boolean;
@@ -31,12 +31,12 @@ export function sharesOf(
   segment: number,
   { chunks, isInMemory }: Pick<StreamRequest, 'chunks' | 'isInMemory'>,
   present: ChunkSet | undefined,
-): Pick<SegmentNeed, 'share' | 'storedShare'> {
+): Pick<SegmentNeed, 'share' | 'cachedShare'> {
   const { count } = segmentChunks(chunkCount, segment);
-  const stored = present && !isInMemory ? countInSegment(present, segment) : 0;
+  const cached = present && !isInMemory ? countInSegment(present, segment) : 0;
   const shareOf = (part: number): number => Math.floor((WHOLE_SHARE * part) / count);
   const maxShare = isInMemory ? WHOLE_SHARE - 1 : WHOLE_SHARE;
-  return { share: Math.max(1, Math.min(maxShare, shareOf(stored + chunks.length))), storedShare: shareOf(stored) };
+  return { share: Math.max(1, Math.min(maxShare, shareOf(cached + chunks.length))), cachedShare: shareOf(cached) };
 }
 
 /** See `UrgentNeed.position`. Undefined if there are no urgent chunks. */
@@ -69,7 +69,7 @@ export function messageOfNeeds(pack: PackId, { segments, segmentBytes, hasOrigin
     segmentBytes,
     segments: segments.map(({ segment }) => segment),
     shares: segments.map(({ share }) => share),
-    storedShares: segments.map(({ storedShare }) => storedShare),
+    cachedShares: segments.map(({ cachedShare }) => cachedShare),
     hasOrigin,
     isBackground,
     urgent: segments.flatMap(({ segment, position }) => (position === undefined ? [] : { segment, position })),

@@ -1,6 +1,6 @@
 /** Applies `nextGate` and `decideRequest` to the fetches and streams of this host. */
 import { fullChunkSet, minus, segmentCount } from '@quarry/content';
-import type { PackId, PackStore } from '@quarry/content';
+import type { PackId, PackCache } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import type { TrackerClient } from '../service.ts';
 import { decideRequest, RETURN_MS } from './stream-request.ts';
@@ -15,11 +15,11 @@ import { chunksIn, isWholeIn } from './segment-sets.ts';
 import type { Streams } from './streams.ts';
 import { firstGate, mayRun, nextGate } from './priority-gate.ts';
 
-const NO_LACK: SegmentLack = { unstored: [], urgent: [], normal: [], readAhead: [], background: [] };
+const NO_LACK: SegmentLack = { uncached: [], urgent: [], normal: [], readAhead: [], background: [] };
 
 interface PlannerDeps {
   readonly client: Pick<TrackerClient, 'isSeeder'>;
-  readonly store: Pick<PackStore, 'present'>;
+  readonly cache: Pick<PackCache, 'present'>;
   readonly clock: Clock;
 }
 
@@ -49,7 +49,7 @@ export class Planner {
 
   /** Decides which fetches are paused, and which streams must stop. */
   review(): Review {
-    const { store, clock } = this.#deps;
+    const { cache, clock } = this.#deps;
     const nowMs = clock.now();
     const before = this.#gate;
     const gate = nextGate(before, this.#fetches.activePriorities(), nowMs);
@@ -60,7 +60,7 @@ export class Planner {
       const { assignment } = stream.plan;
       const request = decideRequest(
         this.#lackOf(assignment),
-        stream.state(store.present(assignment.pack), nowMs),
+        stream.state(cache.present(assignment.pack), nowMs),
         gate,
       );
       if (request.keepsStream) stream.setAwaited(request.urgent.length > 0, nowMs);
@@ -81,14 +81,14 @@ export class Planner {
 
   /** Undefined: this host asks for nothing of the segment. */
   planOf(assignment: Assignment): StreamPlan | undefined {
-    const { client, store } = this.#deps;
+    const { client, cache } = this.#deps;
     const { pack, segment, source: from, isWhole } = assignment;
     const packLack = this.#fetches.lackOf(pack);
     if (!packLack) return undefined;
     const { descriptor } = packLack;
     const lack = packLack.inSegment(segment);
     const { urgent, isInMemory, chunks: requested } = decideRequest(lack, undefined, this.#gate);
-    const present = store.present(pack);
+    const present = cache.present(pack);
     if (requested.length === 0 || (isInMemory && from === undefined)) return undefined;
     const takesAll = isWhole && from !== undefined && urgent.length === 0 && present !== undefined;
     const chunks = takesAll ? chunksIn(minus(fullChunkSet(descriptor.chunkCount), present), segment) : requested;
@@ -103,7 +103,7 @@ export class Planner {
     const streamed = this.#streams.current().find(({ plan }) => plan.assignment.pack === pack);
     const descriptor = lack?.descriptor ?? streamed?.plan.descriptor;
     if (!descriptor) return NO_NEEDS;
-    const present = this.#deps.store.present(pack);
+    const present = this.#deps.cache.present(pack);
     const segments: SegmentNeed[] = [];
     const requested: number[] = [];
     for (let segment = 0; segment < segmentCount(descriptor.chunkCount); segment += 1) {

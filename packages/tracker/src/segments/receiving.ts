@@ -28,25 +28,25 @@ export class Receiving {
   readonly #alarm;
 
   constructor(deps: FetcherDeps, fetches: FetchTable, reporter: Reporter) {
-    const { store, clock } = deps;
+    const { cache, clock } = deps;
     this.#deps = deps;
     this.#fetches = fetches;
     this.#reporter = reporter;
     this.#alarm = createAlarm(clock, () => reporter.reviewSoon());
     const open = createStreamOpener(deps, fetches, {
       onOriginFailure: (fetch) => fetch.packs.keys().forEach((pack) => reporter.changed(pack)),
-      onUnstored: (stream, piece) => {
+      onUncached: (stream, piece) => {
         this.#count(stream);
-        return fetches.arrivedUnstored(piece, stream.provenance());
+        return fetches.arrivedUncached(piece, stream.provenance());
       },
     });
     this.streams = new Streams({
-      store,
+      cache,
       clock,
       open,
       onResult: (stream, result) => this.#noteResult(stream, result),
-      onStoreError({ plan }, error) {
-        for (const fetch of fetches.needing(plan.assignment)) if (!fetch.isUnstored) fetches.fail(fetch, error);
+      onCacheError({ plan }, error) {
+        for (const fetch of fetches.needing(plan.assignment)) if (!fetch.isUncached) fetches.fail(fetch, error);
       },
       onEnd: (stream, outcome) => this.#reportEnd(stream, outcome),
     });
@@ -96,15 +96,15 @@ export class Receiving {
     for (const stream of this.streams.current()) {
       this.#count(stream);
       // Something else has written the chunks. The tracker does not watch the stream of a whole segment.
-      const isOvertaken = stream.left(this.#deps.store.present(stream.plan.assignment.pack)).length === 0;
+      const isOvertaken = stream.left(this.#deps.cache.present(stream.plan.assignment.pack)).length === 0;
       if (isOvertaken && stream.wasOvertaken) this.#drop(stream);
       stream.wasOvertaken = isOvertaken;
     }
   }
 
   progress(): StreamProgress[] {
-    const { store } = this.#deps;
-    return this.streams.current().map((stream) => stream.progress(store.present(stream.plan.assignment.pack)));
+    const { cache } = this.#deps;
+    return this.streams.current().map((stream) => stream.progress(cache.present(stream.plan.assignment.pack)));
   }
 
   async close(): Promise<void> {
@@ -157,7 +157,7 @@ export class Receiving {
   }
 
   #isWhole({ pack, segment }: SegmentId): boolean {
-    const present = this.#deps.store.present(pack);
+    const present = this.#deps.cache.present(pack);
     return present !== undefined && isWholeIn(present, segment);
   }
 }

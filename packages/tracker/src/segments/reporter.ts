@@ -1,4 +1,4 @@
-import type { PackId, PackStore } from '@quarry/content';
+import type { PackId, PackCache } from '@quarry/content';
 import type { SendUpdate } from '../service.ts';
 import { needsUpdate, messageOfNeeds, NO_NEEDS } from './pack-needs.ts';
 import type { PackNeeds } from './pack-needs.ts';
@@ -21,7 +21,7 @@ export interface Reporter {
 }
 
 interface ReporterDeps {
-  readonly store: Pick<PackStore, 'inventory' | 'present'>;
+  readonly cache: Pick<PackCache, 'inventory' | 'present'>;
   /** Called before each report, with the packs that have changed. Its own reports join the same update. */
   readonly review: (changed: ReadonlySet<PackId>) => void;
   readonly needsOf: (pack: PackId) => PackNeeds;
@@ -30,7 +30,7 @@ interface ReporterDeps {
 }
 
 export function createReporter(deps: ReporterDeps): Reporter {
-  const { store } = deps;
+  const { cache } = deps;
   /** The holdings and the needs of this host as the tracker knows them. */
   const knownHoldings = new Map<PackId, Omit<PackHolding, 'pack'>>();
   const knownNeeds = new Map<PackId, PackNeeds>();
@@ -47,7 +47,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
       knownNeeds.set(pack, { ...known, segments: known.segments.filter((each) => !met.includes(each.segment)) });
   };
   const newHolding = (pack: PackId): PackHolding[] => {
-    const holding = holdingOf(pack, store.present(pack));
+    const holding = holdingOf(pack, cache.present(pack));
     const { whole = [], partial = [] } = knownHoldings.get(pack) ?? {};
     if (holding.whole.length + holding.partial.length > 0) knownHoldings.set(pack, holding);
     else knownHoldings.delete(pack);
@@ -120,7 +120,7 @@ export function createReporter(deps: ReporterDeps): Reporter {
     reportAll() {
       knownHoldings.clear();
       knownNeeds.clear();
-      for (const { pack } of store.inventory({ skipsEmpty: true })) changed.add(pack);
+      for (const { pack } of cache.inventory({ skipsEmpty: true })) changed.add(pack);
       reportProgress();
     },
   };

@@ -12,7 +12,7 @@ export type FetchOptions = NonNullable<Parameters<Swarm['fetch']>[1]>;
 export interface WantedPack {
   readonly descriptor: PackDescriptor;
   readonly chunks: ChunkSet;
-  /** Undefined: the fetch does not use the store. */
+  /** Undefined: the fetch does not use the cache. */
   readonly present: ChunkSet | undefined;
 }
 
@@ -40,8 +40,8 @@ export class RunningFetch {
   originFailure: { readonly error: unknown; readonly untilMs: number } | undefined;
   /** See `UNTRUSTED_SPREAD_MS`. */
   believesUntilMs: number | undefined;
-  /** The missing chunks arrive in memory, and go to `onUnstored`. */
-  readonly isUnstored: boolean;
+  /** The missing chunks arrive in memory, and go to `onUncached`. */
+  readonly isUncached: boolean;
   hasFailed = false;
   /** Whether the origin has failed at any time. */
   hasOriginFailed = false;
@@ -55,7 +55,7 @@ export class RunningFetch {
     this.beganAtMs = nowMs;
     this.movedAtMs = nowMs;
     this.receivedAtMs = nowMs;
-    this.isUnstored = isUnstored(options);
+    this.isUncached = isUncached(options);
     for (const { descriptor, chunks, present } of wants) {
       const wanted = this.packs.get(descriptor.id)?.wanted ?? createChunkSet(descriptor.chunkCount);
       addAll(wanted, chunks);
@@ -69,9 +69,9 @@ export class RunningFetch {
     return sumOf(this.#bytes) === this.#wantedBytes;
   }
 
-  /** Chunks of the origin need the store. */
+  /** Chunks of the origin need the cache. */
   get hasOrigin(): boolean {
-    return this.options.origin !== undefined && this.originFailure === undefined && !this.isUnstored;
+    return this.options.origin !== undefined && this.originFailure === undefined && !this.isUncached;
   }
 
   needs({ pack, segment }: SegmentId): boolean {
@@ -97,10 +97,10 @@ export class RunningFetch {
   }
 
   /**
-   * The store has changed in another way than by a stream. Chunks that it has dropped must arrive again. Returns
+   * The cache has changed in another way than by a stream. Chunks that it has dropped must arrive again. Returns
    * whether any chunk was new.
    */
-  storeChanged(pack: PackId, present: ChunkSet): boolean {
+  cacheChanged(pack: PackId, present: ChunkSet): boolean {
     const entry = this.packs.get(pack);
     if (!entry) return false;
     const { descriptor, wanted, missing } = entry;
@@ -138,9 +138,9 @@ export class RunningFetch {
   }
 }
 
-/** Whether a fetch with these options does not use the store. */
-export function isUnstored({ priority, onUnstored }: FetchOptions): boolean {
-  return priority === 'urgent' && onUnstored !== undefined;
+/** Whether a fetch with these options does not use the cache. */
+export function isUncached({ priority, onUncached }: FetchOptions): boolean {
+  return priority === 'urgent' && onUncached !== undefined;
 }
 
 function sumOf(bytes: Record<SourceKind, number>): number {

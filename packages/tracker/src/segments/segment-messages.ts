@@ -41,7 +41,7 @@ export interface PackNeed {
   /** For each of `segments`, how much of it the host will have if it takes only what it needs: 1 to `WHOLE_SHARE`. */
   readonly shares: readonly number[];
   /** For each of `segments`, how much of it the host has already, in the unit of `shares`. Default: nothing. */
-  readonly storedShares?: readonly number[] | undefined;
+  readonly cachedShares?: readonly number[] | undefined;
   /** Whether the host can read the needed chunks from an origin. */
   readonly hasOrigin: boolean;
   /** Whether only background fetches want the pack, so that no user waits for it. */
@@ -79,7 +79,7 @@ export interface StreamEnd extends SegmentId {
    * - `whole`: the host has the whole segment, and needs nothing of it any more.
    * - `partial`: it has all chunks that it needs, but not the whole segment.
    * - `absent`, `failed`, `corrupt`: see `SegmentResult`. The host still needs the segment.
-   * - `dropped`: the host does not need the segment any more, has paused it, or cannot store it.
+   * - `dropped`: the host does not need the segment any more, has paused it, or cannot cache it.
    */
   readonly outcome: 'failed' | 'whole' | 'partial' | 'absent' | 'corrupt' | 'dropped';
 }
@@ -128,7 +128,7 @@ const packNeed = pb.message<PackNeed>('PackNeed', {
   segments: [3, segments],
   shares: [4, shares],
   hasOrigin: [5, pb.bool],
-  storedShares: [6, pb.optional(shares)],
+  cachedShares: [6, pb.optional(shares)],
   urgent: [7, pb.repeated(urgentNeed, MAX_SEGMENTS_PER_PACK)],
   isBackground: [8, pb.optional(pb.bool)],
 });

@@ -11,8 +11,8 @@ export const RETURN_MS = 50;
 
 /** The chunks that the fetches of each priority lack. */
 export interface SegmentLack extends Readonly<Record<FetchPriority, readonly number[]>> {
-  /** Urgent chunks that the store cannot keep. */
-  readonly unstored: readonly number[];
+  /** Urgent chunks that the cache cannot keep. */
+  readonly uncached: readonly number[];
 }
 
 export interface StreamState {
@@ -42,8 +42,8 @@ export interface StreamRequest {
 type Moment = Pick<PriorityGate, 'lowest' | 'isUrgentWaiting' | 'nowMs'>;
 
 export function decideRequest(lack: SegmentLack, stream: StreamState | undefined, gate: Moment): StreamRequest {
-  const isInMemory = lack.unstored.length > 0;
-  const urgent = isInMemory ? lack.unstored : lack.urgent;
+  const isInMemory = lack.uncached.length > 0;
+  const urgent = isInMemory ? lack.uncached : lack.urgent;
   const last = urgent.at(-1);
   if (last !== undefined) {
     const ahead = isInMemory ? [] : lack.readAhead.filter((chunk) => chunk > last);

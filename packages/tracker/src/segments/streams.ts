@@ -1,6 +1,6 @@
 /** Runs the streams that the tracker assigns to this host: at most one for each segment. */
 import { chunksPerSegment } from '@quarry/content';
-import type { PackId, PackStore, PieceWant, SegmentResult, SegmentStream } from '@quarry/content';
+import type { PackId, PackCache, PieceWant, SegmentResult, SegmentStream } from '@quarry/content';
 import type { Clock } from '@quarry/runtime';
 import { AssignedStream } from './assigned-stream.ts';
 import type { StreamPlan } from './assigned-stream.ts';
@@ -10,12 +10,12 @@ import type { SegmentId } from './segment-messages.ts';
 const STOPPED = new Error('the stream is no longer needed, or has another source');
 
 export interface StreamsDeps {
-  readonly store: Pick<PackStore, 'reference'>;
+  readonly cache: Pick<PackCache, 'reference'>;
   readonly clock: Clock;
   /** Starts the transfer. Undefined: the source is unknown. */
   readonly open: (stream: AssignedStream) => SegmentStream | undefined;
   readonly onResult: (stream: AssignedStream, result: SegmentResult) => void;
-  readonly onStoreError: (stream: AssignedStream, error: unknown) => void;
+  readonly onCacheError: (stream: AssignedStream, error: unknown) => void;
   /** The stream has ended by itself, and not by `stop`. `aborted`: its source is not to blame. */
   readonly onEnd: (stream: AssignedStream, outcome: SegmentResult['outcome']) => void;
 }
@@ -43,7 +43,7 @@ export class Streams {
     return [...this.#current.values()];
   }
 
-  /** The stream that has written these chunks into the store. Undefined: something else has. */
+  /** The stream that has written these chunks into the cache. Undefined: something else has. */
   writerOf(pack: PackId, { piece, mask }: PieceWant): AssignedStream | undefined {
     for (const stream of this.#unfinished) {
       const { descriptor, assignment, chunks, isInMemory } = stream.plan;
@@ -62,7 +62,7 @@ export class Streams {
     this.stop(assignment);
     const isWriter = (other: AssignedStream): boolean =>
       !other.plan.isInMemory && keyOf(other.plan.assignment) === keyOf(assignment);
-    // A stream into memory does not wait for a store that may hang.
+    // A stream into memory does not wait for a cache that may hang.
     const earlier = isInMemory ? [] : [...this.#unfinished].filter(isWriter);
     this.#current.set(keyOf(assignment), stream);
     this.#unfinished.add(stream);
@@ -83,7 +83,7 @@ export class Streams {
 
   async #run(stream: AssignedStream, earlier: readonly AssignedStream[]): Promise<void> {
     const { assignment } = stream.plan;
-    const reference = this.#deps.store.reference([assignment.pack]);
+    const reference = this.#deps.cache.reference([assignment.pack]);
     if (earlier.length > 0) await Promise.all(earlier.map(({ ended }) => ended.promise));
     const outcome = stream.abort.signal.aborted ? 'aborted' : await this.#receive(stream);
     reference.release();
@@ -103,7 +103,7 @@ export class Streams {
       // The transfer itself aborts a stream only when it closes.
       return result.outcome === 'aborted' ? 'failed' : result.outcome;
     } catch (error) {
-      this.#deps.onStoreError(stream, error);
+      this.#deps.onCacheError(stream, error);
       return 'aborted';
     }
   }

@@ -16,7 +16,7 @@ import {
 const chunks = fc.subarray([0, 1, 2, 3, 4, 5, 6, 7]);
 const rarely = fc.oneof(fc.constant([]), chunks);
 const lacks: fc.Arbitrary<SegmentLack> = fc.record({
-  unstored: fc.oneof(fc.constant([]), rarely),
+  uncached: fc.oneof(fc.constant([]), rarely),
   urgent: rarely,
   normal: rarely,
   readAhead: rarely,
@@ -44,7 +44,7 @@ const ordinary = (left: readonly number[]): StreamState => {
 describe('what a host asks for in a segment', () => {
   test('is all that running fetches lack, and nothing else, while no chunk is urgent', () => {
     const check = (any: SegmentLack, gate: Parameters<typeof decideRequest>[2]): void => {
-      const lack = { ...any, urgent: [], unstored: [] };
+      const lack = { ...any, urgent: [], uncached: [] };
       const isRunning = (chunk: number) =>
         PRIORITIES.some((each) => mayRun(each, gate) && (lack[each] as number[]).includes(chunk));
       expect(decideRequest(lack, undefined, gate).chunks).toEqual([0, 1, 2, 3, 4, 5, 6, 7].filter(isRunning));
@@ -55,7 +55,7 @@ describe('what a host asks for in a segment', () => {
   test('begins with all urgent chunks, and goes on only with read-ahead', () => {
     fc.assert(
       fc.property(lacks, turns, (lack, gate) => {
-        const urgent = lack.unstored.length > 0 ? lack.unstored : lack.urgent;
+        const urgent = lack.uncached.length > 0 ? lack.uncached : lack.urgent;
         fc.pre(urgent.length > 0);
         const request = decideRequest(lack, undefined, gate);
         expect(request.chunks).toEqual(request.chunks.toSorted((a, b) => a - b));
@@ -82,7 +82,7 @@ describe('a running stream', () => {
   test('goes on if the urgent chunks are its next ones', () => {
     fc.assert(
       fc.property(lacks, chunks, fc.integer({ min: 1, max: 8 }), turns, (lack, left, count, gate) => {
-        return decideRequest({ ...lack, unstored: [], urgent: left.slice(0, count) }, ordinary(left), gate).keepsStream;
+        return decideRequest({ ...lack, uncached: [], urgent: left.slice(0, count) }, ordinary(left), gate).keepsStream;
       }),
       RUNS,
     );
@@ -107,7 +107,7 @@ describe('a running stream', () => {
     fc.assert(
       fc.property(lacks, streams, (any, stream) => {
         fc.pre(stream.left.length > 0 && !stream.isInMemory);
-        const lack = { ...any, urgent: [], unstored: [] };
+        const lack = { ...any, urgent: [], uncached: [] };
         const isNormal = stream.relayedFor.includes('normal') || stream.left.some((each) => lack.normal.includes(each));
         const mayReturn = (stream.waitedAtMs ?? -Infinity) > NOW_MS - RETURN_MS;
         if (isNormal || !mayReturn) expect(decideRequest(lack, stream, gate).keepsStream).toBe(isNormal);

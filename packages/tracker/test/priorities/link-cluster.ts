@@ -1,7 +1,7 @@
 // Real trackers, schedulers and fetchers on a virtual clock. Links have speeds and no priorities. Chunks have no bytes.
 import { addChunk, addRun, chunksOf, copyChunkSet, createChunkSet, createPackDescriptor } from '@quarry/content';
 import { fullChunkSet, hasChunk, publicDomain } from '@quarry/content';
-import type { PackDescriptor, PackStore, PackWant, PeerId, SegmentRequest, SegmentResult } from '@quarry/content';
+import type { PackDescriptor, PackCache, PackWant, PeerId, SegmentRequest, SegmentResult } from '@quarry/content';
 import type { SegmentStream, Swarm } from '@quarry/content';
 import { createRateLimit, createSeededRandom, silentLogger } from '@quarry/runtime';
 import type { Abortable, Clock, RateLimit } from '@quarry/runtime';
@@ -65,18 +65,18 @@ export class LinkHost {
   readonly down: Link;
   readonly uploadLimit: RateLimit;
   fetcher!: Fetcher;
-  /** All its requests, and those that write into the store now. */
+  /** All its requests, and those that write into the cache now. */
   readonly requests: SegmentRequest[] = [];
   readonly arriving = new Set<SegmentRequest>();
-  readonly listeners = new Set<Parameters<PackStore['onPresent']>[0]>();
+  readonly listeners = new Set<Parameters<PackCache['onPresent']>[0]>();
   /** Called when its chunks or streams have changed. */
   readonly waiters = new Set<() => void>();
   sentBytes = 0;
   abortedStreams = 0;
   /** It sends nothing. */
   isStalled = false;
-  /** `full`: streams into the store reject. `failing`: the daemon also knows that. `hanging`: they never end. */
-  store: 'good' | 'full' | 'failing' | 'hanging' | 'lost' = 'good';
+  /** `full`: streams into the cache reject. `failing`: the daemon also knows that. `hanging`: they never end. */
+  cache: 'good' | 'full' | 'failing' | 'hanging' | 'lost' = 'good';
 
   constructor(peer: PeerId, options: LinkHostOptions, clock: Clock) {
     const { isSeeder, has = isSeeder ? CHUNKS : 0, bytesPerSecond = 1000 * MBIT, uploadLimit = Infinity } = options;
@@ -103,15 +103,15 @@ export class LinkHost {
   }
 }
 
-function storeOf(host: LinkHost): PackStore {
-  const store: Partial<PackStore> = {
-    present: () => (host.store === 'lost' ? undefined : copyChunkSet(host.present)),
+function cacheOf(host: LinkHost): PackCache {
+  const cache: Partial<PackCache> = {
+    present: () => (host.cache === 'lost' ? undefined : copyChunkSet(host.present)),
     inventory: () => [{ pack: descriptor.id, present: host.present }],
     reference: () => ({ release() {} }),
     onPresent: (listener) => (host.listeners.add(listener), () => void host.listeners.delete(listener)),
     onAbsent: () => () => {},
   };
-  return store as PackStore;
+  return cache as PackCache;
 }
 
 /** Resolves to false if the source will not have the chunk. */
@@ -157,8 +157,8 @@ function receive(clock: Clock, host: LinkHost, source: LinkHost, request: Segmen
     host.wake();
   };
   const run = async (): Promise<SegmentResult['outcome']> => {
-    if (!request.into && host.store === 'hanging') await new Promise(() => {});
-    if (!request.into && host.store !== 'good') throw new Error('the disk is full');
+    if (!request.into && host.cache === 'hanging') await new Promise(() => {});
+    if (!request.into && host.cache !== 'good') throw new Error('the disk is full');
     if (!request.into) host.arriving.add(request);
     host.wake();
     let outcome: SegmentResult['outcome'] = 'complete';
@@ -215,7 +215,7 @@ export async function startLinkCluster(
       receive: (request: SegmentRequest, abortOptions: Abortable) =>
         receive(clock, host, hosts.get(request.source.peer) as LinkHost, request, abortOptions),
     };
-    const deps = { ...local, clock, logger: silentLogger, transfer, store: storeOf(host), ban() {} };
+    const deps = { ...local, clock, logger: silentLogger, transfer, cache: cacheOf(host), ban() {} };
     host.fetcher = createFetcher(deps, { giveUpMs: GIVE_UP_MS });
     hosts.set(host.peer, host);
     local.start();

@@ -265,12 +265,12 @@ describe('background work', () => {
 });
 
 test.each(['full', 'failing', 'lost', 'hanging'] as const)(
-  'urgent chunks arrive in memory if the store is %s',
+  'urgent chunks arrive in memory if the cache is %s',
   async (fault) => {
     const { host, time, setAside } = await startLinkCluster([{}, { has: CHUNKS }]);
-    host.store = fault;
+    host.cache = fault;
     const pieces: VerifiedPiece[] = [];
-    const fetch = host.fetch(SEGMENT - 2, 5, { ...urgent, onUnstored: (piece) => void pieces.push(piece) });
+    const fetch = host.fetch(SEGMENT - 2, 5, { ...urgent, onUncached: (piece) => void pieces.push(piece) });
     expect(await time(fetch)).toBeLessThan(10);
     expect(pieces.map(({ piece, mask, bytes }) => [piece, mask, bytes.length / CHUNK_BYTES])).toEqual([
       [15, 0b11 << 14, 2],
@@ -282,7 +282,7 @@ test.each(['full', 'failing', 'lost', 'hanging'] as const)(
   },
 );
 
-test('a chunk arrives in memory although a stream writes it into the store at that moment', async () => {
+test('a chunk arrives in memory although a stream writes it into the cache at that moment', async () => {
   const { host, time } = await startLinkCluster([{}]);
   const pieces: VerifiedPiece[] = [];
   const fetch = Promise.withResolvers<unknown>();
@@ -290,7 +290,7 @@ test('a chunk arrives in memory although a stream writes it into the store at th
   const listeners = [...host.listeners];
   host.listeners.clear();
   host.listeners.add((...event) => {
-    fetch.resolve(host.fetch(0, 1, { ...urgent, onUnstored: (piece) => void pieces.push(piece) }));
+    fetch.resolve(host.fetch(0, 1, { ...urgent, onUncached: (piece) => void pieces.push(piece) }));
     for (const listener of listeners) listener(...event);
   });
   await time(Promise.all([host.fetch(0, 1), fetch.promise]));

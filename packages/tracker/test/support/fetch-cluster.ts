@@ -1,7 +1,7 @@
-// Real trackers, schedulers, fetchers and stores in memory. Only the sockets of the transfer are a model.
+// Real trackers, schedulers, fetchers and caches in memory. Only the sockets of the transfer are a model.
 import { chunksOf, fullChunkSet, isEmpty, minus, pieceMask } from '@quarry/content';
-import type { OriginSource, PackStore, PeerId, SegmentResult, Transfer } from '@quarry/content';
-import { createMemoryPackStore } from '@quarry/content/memory';
+import type { OriginSource, PackCache, PeerId, SegmentResult, Transfer } from '@quarry/content';
+import { createMemoryPackCache } from '@quarry/content/memory';
 import { samplePack } from '@quarry/content/sample-pack';
 import { silentLogger } from '@quarry/runtime';
 import { createFetcher, serveSegments } from '../../src/index.ts';
@@ -16,7 +16,7 @@ const PIECE_MS = 100;
 const ABSENT_MS = 2000;
 
 export interface FetchHost extends LocalHost {
-  readonly store: PackStore;
+  readonly cache: PackCache;
   readonly fetcher: Fetcher;
   /** How this host answers requests. A number: milliseconds for each piece. */
   sends: number | 'corrupt';
@@ -37,7 +37,7 @@ export function createFetchCluster() {
     receive({ source, descriptor, chunks }, { signal }) {
       let plainBytes = 0;
       const has = (host: FetchHost | undefined, piece: number, mask: number): boolean =>
-        (pieceMask(host?.store.present(descriptor.id) ?? fullChunkSet(1), piece, 4) & mask) === mask;
+        (pieceMask(host?.cache.present(descriptor.id) ?? fullChunkSet(1), piece, 4) & mask) === mask;
       const run = async (): Promise<SegmentResult['outcome']> => {
         for (const piece of new Set([...chunksOf(chunks)].map((chunk) => chunk >> 2))) {
           const mask = pieceMask(chunks, piece, 4);
@@ -49,7 +49,7 @@ export function createFetchCluster() {
           const sender = hosts.get(source.peer) as FetchHost;
           if (sender.sends === 'corrupt') return 'corrupt';
           await clock.sleep(sender.sends, { signal });
-          await self().store.writePiece(pack.piece(piece, mask));
+          await self().cache.writePiece(pack.piece(piece, mask));
           sender.sentPieces += 1;
           plainBytes += pack.piece(piece, mask).plainBytes;
         }
@@ -67,7 +67,7 @@ export function createFetchCluster() {
       return { receivedBytes: () => plainBytes, done };
     },
   });
-  const originFor = ({ store }: Pick<FetchHost, 'store'>): OriginSource => ({
+  const originFor = ({ cache }: Pick<FetchHost, 'cache'>): OriginSource => ({
     async fill(_, chunks, { signal, onBytes }) {
       for (const index of new Set([...chunksOf(chunks)].map((chunk) => chunk >> 2))) {
         await clock.sleep(PIECE_MS, { signal });
@@ -75,19 +75,19 @@ export function createFetchCluster() {
         const piece = pack.piece(index, pieceMask(chunks, index, 4));
         origin.pieces += 1;
         onBytes?.(piece.plainBytes);
-        await store.writePiece(piece);
+        await cache.writePiece(piece);
       }
     },
   });
 
   async function start(name: string, options: HostOptions & { readonly isFull?: boolean } = {}): Promise<FetchHost> {
     const local = cluster.add(name, options);
-    const store = createMemoryPackStore();
-    await store.addPack(pack.descriptor);
-    if (options.isFull) for (const piece of pack.pieces()) await store.writePiece(piece);
+    const cache = createMemoryPackCache();
+    await cache.addPack(pack.descriptor);
+    if (options.isFull) for (const piece of pack.pieces()) await cache.writePiece(piece);
     serveSegments(local.tracker, local);
     const banned: PeerId[] = [];
-    const deps = { store, clock, logger: silentLogger, ban: (peer: PeerId) => void banned.push(peer) };
+    const deps = { cache, clock, logger: silentLogger, ban: (peer: PeerId) => void banned.push(peer) };
     const fetcher = createFetcher({ ...local, ...deps, transfer: transferOf(() => host) }, { giveUpMs: 60_000 });
     const kill = (): void => {
       hosts.delete(local.peer);
@@ -97,7 +97,7 @@ export function createFetchCluster() {
     const host: FetchHost = {
       ...local,
       kill,
-      store,
+      cache,
       fetcher,
       banned,
       sends: PIECE_MS,
@@ -109,7 +109,7 @@ export function createFetchCluster() {
     host.start();
     return host;
   }
-  const isComplete = ({ store }: FetchHost, chunks = fullChunkSet(128)): boolean =>
-    isEmpty(minus(chunks, store.present(pack.descriptor.id) ?? chunks));
+  const isComplete = ({ cache }: FetchHost, chunks = fullChunkSet(128)): boolean =>
+    isEmpty(minus(chunks, cache.present(pack.descriptor.id) ?? chunks));
   return { ...cluster, start, origin, originFor, isComplete };
 }

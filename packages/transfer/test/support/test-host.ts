@@ -1,4 +1,4 @@
-// A host with a real store, a real thread and real sockets.
+// A host with a real cache, a real thread and real sockets.
 import { existsSync } from 'node:fs';
 import { mkdtemp, open, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -11,7 +11,7 @@ import type { SamplePack, SamplePackOptions } from '@quarry/content/sample-pack'
 import { certify, createIdentity, createLibp2pNetwork, generateClusterKey, parseClusterKey } from '@quarry/network';
 import type { ClusterKey } from '@quarry/network';
 import { createVirtualClock, silentLogger, systemClock, systemRandom } from '@quarry/runtime';
-import { createDiskStore } from '@quarry/store';
+import { createDiskCache } from '@quarry/cache';
 import { createTransfer } from '@quarry/transfer';
 import type { TransferOptions } from '@quarry/transfer';
 import type { Credentials } from './raw-peer.ts';
@@ -39,13 +39,13 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
   const directory = await mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'quarry-transfer-'));
   const credentials = await newCredentials();
   const real = { clock: systemClock, logger: silentLogger };
-  const disk = await createDiskStore(real, { directory, reserveBytes: 0, reservePart: 0 });
+  const disk = await createDiskCache(real, { directory, reserveBytes: 0, reservePart: 0 });
   const listen = ['/ip4/127.0.0.1/tcp/0'];
   const network = await createLibp2pNetwork({ ...credentials, ...real, random: systemRandom }, { listen });
-  const [store, clock] = [disk.packs, createVirtualClock()];
+  const [cache, clock] = [disk.packs, createVirtualClock()];
   const [banned, otherZone] = [new Set<PeerId>(), new Set<PeerId>()];
   const rules = { admits: (peer: PeerId) => !banned.has(peer), isOtherZone: (peer: PeerId) => otherZone.has(peer) };
-  const deps = { ...credentials, ...rules, store, network, quota: options.quota, clock, logger: silentLogger };
+  const deps = { ...credentials, ...rules, cache, network, quota: options.quota, clock, logger: silentLogger };
   const transfer = await createTransfer(deps, { listen, ...options });
   const peer = credentials.identity.peerId;
   const source: SegmentSource = { peer, addresses: network.addresses(), dataAddresses: transfer.addresses() };
@@ -57,7 +57,7 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
     port,
     source,
     deps,
-    store,
+    cache,
     network,
     transfer,
     clock,
@@ -65,10 +65,10 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
     otherZone,
     directory,
     pathOf,
-    /** Stores a whole pack, or these pieces of it. */
+    /** Caches a whole pack, or these pieces of it. */
     async put(pack: SamplePack, pieces = pack.pieces()): Promise<void> {
-      await store.addPack(pack.descriptor);
-      for (const piece of pieces) await store.writePiece(piece);
+      await cache.addPack(pack.descriptor);
+      for (const piece of pieces) await cache.writePiece(piece);
     },
     async receive(
       from: { readonly source: SegmentSource },
@@ -78,14 +78,14 @@ export async function startHost(options: Partial<TransferOptions> & { readonly q
       const { segment = 0, signal = new AbortController().signal } = wanted;
       const chunks = (wanted.chunks ? createChunkSet : fullChunkSet)(descriptor.chunkCount);
       for (const chunk of wanted.chunks ?? []) addChunk(chunks, chunk);
-      await store.addPack(descriptor);
+      await cache.addPack(descriptor);
       return transfer.receive({ source: from.source, descriptor, segment, chunks }, { signal });
     },
     /** The present chunks. Throws if one of them has wrong bytes. */
     async chunksOf(pack: SamplePack): Promise<number[]> {
-      const chunks = [...chunksOf(store.present(pack.descriptor.id) ?? createChunkSet(1))];
+      const chunks = [...chunksOf(cache.present(pack.descriptor.id) ?? createChunkSet(1))];
       for (const chunk of chunks)
-        if (Buffer.compare(await store.readChunks(pack.descriptor.id, chunk, 1), pack.chunk(chunk)) !== 0)
+        if (Buffer.compare(await cache.readChunks(pack.descriptor.id, chunk, 1), pack.chunk(chunk)) !== 0)
           throw new Error(`chunk ${chunk} is wrong`);
       return chunks;
     },

@@ -40,7 +40,7 @@ export interface DaemonFacts {
   /** Current limits. `quarry limits` may have changed the configured ones. */
   readonly limits: Pick<Limits, 'originBytesPerSecond' | 'originReads'>;
   readonly originBudget: OriginBudgetSummary | undefined;
-  readonly storedBytes: number;
+  readonly cachedBytes: number;
   readonly maxBytes: number;
   readonly pinnedPacks: number;
   /** Checks of features, by name. */

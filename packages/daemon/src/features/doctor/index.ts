@@ -6,7 +6,7 @@ import { examples } from '../../cli/command-help.ts';
 import type { Cli, Session } from '../../cli/feature-cli.ts';
 import { findPassing } from '../../cli/find-passing.ts';
 import { limitsOf, originBudgetOf } from '../../common/call-types.ts';
-import { showHealth, verifyStore } from '../../control/control-api.ts';
+import { showHealth, verifyCache } from '../../control/control-api.ts';
 import { lazyFindings } from '../../common/lazy-findings.ts';
 import { passingReasonOf } from '../../common/warnings.ts';
 import { work } from '../../control/control-call.ts';
@@ -77,7 +77,7 @@ export const doctor: Feature = {
 function factsOf({ base, disk, operator, cluster }: Core) {
   const { swarm, network, trackerSummary, hostNames, outages } = cluster;
   const { scheduler, quota } = swarm.figures();
-  const { storedBytes, pinnedPacks } = disk.store.usage();
+  const { cachedBytes, pinnedPacks } = disk.cache.usage();
   const ownAheadMs = swarm.clockAheadMs();
   const names = hostNames();
   return {
@@ -97,7 +97,7 @@ function factsOf({ base, disk, operator, cluster }: Core) {
     dataFinding: swarm.dataFinding(),
     limits: limitsOf(swarm.rates()),
     originBudget: originBudgetOf(quota),
-    storedBytes,
+    cachedBytes,
     maxBytes: base.config.cache.maxBytes,
     pinnedPacks,
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
@@ -167,9 +167,9 @@ async function examineNova({ config, clock, signal }: Session): Promise<readonly
   return await checkNova({ config: config(), root: '/', clock }, { signal });
 }
 
-/** Hashes every chunk in the store. */
+/** Hashes every chunk in the cache. */
 async function examineChunks({ send }: Session): Promise<Finding> {
-  const { checkedBytes, badChunks } = await send(verifyStore);
+  const { checkedBytes, badChunks } = await send(verifyCache);
   const message = `checked ${formatBytes(checkedBytes)}, ${badChunks.length} bad chunks`;
   return badChunks.length === 0
     ? { check: 'chunks', level: 'ok', message, advice: '' }

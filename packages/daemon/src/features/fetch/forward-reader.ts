@@ -88,7 +88,7 @@ export class ForwardReader {
     return bytes;
   }
 
-  /** The old download ends after the new one has begun, so that the store cannot evict the image in between. */
+  /** The old download ends after the new one has begun, so that the cache cannot evict the image in between. */
   async #rewind(): Promise<void> {
     const download = await this.#reopen();
     await this.close();

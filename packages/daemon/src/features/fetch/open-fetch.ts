@@ -10,7 +10,7 @@ import { DaemonError } from '../../common/daemon-error.ts';
 
 export interface OpenFetchDeps extends DownloadDeps {
   readonly origin?: Origin | undefined;
-  readonly storeLoss?: OpenOptions['storeLoss'];
+  readonly cacheLoss?: OpenOptions['cacheLoss'];
   /** Connected members now. */
   readonly peers: () => number;
   /** Whether a bootstrap address is configured. */
@@ -82,7 +82,7 @@ async function openVersion(
   known: FoundManifest | undefined,
   { signal, searchMs, follow, onCounts, onFound }: OpenFetchOptions & { readonly searchMs: number },
 ): Promise<Omit<OpenedFetch, 'image' | 'rivals'>> {
-  const { origin, storeLoss } = deps;
+  const { origin, cacheLoss } = deps;
   const { imageBytes, domain } = image;
   const key = imageKeyOf(image);
   let found = known;
@@ -93,7 +93,7 @@ async function openVersion(
   const patience = origin ? {} : { stallMs: NO_STALL_MS, spreadMs: NO_STALL_MS };
   // An operator may pause the reads from the origin for any time.
   const downloads = createDownload(deps, { ...patience, searchMs, queueMs: Infinity });
-  const options = { signal, origin, storeLoss, find, follow };
+  const options = { signal, origin, cacheLoss, find, follow };
 
   if (known) onFound({ imageBytes, dataBytes: dataBytesOf(known.manifest) });
   const download = await downloads.open(image, {}, { ...options, onCounts, awaitsSeeder: !known });

@@ -19,7 +19,7 @@ async function open(node: Node): Promise<void> {
   const leaving = await openLeaving({
     clock: base.clock,
     self: disk.self,
-    store: disk.store,
+    cache: disk.cache,
     catalog: disk.catalog,
     operator,
     hostNames: cluster.hostNames,

@@ -1,7 +1,7 @@
 /** The side of the host that `quarry hosts remove` retires. It takes no new images, and deletes the private ones. */
 import type { Finding } from '@quarry/summaries';
 import { asImage, countChunks, limits, publicDomain } from '@quarry/content';
-import type { ImageCatalog, PackStore } from '@quarry/content';
+import type { ImageCatalog, PackCache } from '@quarry/content';
 import type { LazyFiles } from '@quarry/files';
 import type { PinService } from '@quarry/pins';
 import { counted, isTimeout, unlessAborted, within } from '@quarry/runtime';
@@ -13,7 +13,7 @@ import type { LeaveProgress } from './api.ts';
 interface LeavingDeps {
   readonly self: { readonly peer: string };
   readonly operator: Pick<OperatorState, 'state'>;
-  readonly store: Pick<PackStore, 'inventory' | 'access' | 'discard' | 'readable'>;
+  readonly cache: Pick<PackCache, 'inventory' | 'access' | 'discard' | 'readable'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords'>;
   readonly images: Pick<ImageLifecycle, 'forget'>;
   readonly pins: Pick<PinService, 'list' | 'endRequested'>;
@@ -80,20 +80,20 @@ async function findDependents(
   return hosts.size > 0 ? `lazy base files on ${[...hosts].join(', ')} still need it` : undefined;
 }
 
-async function deletePrivateImages({ store, catalog, pins, images }: LeavingDeps): Promise<LeaveProgress> {
+async function deletePrivateImages({ cache, catalog, pins, images }: LeavingDeps): Promise<LeaveProgress> {
   await pins.endRequested('an operator removes this host');
-  const packs = [...store.inventory()].flatMap(({ pack }) => (store.access(pack)?.kind === 'secret' ? pack : []));
+  const packs = [...cache.inventory()].flatMap(({ pack }) => (cache.access(pack)?.kind === 'secret' ? pack : []));
   const records = await Array.fromAsync(catalog.listRecords(), asImage);
   const refs = new Set(records.flatMap(({ ref, domain }) => (domain === publicDomain ? [] : ref)));
   let bytes = 0;
   for (const ref of refs) bytes += (await images.forget(ref, 'purged')).bytes;
   // The chunks of a failed upload or download belong to no image.
-  bytes += (await store.discard(packs)).bytes;
-  const leftBytes = packs.reduce((sum, pack) => sum + bytesOf(store.readable(pack)), 0);
+  bytes += (await cache.discard(packs)).bytes;
+  const leftBytes = packs.reduce((sum, pack) => sum + bytesOf(cache.readable(pack)), 0);
   return { state: 'deleted', images: refs.size, bytes, leftBytes };
 }
 
 /** An estimate: most chunks of a disk have this size. */
-function bytesOf(chunks: ReturnType<PackStore['readable']>): number {
+function bytesOf(chunks: ReturnType<PackCache['readable']>): number {
   return chunks ? countChunks(chunks) * limits.fixedChunkBytes : 0;
 }

@@ -13,7 +13,7 @@ export function connectImages(node: Node): void {
     if (byDemand) await images.demand.refresh({ signal });
     const listed = await listImages(
       {
-        store: disk.store,
+        cache: disk.cache,
         catalog: disk.catalog,
         signer: disk.signer,
         trust: cluster.trust,
@@ -33,7 +33,7 @@ export function connectImages(node: Node): void {
 
 function servePurge(node: Node): void {
   const { disk, images } = node;
-  const { store, catalog } = disk;
+  const { cache, catalog } = disk;
   const { imageLifecycle, labels } = images;
   const findPurged = async (args: { readonly what?: unknown }): Promise<string> => {
     const what = textOf(args, 'what');
@@ -47,7 +47,7 @@ function servePurge(node: Node): void {
       );
     return await purgeImages(
       {
-        store,
+        cache,
         catalog,
         forget: (ref) => imageLifecycle.forget(ref, 'purged'),
         publishTombstone: (record) => imageLifecycle.publishTombstone(record, { isPurge: true }),
@@ -57,17 +57,17 @@ function servePurge(node: Node): void {
     );
   });
   node.serve(api.previewPurge, async ({ args, signal }) =>
-    previewPurge({ store, catalog, labels }, await findPurged(args), { signal }),
+    previewPurge({ cache, catalog, labels }, await findPurged(args), { signal }),
   );
 }
 
 function serveCache(node: Node): void {
   const { base, disk, images, metrics } = node;
-  const { store } = disk;
+  const { cache } = disk;
   const maxBytesOf = (args: { readonly maxBytes?: unknown }): number =>
     sizeOf(args, 'maxBytes') ?? base.config.cache.maxBytes;
-  node.serve(api.verifyStore, ({ signal, onProgress }) =>
-    store.verify({
+  node.serve(api.verifyCache, ({ signal, onProgress }) =>
+    cache.verify({
       signal,
       onProgress: ({ checkedBytes, totalBytes }) =>
         onProgress?.({ step: 'verifying', doneBytes: checkedBytes, totalBytes }),
@@ -75,13 +75,13 @@ function serveCache(node: Node): void {
   );
   node.serve(api.evictPacks, async ({ args, signal }) => {
     const maxBytes = maxBytesOf(args);
-    if (store.usage().storedBytes > maxBytes) await images.pins.giveWay(maxBytes);
-    const report = await store.evict(maxBytes, { signal });
+    if (cache.usage().cachedBytes > maxBytes) await images.pins.giveWay(maxBytes);
+    const report = await cache.evict(maxBytes, { signal });
     metrics.count('quarry_cache_evicted_bytes_total', report.evictedBytes);
     return report;
   });
-  const affectedDeps = { store, catalog: disk.catalog, labels: images.labels };
+  const affectedDeps = { cache, catalog: disk.catalog, labels: images.labels };
   node.serve(api.previewEviction, ({ args, signal }) =>
-    affectedImages(affectedDeps, store.evictable(maxBytesOf(args)), { signal }),
+    affectedImages(affectedDeps, cache.evictable(maxBytesOf(args)), { signal }),
   );
 }

@@ -87,7 +87,7 @@ async function openPreparer(
     nova,
     hasSeeder: (image: ImageRef) => cluster.swarm.seedersFor(image).length > 0,
     room: createPreparerRoom(
-      { store: disk.store, storeBudget: images.storeBudget },
+      { cache: disk.cache, cacheBudget: images.cacheBudget },
       { instancesPath, minFree: base.config.cache.minFree },
     ),
     isBroughtWithoutView: (image: ImageRef, view: Manifest) => isBroughtWithoutView(node, image, view),
@@ -102,9 +102,9 @@ async function openPreparer(
 /** An operator brings an image to a host so that its first boot needs no network. */
 async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifest): Promise<boolean> {
   const { disk, images } = node;
-  const { store, catalog } = disk;
+  const { cache, catalog } = disk;
   const { pins } = images;
-  const isHere = (manifest: Manifest): boolean => isAllPresent(store, manifest, { from: 0, to: manifest.imageBytes });
+  const isHere = (manifest: Manifest): boolean => isAllPresent(cache, manifest, { from: 0, to: manifest.imageBytes });
   const manifest = await findLocalManifest(catalog, ref);
   if (!manifest || !isHere(manifest) || isHere(view)) return false;
   return pins.imagesOf('operator', 'prefetch').has(ref);

@@ -1,25 +1,25 @@
-import type { PackStore } from '@quarry/content';
+import type { PackCache } from '@quarry/content';
 import type { PreparerRoom } from '@quarry/nova';
-import { allowedBytes, readDiskRoom } from '../../images/store-budget.ts';
+import { allowedBytes, readDiskRoom } from '../../images/cache-budget.ts';
 
 interface RoomDeps {
-  readonly store: Pick<PackStore, 'evict'>;
-  readonly storeBudget: { freeBytes(): Promise<number> };
+  readonly cache: Pick<PackCache, 'evict'>;
+  readonly cacheBudget: { freeBytes(): Promise<number> };
 }
 
 /** `minFree` is the part of the file system of `instancesPath`, 0 to 1, that is left to other programs. */
 export function createPreparerRoom(
-  { store, storeBudget }: RoomDeps,
+  { cache, cacheBudget }: RoomDeps,
   { instancesPath, minFree }: { readonly instancesPath: string; readonly minFree: number },
 ): PreparerRoom {
   let reservedBytes = 0;
   const findEvictableBytes = async (): Promise<number> => {
-    const { keptBytes, protectedBytes } = await store.evict(Infinity); // evicts nothing, and only counts
+    const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing, and only counts
     return keptBytes - protectedBytes;
   };
   return {
     async reserveInCache(bytes) {
-      let roomBytes = await storeBudget.freeBytes();
+      let roomBytes = await cacheBudget.freeBytes();
       if (reservedBytes + bytes > roomBytes) roomBytes += await findEvictableBytes();
       if (bytes > Math.max(0, roomBytes - reservedBytes)) return undefined;
       reservedBytes += bytes;

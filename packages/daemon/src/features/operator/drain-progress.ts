@@ -1,6 +1,6 @@
 /** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
 import { asImage, imageKeyOf, isGuestView, isOwnRecord, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackStore, Signer } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, Signer } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
 import { findUncopied, type Moves, type PinService } from '@quarry/pins';
@@ -15,7 +15,7 @@ import { affectedImages } from '../../images/purge-images.ts';
 export interface DrainDeps {
   readonly self: { readonly role: string };
   readonly swarm: Pick<QuarrySwarm, 'tracker' | 'members' | 'holdings' | 'requestReport' | 'seedersFor' | 'askSeeder'>;
-  readonly store: Pick<PackStore, 'inventory' | 'findPack' | 'present' | 'access'>;
+  readonly cache: Pick<PackCache, 'inventory' | 'findPack' | 'present' | 'access'>;
   readonly catalog: Pick<ImageCatalog, 'listRecords' | 'findManifest'>;
   readonly labels: Pick<ImageLabels, 'of'>;
   readonly pins: Pick<PinService, 'list' | 'imagesOf'>;
@@ -56,9 +56,9 @@ export async function readDrainProgress(deps: DrainDeps, options: Abortable): Pr
  * public ones. Raw images do not count, because a seeder can make them again.
  */
 export async function findSoleImages(deps: DrainDeps, { signal }: Abortable): Promise<AffectedImages> {
-  const { swarm, store, catalog, logger } = deps;
-  const isCounted = (pack: PackId): boolean => deps.self.role === 'seeder' || store.access(pack)?.kind !== 'open';
-  const own = [...store.inventory({ skipsEmpty: true })].filter(({ pack }) => isCounted(pack));
+  const { swarm, cache, catalog, logger } = deps;
+  const isCounted = (pack: PackId): boolean => deps.self.role === 'seeder' || cache.access(pack)?.kind !== 'open';
+  const own = [...cache.inventory({ skipsEmpty: true })].filter(({ pack }) => isCounted(pack));
   const chunks = new Map(own.map(({ pack, present }) => [pack, present]));
   // A tracker that is no seeder could invent what other hosts have.
   const hosts = swarm.tracker()?.isTrusted ? swarm.members().map(({ peer }) => peer) : [];

@@ -31,7 +31,7 @@ export const prefetch: Feature<{}, typeof metrics> = {
       await images.imageLifecycle.find(await images.names.find(image, options), options);
     const prefetching = createPrefetch({
       ...base,
-      store: disk.store,
+      cache: disk.cache,
       swarm,
       hostList,
       requestPins,

@@ -1,6 +1,6 @@
 /** A prefetch is a pin of each image on each chosen host. This daemon saves nothing: the hosts have the pins. */
 import { chunkNeeds, isGlanceId, publicDomain } from '@quarry/content';
-import type { Manifest, PackDescriptor, PackStore } from '@quarry/content';
+import type { Manifest, PackDescriptor, PackCache } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { chooseHosts, countCopies, createTask, followPins, isOpenTask, nameOfPin, removePins } from '@quarry/pins';
 import type { PinTask, RequestPins } from '@quarry/pins';
@@ -18,7 +18,7 @@ import type { Coverage, PrefetchedNode, PrefetchReport, PrefetchRequest } from '
 
 export interface PrefetchDeps extends Pick<Shelved, 'findObstacle'> {
   readonly hostList: Pick<HostList, 'groupOf' | 'lastGroupOf'>;
-  readonly store: Pick<PackStore, 'findPack'>;
+  readonly cache: Pick<PackCache, 'findPack'>;
   readonly swarm: Pick<QuarrySwarm, 'members' | 'holdings' | 'findDescriptor'>;
   readonly requestPins: RequestPins;
   /** Finds the image that an operator means, here or on other hosts. */

@@ -11,7 +11,7 @@ import type { Session } from '../../cli/feature-cli.ts';
 import type { DaemonStatus } from '../../common/call-types.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import { showStatus } from '../../control/control-api.ts';
-import { removeStateOfStore } from '../../node/data-version.ts';
+import { removeStateOfCache } from '../../node/data-version.ts';
 import { readImageDirectories, readPinReasons } from '../../node/open-disk.ts';
 import { findNovaUse } from './find-nova-use.ts';
 
@@ -49,20 +49,20 @@ export async function removeImages(session: Session): Promise<void> {
   await refuseDependents(session, { isOnlyFiles: false });
   if ((await findStatus(session)) || (await listMountPoints()).length > 0)
     throw new CliError('CLI_IN_USE', 'Quarry still runs. Stop its services, and unmount _base/quarry/lazy');
-  const store = join(dataDirectory, 'store');
-  const earlierPaths = (await readImageDirectories(store)).flatMap(instancesPathOf);
+  const cache = join(dataDirectory, 'cache');
+  const earlierPaths = (await readImageDirectories(cache)).flatMap(instancesPathOf);
   for (const path of new Set([instancesPath, ...earlierPaths])) {
     // An earlier path can be an old copy of Nova's directory, so its disks do not stop the removal.
     if ((await findLazyInstances(path)).length > 0)
       session.terminal.note(`${novaLazyDirectory(path)} stays, because disks in ${path} need its files.`);
     else if (await exists(path)) await asOwnerOf(path, () => removeOwnFiles(path));
   }
-  if (await exists(join(store, 'FORMAT')))
+  if (await exists(join(cache, 'FORMAT')))
     await asOwnerOf(dataDirectory, async () => {
-      await removeStateOfStore(dataDirectory);
-      // The store may be a disk of its own. FORMAT stays, so that this can be repeated after a crash.
-      const names = (await readdir(store)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
-      for (const name of names) await rm(join(store, name), { recursive: true, force: true });
+      await removeStateOfCache(dataDirectory);
+      // The cache may be a disk of its own. FORMAT stays, so that this can be repeated after a crash.
+      const names = (await readdir(cache)).filter((name) => name !== 'FORMAT' && name !== 'lost+found');
+      for (const name of names) await rm(join(cache, name), { recursive: true, force: true });
     });
   session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
 }
@@ -70,10 +70,10 @@ export async function removeImages(session: Session): Promise<void> {
 /** The ids of the hosts for which a stopped seeder keeps views. It may have the only copy of a deleted image. */
 async function findSavedLazyHosts({ config, clock }: Session): Promise<string[]> {
   const { dataDirectory } = config().node;
-  const store = join(dataDirectory, 'store');
-  if (!(await exists(join(store, 'index')))) return [];
-  // A broken store serves no host, and must not keep the operator from removing Quarry.
-  const reasons = await asOwnerOf(dataDirectory, () => readPinReasons(store)).catch(() => []);
+  const cache = join(dataDirectory, 'cache');
+  if (!(await exists(join(cache, 'index')))) return [];
+  // A broken cache serves no host, and must not keep the operator from removing Quarry.
+  const reasons = await asOwnerOf(dataDirectory, () => readPinReasons(cache)).catch(() => []);
   const pins = reasons.flatMap((reason) => pinOfReason(reason) ?? []);
   const live = pins.filter(({ owner, untilMs }) => owner === 'lazy' && untilMs > clock.wallMs());
   return [...new Set(live.map(({ requester }) => requester))];

@@ -25,8 +25,8 @@ async function open(node: Node): Promise<void> {
   node.serve(seedImages, async ({ args, ...options }) => {
     if (!seeding) throw new DaemonError('DAEMON_BAD_REQUEST', 'only a seeder can seed images');
     const report = await seeding.seed(await images.seedSources(textsOf(args, 'what'), options), options);
-    await images.storeBudget.keep();
-    images.storeBudget.start();
+    await images.cacheBudget.keep();
+    images.cacheBudget.start();
     return report;
   });
 }

@@ -41,7 +41,7 @@ function outagesOf(node: Node): readonly HostOutage[] {
 
 function setMetrics(node: Node): void {
   const { base, disk, operator, cluster, metrics } = node;
-  const { self, store } = disk;
+  const { self, cache } = disk;
   const { swarm } = cluster;
   const { isPaused, isDraining } = operator.summary();
   metrics.set('quarry_paused', Number(isPaused));
@@ -54,8 +54,8 @@ function setMetrics(node: Node): void {
     ...self,
     members: [self, ...swarm.members()],
     bannedPeers: operator.banned.all.length,
-    usage: store.usage(),
-    storeMaxBytes: base.config.cache.maxBytes,
+    usage: cache.usage(),
+    cacheMaxBytes: base.config.cache.maxBytes,
     swarm: swarm.figures(),
     rates: swarm.rates(),
   });
@@ -63,7 +63,7 @@ function setMetrics(node: Node): void {
 
 async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): Promise<DaemonStatus> {
   const { base, disk, operator, cluster, images, lazyFiles } = node;
-  const { self, store } = disk;
+  const { self, cache } = disk;
   const { swarm, network } = cluster;
   const incomplete = await lazyFiles.list({ signal });
   const lazyReaders = await lazyFiles.findReaders();
@@ -109,7 +109,7 @@ async function readStatus(node: Node, uptimeMs: number, { signal }: Abortable): 
     digest: `${digestBackend.kind}, ${digestBackend.name}`,
     origin: images.origin?.kind ?? 'none',
     skipped: images.skipped.all(),
-    store: { directory: disk.storeDirectory, maxBytes: base.config.cache.maxBytes, ...store.usage() },
+    cache: { directory: disk.cacheDirectory, maxBytes: base.config.cache.maxBytes, ...cache.usage() },
     memory: { rssBytes: process.memoryUsage.rss() },
     members: hosts.length + 1,
     peers: peers.length,

@@ -219,7 +219,7 @@ function problemLines(problems: readonly Problem[], isVerbose: boolean): string[
 }
 
 function detailLines(status: DaemonStatus): string[] {
-  const { store, network, limits, crossZone, skipped } = status;
+  const { cache, network, limits, crossZone, skipped } = status;
   const hosts = status.swarm.members;
   const limit = (rate: number | null): string => (rate === null ? 'without a limit' : `at most ${formatRate(rate)}`);
   const slow = network.libp2p.receivedBytes + network.libp2p.sentBytes;
@@ -228,7 +228,7 @@ function detailLines(status: DaemonStatus): string[] {
     ...section('Peer id', [status.nodeId]),
     ...section('Addresses', status.addresses),
     ...section('Cache', [
-      `${store.directory}: ${formatBytes(store.storedBytes)} of at most ${formatBytes(store.maxBytes)}`,
+      `${cache.directory}: ${formatBytes(cache.cachedBytes)} of at most ${formatBytes(cache.maxBytes)}`,
     ]),
     ...section('Memory', [formatBytes(status.memory.rssBytes)]),
     ...section('Data', [

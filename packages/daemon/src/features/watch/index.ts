@@ -72,7 +72,7 @@ export const watch: Feature<{}, typeof metrics> = {
           skipped: images.skipped,
           pinLimits: images.pinLimits,
           hasPeers: images.hasPeers,
-          freeBytes: () => images.storeBudget.freeBytes(),
+          freeBytes: () => images.cacheBudget.freeBytes(),
           isOnHosts: images.shelved.isOnHosts,
           isPaused,
           onHidden,
@@ -97,7 +97,7 @@ export const watch: Feature<{}, typeof metrics> = {
       let isClosing = false;
       const onChecked = (): void => {
         if (!isListing || isClosing) return; // `quarry seed` is still reading its images
-        images.storeBudget.start();
+        images.cacheBudget.start();
       };
       node.onStart(() => void watcher.start().then(onChecked));
       images.shelved.start(watcher);

@@ -79,7 +79,7 @@ export function healthyDaemon(more: Partial<DaemonFacts> = {}): DaemonFacts {
     dataFinding: undefined,
     limits: { originBytesPerSecond: 100e6, originReads: null },
     originBudget: undefined,
-    storedBytes: 0,
+    cachedBytes: 0,
     maxBytes: 10e6,
     pinnedPacks: 0,
     checks: new Map(),

@@ -67,7 +67,7 @@ test('the file has the bytes of the image, and takes space only for its data, fr
     const report = await host.fetch({ expectedHash: hashOf(image) });
     expect(image.equals(await readFile(host.destination))).toBe(true);
     expect((await stat(host.destination)).blocks * 512).toBeLessThan(dataBytes + CHUNK);
-    const sources = { peer: host.store.usage().presentBytes, origin: isSigned ? 0 : image.length };
+    const sources = { peer: host.cache.usage().presentBytes, origin: isSigned ? 0 : image.length };
     expect(report).toMatchObject({ isSigned, isHashChecked: true, bytesBySource: sources });
     expect(host.downloads.recent()).toMatchObject([{ isOk: true, bytesBySource: report.bytesBySource }]);
   });

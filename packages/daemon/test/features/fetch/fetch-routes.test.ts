@@ -1,6 +1,6 @@
 import { imageRef, publicDomain } from '@quarry/content';
 import type { PackId } from '@quarry/content';
-import { createMemoryImageCatalog, createMemoryPackStore } from '@quarry/content/memory';
+import { createMemoryImageCatalog, createMemoryPackCache } from '@quarry/content/memory';
 import { createDownloadTable } from '@quarry/download/records';
 import { ingestImage } from '@quarry/image';
 import { createSeededRandom, createVirtualClock, silentLogger } from '@quarry/runtime';
@@ -66,16 +66,16 @@ test('a host that is banned reports at once that it is not connected', async () 
 });
 
 test('a banned host with a part of the image does not wait for the rest', async () => {
-  const [store, catalog, signer] = [createMemoryPackStore(), createMemoryImageCatalog(), createSigner()];
+  const [cache, catalog, signer] = [createMemoryPackCache(), createMemoryImageCatalog(), createSigner()];
   const bytes = (async function* all() {
     yield createSeededRandom(2).bytes(100_000);
   })();
   const image = { ref: imageRef('nothing.img'), domain: publicDomain, bytes };
-  await ingestImage({ store, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
+  await ingestImage({ cache, catalog, signer, clock: createVirtualClock(), logger: silentLogger }, image);
   const known = {
     catalog,
     trust: { keys: [signer.publicKey] },
-    swarm: { ...createFetchDeps([]).swarm, findDescriptor: (id: PackId) => store.findPack(id) },
+    swarm: { ...createFetchDeps([]).swarm, findDescriptor: (id: PackId) => cache.findPack(id) },
   };
   const banned = await fetchMissing({ peers: 0, expectsPeers: true, isRefused: true, known });
   expect(banned.exitCode).toBe(4);

@@ -5,16 +5,16 @@ import { createTestNode } from '../../../../image/test/support/test-node.ts';
 import { createPreparerRoom } from '../../../src/features/nova/preparer-room.ts';
 
 test('unshelves share the part of a full cache that is not pinned', async () => {
-  const { store } = createTestNode();
+  const { cache } = createTestNode();
   const pinned = samplePack({ seed: 1, chunkCount: 4 });
   const unused = samplePack({ seed: 2, chunkCount: 4 });
   for (const pack of [pinned, unused]) {
-    await store.addPack(pack.descriptor);
-    for (const piece of pack.pieces()) await store.writePiece(piece);
+    await cache.addPack(pack.descriptor);
+    for (const piece of pack.pieces()) await cache.writePiece(piece);
   }
-  await store.pin([pinned.descriptor.id], 'test');
-  const storeBudget = { freeBytes: async () => 0 };
-  const room = createPreparerRoom({ store, storeBudget }, { instancesPath: tmpdir(), minFree: 0 });
+  await cache.pin([pinned.descriptor.id], 'test');
+  const cacheBudget = { freeBytes: async () => 0 };
+  const room = createPreparerRoom({ cache, cacheBudget }, { instancesPath: tmpdir(), minFree: 0 });
   const roomBytes = unused.bytes.length;
 
   expect(await room.reserveInCache(roomBytes + 1)).toBeUndefined();
@@ -22,5 +22,5 @@ test('unshelves share the part of a full cache that is not pinned', async () => 
   expect([first, second]).toEqual([expect.anything(), undefined]);
   first?.[Symbol.dispose]();
   expect(await room.reserveInCache(roomBytes)).toBeDefined();
-  expect(store.usage().storedBytes).toBe(pinned.bytes.length + roomBytes);
+  expect(cache.usage().cachedBytes).toBe(pinned.bytes.length + roomBytes);
 });

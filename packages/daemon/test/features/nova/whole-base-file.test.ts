@@ -5,7 +5,7 @@ import { isAllPresent, removeImage } from '@quarry/image';
 import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createTestNode } from '../../../../image/test/support/test-node.ts';
-import { parentDirectory } from '../../../../store/test/temporary-store.ts';
+import { parentDirectory } from '../../../../cache/test/temporary-cache.ts';
 import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishRelatedViews } from '../../support/raw-file-host.ts';
 import type { RawFileHost, View } from '../../support/raw-file-host.ts';
 
@@ -20,21 +20,21 @@ beforeEach(async () => {
   host = await openRawFileHost(seeder, root);
 });
 afterEach(async () => {
-  await host.store.close();
+  await host.cache.close();
   await rm(root, { recursive: true });
 });
 
 const restart = async (): Promise<void> => {
-  await host.store.close();
+  await host.cache.close();
   host = await openRawFileHost(seeder, root);
 };
 const expectBytes = async (path: string, { bytes }: View): Promise<void> =>
   expect((await readFile(path)).equals(bytes), path).toBe(true);
 const isServed = ({ manifest }: View): boolean =>
-  isAllPresent(host.store.packs, manifest, { from: 0, to: manifest.imageBytes });
+  isAllPresent(host.cache.packs, manifest, { from: 0, to: manifest.imageBytes });
 const chunksOf = ({ bytes }: View): number[] => numbers(0, bytes.length / CHUNK);
 const remove = ({ record }: View): Promise<unknown> =>
-  removeImage({ store: host.store.packs, catalog: host.store.images }, record.ref);
+  removeImage({ cache: host.cache.packs, catalog: host.cache.images }, record.ref);
 
 const histories: Record<string, (view: View) => Promise<unknown>> = {
   'nothing was here': async () => {},
@@ -60,7 +60,7 @@ for (const [history, before] of Object.entries(histories))
     `the file of $record.ref is sparse, and has the only copy of new chunks, if ${history}`,
     async (view) => {
       await before(view);
-      const earlierBytes = await dataBytesBelow(join(root, 'store'));
+      const earlierBytes = await dataBytesBelow(join(root, 'cache'));
       const path = await host.place(view, 'base');
       await utimes(path, 2, 2);
       await restart();
@@ -69,9 +69,9 @@ for (const [history, before] of Object.entries(histories))
       expect(mode & 0o777).toBe(0o644);
       expect(512 * blocks).toBeLessThan(view.bytes.length - 19 * CHUNK);
       expect(await dataBytesBelow(root)).toBe(512 * blocks + earlierBytes);
-      expect((await host.store.packs.verify()).badChunks).toEqual([]);
+      expect((await host.cache.packs.verify()).badChunks).toEqual([]);
       expect(isServed(view)).toBe(true);
-      await host.store.packs.evict(0);
+      await host.cache.packs.evict(0);
       expect(await dataBytesBelow(root)).toBe(512 * blocks);
     },
   );
@@ -93,7 +93,7 @@ test.each([
   const fileBytes = (sizes[0] ?? 0) + (sizes[1] ?? 0);
   expect(await dataBytesBelow(root)).toBe(fileBytes + cached * CHUNK);
   expect([isServed(first), isServed(second)]).toEqual([true, true]);
-  await host.store.packs.evict(0);
+  await host.cache.packs.evict(0);
   expect(await dataBytesBelow(root)).toBe(fileBytes);
   expect(isServed(first)).toBe(true);
 });
@@ -101,10 +101,10 @@ test.each([
 test('a file counts for the budget, and is evicted, only after Nova has deleted its name', async () => {
   const path = await host.place(debian, 'base');
   await restart();
-  expect(host.store.packs.usage().storedBytes).toBe(0);
-  expect((await host.store.packs.evict(0)).evictedPacks).toBe(0);
+  expect(host.cache.packs.usage().cachedBytes).toBe(0);
+  expect((await host.cache.packs.evict(0)).evictedPacks).toBe(0);
   await rm(path);
-  await host.store.packs.evict(0);
+  await host.cache.packs.evict(0);
   expect(await readdir(host.directory)).toEqual([]);
 });
 
@@ -118,29 +118,29 @@ test('a damaged file is not repaired, and not handed over again', async () => {
   expect((await readFile(path)).equals(damaged)).toBe(true);
 });
 
-test('the store gives up the file of a deleted private image, and keeps the pinned packs that were in it', async () => {
+test('the cache gives up the file of a deleted private image, and keeps the pinned packs that were in it', async () => {
   await host.read(debian, [0]);
-  await host.store.packs.pin(debian.manifest.packs, 'an operator');
+  await host.cache.packs.pin(debian.manifest.packs, 'an operator');
   const path = await host.place(snapshot, 'base');
   await remove(snapshot);
   expect(await readdir(host.directory)).toEqual([]);
   await expectBytes(path, snapshot);
-  const bytes = await host.store.packs.readChunks(debian.manifest.packs[0] as PackId, 4, 8);
+  const bytes = await host.cache.packs.readChunks(debian.manifest.packs[0] as PackId, 4, 8);
   expect(debian.bytes.subarray(4 * CHUNK, 12 * CHUNK).equals(bytes)).toBe(true);
 });
 
-test('an unfinished file is private, and a start removes only the leftovers of the store', async () => {
+test('an unfinished file is private, and a start removes only the leftovers of the cache', async () => {
   await host.begin(snapshot);
   const [name = ''] = await readdir(host.directory);
   expect((await stat(join(host.directory, name))).mode & 0o777).toBe(0o600);
   for (const other of ['a.json', 'a.raw', 'lazy']) await writeFile(join(host.directory, other), '');
-  await host.store.close();
-  await rm(join(root, 'store', 'index'), { recursive: true });
+  await host.cache.close();
+  await rm(join(root, 'cache', 'index'), { recursive: true });
   host = await openRawFileHost(seeder, root);
   expect((await readdir(host.directory)).sort()).toEqual(['a.json', 'a.raw', 'lazy']);
 });
 
-test('a missing directory is a clear error, and harms neither the store nor Nova’s file', async () => {
+test('a missing directory is a clear error, and harms neither the cache nor Nova’s file', async () => {
   const path = await host.place(debian, 'base');
   await rm(host.directory, { recursive: true });
   await expect(host.place(debian, 'again')).rejects.toMatchObject({
@@ -168,23 +168,23 @@ test.each(numbers(1, SEQUENCES))('random actions, three at once, never write to 
     place,
     place,
     async (view) => {
-      const reference = host.store.packs.reference(view.manifest.packs);
+      const reference = host.cache.packs.reference(view.manifest.packs);
       await host.begin(view).finally(() => reference.release());
     },
     async (view) => {
-      const [chunk, reference] = [pick(chunksOf(view)), host.store.packs.reference(view.manifest.packs)];
+      const [chunk, reference] = [pick(chunksOf(view)), host.cache.packs.reference(view.manifest.packs)];
       const bytes = await host.read(view, [chunk]).finally(() => reference.release());
       expect(bytes.equals(view.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
     },
-    () => host.store.packs.evict(0),
+    () => host.cache.packs.evict(0),
   ];
   const drop = async ({ manifest }: View): Promise<void> => {
     const pack = pick(manifest.packs);
-    await host.store.packs.dropChunks(pack, fullChunkSet(host.store.packs.present(pack)?.chunkCount ?? 1));
+    await host.cache.packs.dropChunks(pack, fullChunkSet(host.cache.packs.present(pack)?.chunkCount ?? 1));
   };
   for (let round = 0; round < 5; round += 1) {
     await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(views))));
-    expect((await host.store.packs.verify()).badChunks).toEqual([]);
+    expect((await host.cache.packs.verify()).badChunks).toEqual([]);
     await pick([restart, remove, drop])(pick(views));
   }
   for (const [path, view] of placed) {

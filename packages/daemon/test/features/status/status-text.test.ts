@@ -33,11 +33,11 @@ const newNode: DaemonStatus = {
   digest: 'native, blake3-napi',
   origin: 'none',
   skipped: [],
-  store: {
-    directory: '/var/lib/quarry/store',
+  cache: {
+    directory: '/var/lib/quarry/cache',
     packs: 0,
     presentBytes: 0,
-    storedBytes: 0,
+    cachedBytes: 0,
     maxBytes: 100 * GIB,
     pinnedPacks: 0,
   },

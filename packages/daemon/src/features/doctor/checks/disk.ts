@@ -15,7 +15,7 @@ function levelOfFault({ config, role }: Pick<ExaminedHost, 'config' | 'role'>): 
   return role === 'node' && config.gateway.listen !== '' ? 'warning' : 'error';
 }
 
-/** Compares the free space of the file system with what the store may take. */
+/** Compares the free space of the file system with what the cache may take. */
 export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise<readonly Finding[]> {
   const space = findingsOf('disk-space');
   const directory = await existing(config.node.dataDirectory);
@@ -24,7 +24,7 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
   const allBytes = blocks * bsize;
   const findings: Finding[] = [];
   const wanted = config.cache.maxBytes;
-  const stored = daemon?.storedBytes ?? 0;
+  const cached = daemon?.cachedBytes ?? 0;
   const left = `${formatBytes(freeBytes)} of ${formatBytes(allBytes)} are free at ${directory}`;
   if (freeBytes < MIN_FREE_BYTES || freeBytes < MIN_FREE_PART * allBytes) {
     findings.push(
@@ -33,7 +33,7 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
         'Run "quarry gc --max SIZE" to evict the least recently used images. Then lower cache.maxBytes, or use a larger disk.',
       ),
     );
-  } else if (freeBytes + stored < wanted && wanted > allBytes / 4) {
+  } else if (freeBytes + cached < wanted && wanted > allBytes / 4) {
     // The default, a quarter of the disk, gets no warning: the operator does not count on that much space.
     findings.push(
       space.warning(
@@ -42,10 +42,10 @@ export async function checkDisk({ config, daemon, role }: ExaminedHost): Promise
       ),
     );
   } else findings.push(space.ok(`${left}. The cache may use ${formatBytes(wanted)}`));
-  if (daemon && daemon.storedBytes > 1.02 * daemon.maxBytes) {
+  if (daemon && daemon.cachedBytes > 1.02 * daemon.maxBytes) {
     findings.push(
       space.warning(
-        `the cache uses ${formatBytes(daemon.storedBytes)}, but its limit is ${formatBytes(daemon.maxBytes)}`,
+        `the cache uses ${formatBytes(daemon.cachedBytes)}, but its limit is ${formatBytes(daemon.maxBytes)}`,
         'No more images can be evicted. Unpin images, or raise cache.maxBytes.',
       ),
     );
@@ -81,7 +81,7 @@ const BAD_BYTES_PER_SECOND = 20e6;
 /** Time after which the measurement stops early. */
 const ENOUGH_MS = 3000;
 
-/** Writes at most 32 MiB beside the store, syncs and deletes them. */
+/** Writes at most 32 MiB beside the cache, syncs and deletes them. */
 export async function checkDiskSpeed(
   { config, clock, random }: ExaminedHost,
   { signal }: Abortable,
@@ -137,7 +137,7 @@ const TYPES: ReadonlyMap<number, { readonly name: string; readonly why: string }
   [0x794c7630, { name: 'overlayfs', why: 'it belongs to a container, and is deleted with it. Mount a volume' }],
 ]);
 
-/** Checks whether this user can write to the data directory, and whether its file system suits a store. */
+/** Checks whether this user can write to the data directory, and whether its file system suits a cache. */
 export async function checkFileSystem({ config, role }: ExaminedHost): Promise<readonly Finding[]> {
   const { ok, warning, [levelOfFault({ config, role })]: fault } = findingsOf('file-system');
   const parent = await existing(config.node.dataDirectory);

@@ -1,0 +1,162 @@
+// The bytes of an image file: writes those that did not arrive in it, and compares a file with its image.
+import { open } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import { addChunk, createChunkSet, digestRangesSync, findDiffering, isEmpty, isZero, limits } from '@quarry/content';
+import type { ImageRun, PackId, CachedImage } from '@quarry/content';
+import { allocateBlock, errorCode, type FileRange } from '@quarry/runtime';
+import { createRangeCopier, type RangeCopy } from '@quarry/runtime/linux';
+import { CacheError } from './errors.ts';
+import { readFully } from './handle-pool.ts';
+import { openChunks, type OpenParts } from './open-chunks.ts';
+import { findDamaged } from './pack-reader.ts';
+import { bytesBetween, bytesOfRun, chunksOfRun, placesOf, splitAtPieces } from './pack-source.ts';
+import type { Place } from './pack-source.ts';
+import type { KnownPack } from './known-pack.ts';
+import { firstAbsent } from './present-chunks.ts';
+
+/** Number of chunks that are checked and copied together. */
+const BATCH_CHUNKS = 256;
+
+/** A call that works on the file of an image. */
+export interface ImageJob {
+  readonly image: CachedImage;
+  readonly directory: string;
+  /** The start of the paths of all files of the image in that directory. */
+  readonly prefix: string;
+  /** All packs of the image. The call is registered as their user. */
+  readonly packs: ReadonlyMap<PackId, KnownPack>;
+  /** Throws if the call must stop. */
+  readonly check: () => void;
+}
+
+/** Chunks of an image that lie together in the cache, and have at most the size of a piece. */
+interface Step extends ImageRun {
+  readonly pack: KnownPack;
+  readonly place: Place;
+}
+
+function* stepsOf({ image, packs }: ImageJob): Generator<Step> {
+  for (const run of image.runs) {
+    const { descriptor } = run;
+    const pack = packs.get(descriptor.id) as KnownPack;
+    for (const part of splitAtPieces(descriptor, run)) {
+      for (const place of placesOf(pack.presence.source, descriptor, part)) {
+        const offset = run.offset + bytesBetween(descriptor, run.first, place.first);
+        yield { pack, descriptor, first: place.first, count: place.count, offset, place };
+      }
+    }
+  }
+}
+
+function isPlaced({ place, offset }: Step, path: string): boolean {
+  return place.source?.path === path && place.position === offset;
+}
+
+/** Returns how many bytes must be copied into the file. */
+export function findMissingBytes(job: ImageJob, path: string): number {
+  let bytes = 0;
+  for (const step of stepsOf(job)) {
+    if (!isPlaced(step, path)) bytes += bytesOfRun(step.descriptor, step);
+  }
+  return bytes;
+}
+
+/** @throws CacheError CACHE_CHUNK_ABSENT */
+export function checkPresent(job: ImageJob): void {
+  for (const run of job.image.runs) {
+    const { presence } = job.packs.get(run.descriptor.id) as KnownPack;
+    if (firstAbsent(presence, run) !== undefined) throw lostChunksError(job);
+  }
+}
+
+export function lostChunksError({ image: { name } }: ImageJob): CacheError {
+  const message = `chunks of image ${name} are missing in the cache, or were damaged. Download them again`;
+  return new CacheError('CACHE_CHUNK_ABSENT', message, { details: { image: name }, canRetry: true });
+}
+
+/**
+ * Copies or clones the chunks that lie elsewhere into the file, and compares each with its digest. Unless `isVerified`,
+ * also compares the chunks that arrived in the file. Goes on after a damaged chunk, so that one call finds all of them.
+ * @throws CacheError CACHE_CHUNK_ABSENT if a chunk that it reads is absent or damaged. It is absent afterwards
+ */
+export async function completeImage(
+  parts: OpenParts,
+  job: ImageJob,
+  { path, file, isVerified }: { readonly path: string; readonly file: FileHandle; readonly isVerified: boolean },
+): Promise<void> {
+  const { digestRanges = async (ranges) => digestRangesSync(ranges) } = job.image;
+  const copier = createRangeCopier();
+  let hasLostChunks = false;
+  /** Resolves to false if a chunk is absent or damaged. */
+  const take = async (steps: readonly Step[]): Promise<boolean> => {
+    const { pack, descriptor } = steps[0] as Step;
+    const chunks = steps.flatMap(chunksOfRun);
+    await using opened = await openChunks(parts, pack, descriptor, chunks).catch(ignoreAbsent);
+    if (!opened) return false;
+    const damaged = createChunkSet(descriptor.chunkCount);
+    for (const chunk of findDiffering(descriptor, chunks, await digestRanges(opened.ranges))) addChunk(damaged, chunk);
+    if (!isEmpty(damaged)) await parts.marks.drop(pack, descriptor, damaged);
+    else if (!hasLostChunks) await copier.copy(file.fd, copiesOf(steps, opened.ranges, path));
+    return isEmpty(damaged) && opened.isIntact();
+  };
+  for (const steps of batchesOf(stepsOf(job).filter((step) => !isVerified || !isPlaced(step, path)))) {
+    job.check();
+    for (const ofPack of Map.groupBy(steps, ({ pack }) => pack).values())
+      if (!(await take(ofPack))) hasLostChunks = true;
+  }
+  if (hasLostChunks) throw lostChunksError(job);
+}
+
+function ignoreAbsent(error: unknown): undefined {
+  if (errorCode(error) !== 'CACHE_CHUNK_ABSENT') throw error;
+  return undefined;
+}
+
+function* batchesOf(steps: Iterable<Step>): Generator<Step[]> {
+  let batch: Step[] = [];
+  let chunkCount = 0;
+  for (const step of steps) {
+    batch.push(step);
+    chunkCount += step.count;
+    if (chunkCount < BATCH_CHUNKS) continue;
+    yield batch;
+    batch = [];
+    chunkCount = 0;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** `ranges` has one range for each chunk of the steps. */
+function copiesOf(steps: readonly Step[], ranges: readonly FileRange[], path: string): RangeCopy[] {
+  const sources = ranges.values();
+  return steps.flatMap((step) => {
+    const copies = chunksOfRun(step).map((chunk) => ({
+      ...(sources.next().value as FileRange),
+      to: step.offset + bytesBetween(step.descriptor, step.first, chunk),
+    }));
+    return isPlaced(step, path) ? [] : copies;
+  });
+}
+
+/** Whether a file of the right size has exactly the bytes of the image. Reads all of it, also the zeros. */
+export async function hasImageBytes(job: ImageJob, path: string): Promise<boolean> {
+  await using file = await open(path);
+  const buffer = allocateBlock(limits.maxPieceBytes);
+  let end = 0;
+  const readNext = async (length: number): Promise<Uint8Array> => {
+    job.check();
+    const bytes = buffer.subarray(0, await readFully(file, buffer.subarray(0, length), end));
+    end += length;
+    return bytes;
+  };
+  const hasZerosUntil = async (offset: number): Promise<boolean> => {
+    while (end < offset) if (!isZero(await readNext(Math.min(buffer.length, offset - end)))) return false;
+    return true;
+  };
+  for (const step of stepsOf(job)) {
+    if (!(await hasZerosUntil(step.offset))) return false;
+    const bytes = await readNext(bytesOfRun(step.descriptor, step));
+    if (findDamaged(step.descriptor, step, bytes).length > 0) return false;
+  }
+  return await hasZerosUntil(job.image.imageBytes);
+}

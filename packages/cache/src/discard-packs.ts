@@ -1,0 +1,57 @@
+// Removes the packs of deleted images, and the image files with their bytes.
+import { dirname } from 'node:path';
+import type { DiscardReport, PackId } from '@quarry/content';
+import { vacateFile } from './leave-source.ts';
+import { imageFilePrefix } from './cache-directory.ts';
+import type { PackCacheParts } from './cache-parts.ts';
+
+interface Discarded {
+  readonly packs: Iterable<PackId>;
+  readonly names: readonly string[];
+  readonly isUsed: (pack: PackId) => boolean;
+}
+
+/** Discards packs one after the other. Calls `check` in between, which throws to stop. */
+export async function discardPacks(
+  parts: PackCacheParts,
+  { packs, names, isUsed }: Discarded,
+  check: () => void,
+): Promise<DiscardReport> {
+  const { known, lifecycle, protections, sweeper } = parts;
+  const removedPacks: PackId[] = [];
+  const referencedPacks: PackId[] = [];
+  const pinnedPacks: PackId[] = [];
+  const ids = new Set(packs);
+  const paths = imageFilesOf(parts, ids, names);
+  let bytes = 0;
+  for (const id of ids) {
+    check();
+    const pack = known.find(id);
+    if (!pack) continue;
+    const { presentBytes } = pack.presence;
+    const fate = await lifecycle.discard(pack);
+    if (fate === 'pinned') pinnedPacks.push(id);
+    if (fate === 'removed') removedPacks.push(id);
+    if (fate === 'referenced') referencedPacks.push(id);
+    if (fate === 'removed' || fate === 'referenced') bytes += presentBytes;
+  }
+  // The data is deleted with the file of its image. Glance may have no other copy of the remaining packs.
+  for (const path of paths) {
+    if (known.inFile(path).some(({ id }) => pinnedPacks.includes(id))) continue; // the image itself is pinned
+    await vacateFile(parts, path, { isNeeded: (id) => isUsed(id) || protections.isWeaklyPinned(id), check });
+  }
+  await sweeper.sweep();
+  return { removedPacks, referencedPacks, pinnedPacks, bytes };
+}
+
+/** Returns the image files with these packs, and those of the images with these names. */
+function imageFilesOf(
+  { known, directories }: Pick<PackCacheParts, 'known' | 'directories'>,
+  packs: ReadonlySet<PackId>,
+  names: readonly string[],
+): string[] {
+  const withPacks = new Set(Array.from(packs, (id) => known.find(id)?.presence.source?.path));
+  const isNamed = (path: string): boolean =>
+    names.some((name) => path.startsWith(imageFilePrefix(dirname(path), name)));
+  return [...known.sourcePaths()].filter((path) => directories.hasFile(path) && (withPacks.has(path) || isNamed(path)));
+}

@@ -1,0 +1,178 @@
+import { copyChunkSet, limits, packAccess } from '@quarry/content';
+import type { PackId, PackInventory, PackCache, PackDescriptor } from '@quarry/content';
+import { allocateBlock } from '@quarry/runtime';
+import { createCalls } from './calls.ts';
+import { createChunkFiles } from './chunk-files.ts';
+import type { CacheSettings } from './cache-settings.ts';
+import { closedError } from './errors.ts';
+import { createSpaceCalls } from './evict-packs.ts';
+import { createImageFiles } from './image-files.ts';
+import { dropIfChanged } from './leave-source.ts';
+import { openPackCacheParts } from './open-cache-parts.ts';
+import type { PackCachePartsDeps } from './open-cache-parts.ts';
+import { createPackStages } from './pack-stage.ts';
+import type { PackCacheParts } from './cache-parts.ts';
+import { recallHandles } from './known-pack.ts';
+import { unknownPackError } from './pack-table.ts';
+import type { KnownPack } from './known-pack.ts';
+import { startUpkeep } from './recover-packs.ts';
+import { bytesOfRun } from './pack-source.ts';
+import { findStrayFiles, verifyPacks } from './verify-packs.ts';
+import type { StrayFileUses } from './verify-packs.ts';
+import type { ChunkRun } from './pack-source.ts';
+
+/** A PackCache on disk. Each pack has a sparse file, and a record in the index. */
+export interface DiskPackCache extends Required<PackCache> {
+  /** Whether the index was lost: there are pack files, but no records. */
+  readonly hasLostIndex: boolean;
+}
+
+export async function openDiskPackCache(deps: PackCachePartsDeps, settings: CacheSettings): Promise<DiskPackCache> {
+  const parts = await openPackCacheParts(deps, settings);
+  const { known, lifecycle, writer, marks, batcher, index, directory, onPresent, onAbsent } = parts;
+  const calls = createCalls(() => closedError(directory.path));
+  const stages = createPackStages(parts, calls);
+  let closing: Promise<void> | undefined;
+  const hasLostIndex = known.size === 0 && parts.unknown.length > 0;
+
+  const upkeep = startUpkeep(parts, calls, deps);
+  const uses: StrayFileUses = {
+    isPack: (id) => lifecycle.isInUse(id),
+    isStage: (path) => stages.hasFile(path),
+    whileUnknown: (id, work) => lifecycle.whileUnknown(id, work),
+  };
+  const close = async (): Promise<void> => {
+    upkeep.stop();
+    const stopped = calls.stop();
+    await recallHandles([...known.all()]);
+    await stopped;
+    await stages.abandon();
+    await index.settled();
+    try {
+      await batcher.close();
+      await parts.recency.flush();
+    } finally {
+      parts.recency.close();
+      await parts.files.close();
+      await parts.sources.close();
+    }
+  };
+
+  return {
+    hasLostIndex,
+    addPack: (descriptor, { signal } = {}) =>
+      calls.run(signal, async () => lifecycle.leave(await lifecycle.enter(descriptor))),
+    findPack: (id, { signal } = {}) =>
+      calls.run(signal, async () => {
+        const pack = known.findAny(id);
+        if (!pack) return undefined;
+        await dropIfChanged(parts, pack); // otherwise a plan could contain missing chunks
+        return await lifecycle.descriptorOf(pack);
+      }),
+    inventory({ skipsEmpty = false } = {}) {
+      calls.check();
+      return inventoryOf(known.all(), skipsEmpty);
+    },
+    present(id) {
+      calls.check();
+      const pack = known.find(id);
+      return pack && copyChunkSet(pack.presence.present);
+    },
+    readable(id) {
+      calls.check();
+      const pack = known.findAny(id);
+      return pack && copyChunkSet(pack.presence.present);
+    },
+    access(id) {
+      calls.check();
+      const pack = known.find(id);
+      return pack && packAccess(pack);
+    },
+    findChunks: (digests, { domains, allowAbsent = false, where, signal }) =>
+      calls.run(signal, async () => {
+        if (digests.length % limits.digestBytes !== 0) throw new TypeError('digests are 32 bytes each');
+        return await index.find(digests, { domains, allowAbsent, where, signal });
+      }),
+    writePiece: (piece, { signal } = {}) =>
+      calls.run(signal, async () => {
+        const pack = known.get(piece.descriptor.id);
+        await lifecycle.using(pack, async () => {
+          await batcher.awaitRoom(signal);
+          const added = await writer.write(pack, piece);
+          known.touch(pack);
+          if (added !== 0 && !pack.isHidden) onPresent.emit(pack.id, piece.piece, added);
+        });
+      }),
+    ...createImageFiles(parts, calls),
+    stagePack: ({ signal } = {}) => calls.run(signal, () => stages.open()),
+    readChunks: (id, first, count, { into, signal } = {}) =>
+      calls.run(signal, () => readChunks(parts, id, { first, count }, into)),
+    chunkFiles: createChunkFiles(parts, calls),
+    sync: () => calls.run(undefined, () => batcher.sync()),
+    ...createSpaceCalls(parts, calls),
+    verify: ({ signal, onProgress } = {}) =>
+      calls.run(signal, async () => {
+        const check = (): void => calls.check(signal);
+        await upkeep.recovered;
+        const report = await verifyPacks(parts, [...known.all()], {
+          totalBytes: known.presentBytes(),
+          check,
+          onProgress,
+        });
+        const strays = await findStrayFiles(directory, uses);
+        return { ...report, strayFiles: strays.map(({ path }) => path) };
+      }),
+    dropChunks: (id, chunks, { signal } = {}) =>
+      calls.run(signal, async () => {
+        const pack = known.find(id);
+        if (!pack) return;
+        await lifecycle.using(pack, async () => {
+          const descriptor = await lifecycle.descriptorOf(pack);
+          if (descriptor) await marks.drop(pack, descriptor, chunks);
+        });
+      }),
+    onPresent(listener) {
+      calls.check();
+      return onPresent.add(listener);
+    },
+    onAbsent(listener) {
+      calls.check();
+      return onAbsent.add(listener);
+    },
+    close: () => (closing ??= close()),
+  };
+}
+
+/** Creates one copy at a time. All copies together would need 2 MiB for each TiB of packs, twice a minute. */
+function* inventoryOf(packs: Iterable<KnownPack>, skipsEmpty: boolean): Generator<PackInventory> {
+  for (const { id, presence } of packs)
+    if (!skipsEmpty || presence.presentBytes > 0) yield { pack: id, present: copyChunkSet(presence.present) };
+}
+
+async function readChunks(
+  { known, lifecycle, reader }: Pick<PackCacheParts, 'known' | 'lifecycle' | 'reader'>,
+  id: PackId,
+  run: ChunkRun,
+  into: Uint8Array | undefined,
+): Promise<Uint8Array> {
+  const { first, count } = run;
+  const pack = known.getAny(id);
+  return await lifecycle.using(pack, async () => {
+    const descriptor = await lifecycle.descriptorOf(pack);
+    if (!descriptor) throw unknownPackError(pack.id);
+    if (!isRun(descriptor, first, count))
+      throw new TypeError(`pack ${id} has no chunks ${first} to ${first + count - 1}`);
+    const bytes = bytesOfRun(descriptor, run);
+    if (into && into.length !== bytes)
+      throw new TypeError(`the chunks have ${bytes} bytes, but the buffer has ${into.length}`);
+    const out = into ?? allocateBlock(bytes);
+    await reader.read(pack, descriptor, run, out);
+    known.touch(pack);
+    return out;
+  });
+}
+
+function isRun(descriptor: PackDescriptor, first: number, count: number): boolean {
+  if (!Number.isInteger(first) || !Number.isInteger(count)) return false;
+  return first >= 0 && count >= 1 && first + count <= descriptor.chunkCount;
+}

@@ -1,0 +1,263 @@
+import { encodePackDescriptor, pieceMask } from '@quarry/content';
+import type { PackDescriptor, PackId } from '@quarry/content';
+import { errorCode } from '@quarry/runtime';
+import { rm } from 'node:fs/promises';
+import type { Logger } from '@quarry/runtime';
+import { createKeyedLock } from './calls.ts';
+import type { ChunkIndex } from './chunk-index.ts';
+import { discardedKey, unindexedKey, lastUseKey, packKey } from './database-keys.ts';
+import type { Database, DatabaseWrite } from './database.ts';
+import type { DescriptorFiles } from './descriptor-files.ts';
+import { isDescriptorLost } from './descriptor-files.ts';
+import { ioError } from './errors.ts';
+import type { FreeSpace } from './free-space.ts';
+import type { HandlePool } from './handle-pool.ts';
+import type { PackMarks } from './pack-marks.ts';
+import type { KnownPack } from './known-pack.ts';
+import type { PackTable } from './pack-table.ts';
+import type { PinsAndReferences } from './pins-and-references.ts';
+import { confirmMark, createPresentChunks, durableMark } from './present-chunks.ts';
+import { packFile } from './cache-directory.ts';
+
+/** Adds, finds and removes packs. Changes of the same pack run one after the other. */
+export interface PackLifecycle {
+  /** Adds a pack, or returns it if it is known or hidden. Registers the caller as a user until it leaves. */
+  enter(descriptor: PackDescriptor): Promise<KnownPack>;
+  leave(pack: KnownPack): void;
+  /** Registers the caller as a user of a known pack during `work`, so that the pack is not removed. */
+  using<T>(pack: KnownPack, work: () => Promise<T>): Promise<T>;
+  /** Returns undefined and removes the pack if its descriptor is missing or damaged. */
+  descriptorOf(pack: KnownPack): PackDescriptor | undefined | Promise<PackDescriptor | undefined>;
+  /** Whether files with this name belong to a pack, or may soon belong to one. */
+  isInUse(id: PackId): boolean;
+  /** Runs `work` while no call can add the pack. Does not run it if the pack exists. */
+  whileUnknown(id: PackId, work: () => Promise<void>): Promise<void>;
+  /** Removes a pack unless it is used or protected. Returns whether it was removed. */
+  remove(pack: KnownPack): Promise<boolean>;
+  /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
+  discard(pack: KnownPack): Promise<DiscardFate>;
+  /** Removes a hidden pack that is not used any more. */
+  removeHidden(id: PackId): Promise<void>;
+}
+
+export interface PackLifecycleDeps extends PackRemovalDeps {
+  readonly freeSpace: FreeSpace;
+  readonly marks: PackMarks;
+  readonly onWritten: (bytes: number) => void;
+  readonly onPresent: (pack: PackId, piece: number, mask: number) => void;
+  readonly onUnused: (pack: PackId) => void;
+}
+
+const NOTHING = new Uint8Array(0);
+
+export function createPackLifecycle(deps: PackLifecycleDeps): PackLifecycle {
+  const { database, descriptors, known, marks, logger } = deps;
+  const locks = createKeyedLock<PackId>();
+  const removal = createPackRemoval(deps);
+
+  const add = async (descriptor: PackDescriptor): Promise<KnownPack> => {
+    const pack = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
+    try {
+      await descriptors.write(descriptor);
+      const record = marks.record(pack, durableMark(pack.presence));
+      const unindexed = { key: unindexedKey(pack.id), value: NOTHING };
+      await database.write([record, unindexed], { isDurable: removal.undeleted.has(pack.id) });
+      removal.undeleted.delete(pack.id);
+    } catch (error) {
+      known.remove(pack); // from now on, index entries of the pack are ignored
+      await descriptors.remove(pack.id).catch(() => {}); // the first error is more important
+      throw ioError(error, `adding pack ${pack.id}`, { pack: pack.id });
+    }
+    known.publish(pack);
+    known.touch(pack);
+    await deps.index.add(pack, descriptor);
+    return pack;
+  };
+  /** Makes a hidden pack visible again. Its chunks are unchanged, because its users have protected it. */
+  const unhide = (pack: KnownPack, descriptor: PackDescriptor): Promise<void> =>
+    deps.exclusively(async () => {
+      const { presence } = pack;
+      const mark = durableMark(presence);
+      const writes = [marks.record(pack, mark), { key: discardedKey(pack.id), value: undefined }];
+      await database.write(writes, { isDurable: true });
+      confirmMark(presence, mark);
+      removal.undeleted.delete(pack.id);
+      known.publish(pack);
+      known.touch(pack);
+      marks.noteWritten(pack);
+      deps.onWritten(presence.presentBytes - presence.durableBytes);
+      for (let piece = 0; piece < descriptor.pieceCount; piece += 1) {
+        const mask = pieceMask(presence.present, piece, descriptor.chunksPerPiece);
+        if (mask !== 0) deps.onPresent(pack.id, piece, mask);
+      }
+    });
+  const load = async (pack: KnownPack): Promise<PackDescriptor | undefined> => {
+    try {
+      return await descriptors.load(pack.id);
+    } catch (error) {
+      if (pack.isRemoved) return undefined;
+      if (!isDescriptorLost(error)) {
+        throw ioError(error, `reading the descriptor of pack ${pack.id}`, { pack: pack.id });
+      }
+      logger.error('deleted a pack with a damaged descriptor', { pack: pack.id, error: errorCode(error) });
+      await locks.run(pack.id, () => removal.remove(pack, { isForced: true }));
+      return undefined;
+    }
+  };
+  const leave = (pack: KnownPack): void => {
+    pack.users -= 1;
+    if (pack.isHidden && !removal.isUsed(pack)) deps.onUnused(pack.id);
+  };
+
+  return {
+    async enter(descriptor) {
+      // Space for the descriptor, its index entries, and the same again for LevelDB's compaction. Reserved before the
+      // lock, because an eviction may need the lock.
+      if (!known.findAny(descriptor.id))
+        await deps.freeSpace.reserveForRecord(3 * encodePackDescriptor(descriptor).length);
+      return await locks.run(descriptor.id, async () => {
+        const pack = known.findAny(descriptor.id) ?? (await add(descriptor));
+        if (pack.isHidden) await unhide(pack, descriptor);
+        pack.users += 1;
+        return pack;
+      });
+    },
+    leave,
+    async using(pack, work) {
+      pack.users += 1;
+      try {
+        return await work();
+      } finally {
+        leave(pack);
+      }
+    },
+    isInUse: (id) => known.findAny(id) !== undefined || locks.isBusy(id),
+    whileUnknown: (id, work) =>
+      locks.run(id, async () => {
+        if (known.findAny(id) === undefined) await work();
+      }),
+    descriptorOf: (pack) => descriptors.peek(pack.id) ?? load(pack),
+    remove: (pack) => locks.run(pack.id, () => removal.remove(pack, { isForced: false })),
+    discard: (pack) => locks.run(pack.id, () => removal.discard(pack)),
+    removeHidden: (id) =>
+      locks.run(id, async () => {
+        const pack = known.findAny(id);
+        if (pack) await removal.removeHidden(pack);
+      }),
+  };
+}
+
+/** Result of discarding a pack. `gone`: it did not exist any more. */
+export type DiscardFate = 'gone' | 'pinned' | 'referenced' | 'removed';
+
+/** Removes packs with their records and files. The caller prevents other changes of the pack. */
+export interface PackRemoval {
+  /**
+   * Removed packs whose records could not be deleted. If such a pack is added again, its old record must be deleted
+   * before the first write.
+   */
+  readonly undeleted: Set<PackId>;
+  /** Whether the pack is in use or referenced. */
+  isUsed(pack: KnownPack): boolean;
+  /** Removes a pack. Returns false if it is used or protected, unless `isForced`. */
+  remove(pack: KnownPack, options: { readonly isForced: boolean }): Promise<boolean>;
+  /** Removes a pack unless it is pinned. Hides it while it is used or referenced. */
+  discard(pack: KnownPack): Promise<DiscardFate>;
+  /** Removes a pack if it is hidden and not used any more. */
+  removeHidden(pack: KnownPack): Promise<void>;
+}
+
+export interface PackRemovalDeps {
+  readonly packs: string;
+  readonly database: Database;
+  readonly files: HandlePool;
+  readonly descriptors: DescriptorFiles;
+  readonly known: PackTable;
+  readonly index: ChunkIndex;
+  readonly protections: Pick<PinsAndReferences, 'isPinned' | 'isReferenced' | 'isProtected'>;
+  /** Runs `work` while there is no flush. */
+  readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
+  readonly onAbsent: (pack: PackId) => void;
+  readonly logger: Logger;
+}
+
+export function createPackRemoval(deps: PackRemovalDeps): PackRemoval {
+  const { packs, database, files, descriptors, known, protections, logger } = deps;
+  const undeleted = new Set<PackId>();
+
+  /**
+   * If the record cannot be deleted, for example on a full disk, the files are deleted anyway. The next start notices
+   * that they are missing.
+   */
+  const deleteRecord = async (id: PackId, others: readonly DatabaseWrite[] = []): Promise<void> => {
+    const deletes = [packKey(id), lastUseKey(id)].map((key) => ({ key, value: undefined }));
+    await database.write([...deletes, ...others], { isDurable: true }).catch((error: unknown) => {
+      undeleted.add(id);
+      logger.warn('could not delete the record of a deleted pack', { pack: id, error: errorCode(error) });
+    });
+  };
+  /** Returns false if files or index entries remain, which is harmless. */
+  const removeFiles = async (pack: KnownPack): Promise<boolean> => {
+    try {
+      files.forget(packFile(packs, pack.id));
+      await rm(packFile(packs, pack.id), { force: true });
+      // Without the descriptor its index entries stay, and lookups ignore them.
+      const descriptor = await descriptors.load(pack.id).catch(() => undefined);
+      await descriptors.remove(pack.id);
+      if (descriptor) await deps.index.remove(pack, descriptor);
+      return true;
+    } catch (error) {
+      logger.warn('could not delete all files of a pack', { pack: pack.id, error: errorCode(error) });
+      return false;
+    }
+  };
+  /** Deletes the entry that would repeat the removal at the next start. */
+  const removeDiscarded = async (pack: KnownPack): Promise<void> => {
+    if (!(await removeFiles(pack))) return;
+    // A repeated removal does no harm.
+    await database.write([{ key: discardedKey(pack.id), value: undefined }], { isDurable: false }).catch(() => {});
+  };
+  const isUsed = (pack: KnownPack): boolean => pack.users > 0 || protections.isReferenced(pack.id);
+  /** Deletes the record durably, then the files. After a crash in between, the files belong to no pack. */
+  const remove: PackRemoval['remove'] = async (pack, { isForced }) => {
+    const wasRemoved = await deps.exclusively(async () => {
+      if (pack.isRemoved || (!isForced && (pack.isHidden || pack.users > 0 || protections.isProtected(pack.id))))
+        return false;
+      known.remove(pack);
+      deps.onAbsent(pack.id);
+      await deleteRecord(pack.id);
+      return true;
+    });
+    if (wasRemoved) await removeFiles(pack);
+    return wasRemoved;
+  };
+  /**
+   * Replaces the record with an entry that makes the next start remove the files. So a discarded pack does not come
+   * back after a crash.
+   */
+  const discard: PackRemoval['discard'] = async (pack) => {
+    const fate = await deps.exclusively(async (): Promise<DiscardFate> => {
+      if (pack.isRemoved || pack.isHidden) return 'gone';
+      if (protections.isPinned(pack.id)) return 'pinned';
+      const isProtected = isUsed(pack);
+      if (isProtected) known.hide(pack);
+      else known.remove(pack);
+      deps.onAbsent(pack.id);
+      await deleteRecord(pack.id, [{ key: discardedKey(pack.id), value: new Uint8Array(0) }]);
+      return isProtected ? 'referenced' : 'removed';
+    });
+    if (fate === 'removed') await removeDiscarded(pack);
+    return fate;
+  };
+  return {
+    undeleted,
+    isUsed,
+    remove,
+    discard,
+    async removeHidden(pack) {
+      if (!pack.isHidden || isUsed(pack)) return;
+      known.remove(pack);
+      await removeDiscarded(pack);
+    },
+  };
+}

@@ -1,0 +1,133 @@
+import { basename, dirname, join } from 'node:path';
+import type { ChunkSet, PackDescriptor, PackId } from '@quarry/content';
+import { createSemaphore, syncDirectory } from '@quarry/runtime';
+import { packKey } from './database-keys.ts';
+import type { Database } from './database.ts';
+import type { DescriptorFiles } from './descriptor-files.ts';
+import { ioError } from './errors.ts';
+import type { HandlePool } from './handle-pool.ts';
+import { encodePackRecord } from './pack-record.ts';
+import type { KnownPack } from './known-pack.ts';
+import { confirmMark, dropPresent, durableMark, markOf, rollBack } from './present-chunks.ts';
+import type { PresenceMark } from './present-chunks.ts';
+import type { PackSource } from './pack-source.ts';
+import { packDirectory, packFile } from './cache-directory.ts';
+
+/**
+ * Makes written chunks durable, always in this order:
+ *   1. remember which chunks are present now (`markOf`)
+ *   2. fdatasync of the files with the chunks; the first time also fsync of the descriptor and of both directories
+ *   3. write all records in one synced batch
+ * After a crash before step 3, the chunks since the last time are lost. Only this module adds chunks to a record.
+ */
+export interface PackMarks {
+  /** Reports that the pack has chunks which are not in its record. */
+  noteWritten(pack: KnownPack): void;
+  /**
+   * Resolves to an error if a file could not be synced: its chunks since the last flush are lost. Rejects if only the
+   * records could not be written: nothing is lost.
+   */
+  flush(): Promise<Error | undefined>;
+  /** Removes chunks from the presence and from the record. Returns how many were present. */
+  drop(pack: KnownPack, descriptor: PackDescriptor, chunks: ChunkSet): Promise<number>;
+  /** Writes a record again that still names dropped chunks. */
+  settle(pack: KnownPack): Promise<void>;
+  record(pack: KnownPack, mark: PresenceMark): { readonly key: Uint8Array; readonly value: Uint8Array };
+}
+
+export interface PackMarksDeps {
+  readonly packs: string;
+  readonly images: string;
+  readonly database: Database;
+  readonly files: HandlePool;
+  readonly descriptors: DescriptorFiles;
+  /** Runs `work` while there is no flush. */
+  readonly exclusively: <T>(work: () => Promise<T>) => Promise<T>;
+  readonly onAbsent: (pack: PackId) => void;
+}
+
+/** libuv has four threads. The other two read and write. */
+const SYNCS_AT_ONCE = 2;
+
+export function createPackMarks(deps: PackMarksDeps): PackMarks {
+  const { packs, images, database, files, descriptors } = deps;
+  const syncing = createSemaphore(SYNCS_AT_ONCE);
+  const unmarked = new Set<KnownPack>();
+
+  /** Paths of the cache's own files are relative, because its directory can be moved. */
+  const recordedSource = (source: PackSource | undefined): PackSource | undefined =>
+    source && dirname(source.path) === images
+      ? { ...source, path: join(basename(images), basename(source.path)) }
+      : source;
+  const record: PackMarks['record'] = ({ id, number, domain, secret, chunkCount }, mark) => ({
+    key: packKey(id),
+    value: encodePackRecord({ number, domain, secret, chunkCount, ...mark, source: recordedSource(mark.source) }),
+  });
+  const fileOf = ({ id, presence }: KnownPack): string => presence.source?.path ?? packFile(packs, id);
+  const syncFiles = async (path: string, together: readonly KnownPack[]): Promise<void> => {
+    const unanchored = together.filter((pack) => !pack.isAnchored);
+    for (const pack of unanchored) pack.isAnchored = true; // a pack that gets its own file meanwhile resets this
+    try {
+      for (const { id } of unanchored) await descriptors.sync(id);
+      for (const file of new Set([path, ...together.map(({ id }) => packFile(packs, id))])) await files.sync(file);
+      for (const folder of new Set(unanchored.map(({ id }) => packDirectory(packs, id)))) await syncDirectory(folder);
+      if (unanchored.length > 0) await syncDirectory(packs);
+    } catch (error) {
+      for (const pack of unanchored) pack.isAnchored = false;
+      throw error;
+    }
+  };
+  const settleNow = async (pack: KnownPack): Promise<void> => {
+    if (!pack.presence.isRecordAhead || pack.isRemoved || pack.isHidden) return; // hidden packs have no record
+    const mark = durableMark(pack.presence);
+    await database.write([record(pack, mark)], { isDurable: true });
+    confirmMark(pack.presence, mark);
+  };
+
+  return {
+    noteWritten: (pack) => void unmarked.add(pack),
+    async flush() {
+      const flushed = [...unmarked].filter((pack) => !pack.isRemoved && !pack.isHidden);
+      unmarked.clear();
+      // Another thread goes on writing these packs, so a later sync that fails must count for them too.
+      for (const pack of flushed) if (pack.handles?.values().some(({ pieces }) => pieces)) unmarked.add(pack);
+      const taken = new Map(flushed.map((pack) => [pack, markOf(pack.presence)]));
+      const marks = new Map<KnownPack, PresenceMark>();
+      let lost: Error | undefined;
+      /** Several packs can be in the same image file. */
+      const flushFile = async (path: string, together: readonly KnownPack[]): Promise<void> => {
+        try {
+          await syncFiles(path, together);
+          for (const pack of together) marks.set(pack, taken.get(pack) as PresenceMark);
+        } catch (error) {
+          for (const pack of together) {
+            pack.failures += 1;
+            lost = ioError(error, `saving pack ${pack.id}`, { pack: pack.id });
+            if (rollBack(pack.presence)) deps.onAbsent(pack.id);
+          }
+        }
+      };
+      const byFile = Map.groupBy(flushed, fileOf);
+      await Promise.all([...byFile].map(([path, together]) => syncing.run(() => flushFile(path, together))));
+      try {
+        const records = [...marks].map(([pack, mark]) => record(pack, mark));
+        if (records.length > 0) await database.write(records, { isDurable: true });
+      } catch (error) {
+        for (const pack of marks.keys()) unmarked.add(pack);
+        throw error;
+      }
+      for (const [pack, mark] of marks) confirmMark(pack.presence, mark);
+      return lost;
+    },
+    drop: (pack, descriptor, chunks) =>
+      deps.exclusively(async () => {
+        if (pack.isRemoved) return 0;
+        const dropped = dropPresent(pack.presence, descriptor, chunks);
+        if (dropped > 0) deps.onAbsent(pack.id);
+        await settleNow(pack);
+        return dropped;
+      }),
+    settle: (pack) => deps.exclusively(() => settleNow(pack)),
+    record,
+  };
+}

@@ -1,0 +1,112 @@
+import {
+  ByteReader,
+  ByteWriter,
+  digestEquals,
+  digestOf,
+  domain as checkedDomain,
+  limits,
+  NOWHERE,
+  publicDomain,
+} from '@quarry/content';
+import type { Domain } from '@quarry/content';
+import type { PackSource } from './pack-source.ts';
+
+/** The durable state of a pack. Chunks are added after their data is on disk. */
+export interface PackRecord {
+  /** Names the pack in the chunk index, with 4 bytes instead of 32. Unique while the cache is open. */
+  readonly number: number;
+  readonly domain: Domain;
+  /** From the descriptor. Undefined if and only if the domain is public. */
+  readonly secret: Uint8Array | undefined;
+  readonly chunkCount: number;
+  /** Size of the chunks in `bits`. */
+  readonly presentBytes: number;
+  /** End of the last chunk in the pack's own file. If that is shorter, it was truncated. */
+  readonly dataEnd: number;
+  /** One bit per chunk, in the layout of ChunkSet. */
+  readonly bits: Uint8Array;
+  /** Set if chunks have their places in an image file. */
+  readonly source?: PackSource | undefined;
+}
+
+/** The first byte of a record: the kind of the pack's source. */
+const NO_SOURCE = 0;
+const IMAGE_FILE = 2;
+const MAX_PATH_BYTES = 4096;
+/** Position of chunks that the source does not contain. */
+const NO_PLACE = Number.MAX_SAFE_INTEGER;
+const CHECK_BYTES = 8;
+
+/**
+ * FORMAT.md, "The pack record", lists the fields.
+ * @throws TypeError if a private pack has no secret, or a public pack has one. The decoder would read other fields
+ */
+export function encodePackRecord(record: PackRecord): Uint8Array {
+  const { secret, source } = record;
+  if ((secret === undefined) !== (record.domain === publicDomain))
+    throw new TypeError('a pack has a secret if and only if it is private');
+  const writer = new ByteWriter(128 + record.bits.length);
+  writer.u8(source ? IMAGE_FILE : NO_SOURCE);
+  writer.varint(record.number);
+  writer.text(record.domain);
+  if (secret) writer.raw(secret);
+  writer.u16(record.chunkCount);
+  writer.varint(record.presentBytes);
+  writer.varint(record.dataEnd);
+  writer.raw(record.bits);
+  if (source) writeSource(writer, source);
+  const body = writer.finish();
+  return Buffer.concat([body, digestOf(body).subarray(0, CHECK_BYTES)]);
+}
+
+/**
+ * The digest at the end is necessary because LevelDB does not check what it reads, and a wrong bit could make an absent
+ * chunk present.
+ * @throws ContentError CONTENT_MALFORMED
+ */
+export function decodePackRecord(bytes: Uint8Array): PackRecord {
+  const reader = new ByteReader(bytes, 'pack record');
+  const body = reader.view(Math.max(0, bytes.length - CHECK_BYTES));
+  if (!digestEquals(digestOf(body).subarray(0, CHECK_BYTES), reader.view(CHECK_BYTES))) {
+    throw reader.malformed('has a wrong digest');
+  }
+  const fields = new ByteReader(body, 'pack record');
+  const kind = fields.u8();
+  if (kind !== NO_SOURCE && kind !== IMAGE_FILE) throw fields.malformed(`has the unknown kind ${kind}`);
+  const number = fields.varint();
+  const domainText = fields.text();
+  const domain = fields.checked(() => checkedDomain(domainText));
+  const secret = domain === publicDomain ? undefined : fields.copy(limits.digestBytes);
+  const chunkCount = fields.u16();
+  if (chunkCount < 1 || chunkCount > limits.maxChunksPerPack) throw fields.malformed(`declares ${chunkCount} chunks`);
+  const presentBytes = fields.varint();
+  const dataEnd = fields.varint();
+  const bits = new Uint8Array(fields.view((chunkCount + 7) >> 3));
+  const source = kind === NO_SOURCE ? undefined : readSource(fields, chunkCount);
+  fields.end();
+  return { number, domain, secret, chunkCount, presentBytes, dataEnd, bits, source };
+}
+
+function writeSource(writer: ByteWriter, { path, state, runs, placedBytes }: PackSource): void {
+  writer.sized(Buffer.from(path));
+  writer.text(state);
+  writer.u16(runs.length);
+  for (const { chunk, position } of runs) {
+    writer.u16(chunk);
+    writer.varint(position === NOWHERE ? NO_PLACE : position);
+  }
+  writer.varint(placedBytes);
+}
+
+function readSource(fields: ByteReader, chunkCount: number): PackSource {
+  const path = Buffer.from(fields.copy(fields.count('bytes of a path', MAX_PATH_BYTES, 1))).toString();
+  const state = fields.text();
+  const runs = Array.from({ length: fields.u16() }, () => {
+    const chunk = fields.u16();
+    const position = fields.varint();
+    return { chunk, position: position === NO_PLACE ? NOWHERE : position };
+  });
+  const isInOrder = runs.every(({ chunk }, i) => chunk < chunkCount && chunk > (runs[i - 1]?.chunk ?? -1));
+  if (runs[0]?.chunk !== 0 || !isInOrder) throw fields.malformed('has a source that does not belong to this pack');
+  return { path, state, runs, placedBytes: fields.varint() };
+}

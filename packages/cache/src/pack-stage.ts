@@ -1,0 +1,165 @@
+import { open } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import { join } from 'node:path';
+import { packBytes } from '@quarry/content';
+import type { PackDescriptor, PackStage } from '@quarry/content';
+import type { Calls } from './calls.ts';
+import { CacheError, ioError } from './errors.ts';
+import { keepStaged } from './keep-staged.ts';
+import { writeAllFully } from './handle-pool.ts';
+import type { PackCacheParts } from './cache-parts.ts';
+import { removeStagedFile } from './staged-file.ts';
+import type { StagedFile } from './staged-file.ts';
+import { PRIVATE_FILE } from './cache-directory.ts';
+
+/** Creates the files of stages, and knows which are in use. */
+interface StagedFiles {
+  open(): Promise<StagedFile>;
+  /** The file was deleted, or belongs to a pack now. */
+  forget(file: StagedFile): void;
+}
+
+interface DiskPackStage extends PackStage {
+  /** Deletes the file because the cache closes. */
+  abandon(): Promise<void>;
+}
+
+/** Writes bytes into the file. */
+type Put = (handle: FileHandle, position: number) => Promise<void>;
+
+/** Calls `onEnd` when the stage has no files any more. */
+async function openStage(
+  parts: PackCacheParts,
+  calls: Calls,
+  files: StagedFiles,
+  onEnd: () => void,
+): Promise<DiskPackStage> {
+  const file = await files.open();
+  const appending = new Set<Promise<void>>();
+  let stagedBytes = 0;
+  let failure: unknown;
+  let end: 'finished' | 'discarded' | undefined;
+  let removing: Promise<void> | undefined;
+
+  /** After a failed call all later ones fail, because the file is incomplete. */
+  const attempt = async (signal: AbortSignal | undefined, work: () => Promise<void>): Promise<void> => {
+    if (failure !== undefined) throw failure;
+    if (end) throw new TypeError(`this stage was ${end}. Open another`);
+    try {
+      await calls.run(signal, work);
+    } catch (error) {
+      failure ??= error;
+      throw failure;
+    }
+  };
+  const write = async (put: Put, bytes: number, position: number): Promise<void> => {
+    try {
+      await parts.freeSpace.reserve(bytes);
+      await put(file.handle, position);
+    } catch (error) {
+      // Set immediately, because `finish` may wait for this write.
+      failure ??= ioError(error, 'staging a pack', { position, bytes });
+      throw failure;
+    }
+  };
+  const place = async (put: Put, bytes: number): Promise<void> => {
+    const position = stagedBytes;
+    stagedBytes += bytes;
+    const writing = write(put, bytes, position);
+    appending.add(writing);
+    await writing.finally(() => appending.delete(writing));
+  };
+  const remove = (): Promise<void> => {
+    removing ??= (async () => {
+      await Promise.allSettled(appending);
+      await removeStagedFile(file);
+      files.forget(file);
+      onEnd();
+    })();
+    return removing;
+  };
+
+  return {
+    abandon: remove,
+    append: (buffers, { signal } = {}) =>
+      attempt(signal, async () => {
+        const bytes = buffers.reduce((sum, buffer) => sum + buffer.length, 0);
+        await place((handle, position) => writeAllFully(handle, buffers, position), bytes);
+      }),
+    appendBy: (bytes, put, { signal } = {}) =>
+      attempt(signal, () => place(({ fd }, position) => put({ fd, position }), bytes)),
+    finish: (descriptor, { signal } = {}) =>
+      attempt(signal, async () => {
+        await Promise.allSettled(appending);
+        if (failure !== undefined) throw failure;
+        if (stagedBytes !== packBytes(descriptor)) {
+          await remove();
+          throw mismatchError(descriptor, stagedBytes);
+        }
+        if (end) throw new TypeError(`this stage was ${end} before it was finished`);
+        end = 'finished';
+        try {
+          await parts.batcher.awaitRoom(signal);
+        } catch (error) {
+          await remove();
+          throw error;
+        }
+        await keepStaged(parts, { file, descriptor }).finally(() => {
+          files.forget(file);
+          onEnd();
+        });
+      }),
+    async discard() {
+      if (end) return;
+      end = 'discarded';
+      await remove();
+    },
+  };
+}
+
+function mismatchError(descriptor: PackDescriptor, stagedBytes: number): CacheError {
+  const expectedBytes = packBytes(descriptor);
+  return new CacheError(
+    'CACHE_STAGE_MISMATCH',
+    `pack ${descriptor.id} has ${expectedBytes} bytes, but ${stagedBytes} were written`,
+    { details: { pack: descriptor.id, expectedBytes, stagedBytes } },
+  );
+}
+
+/** The open stages of a cache and their files. */
+export interface PackStages {
+  open(): Promise<PackStage>;
+  hasFile(path: string): boolean;
+  /** Deletes all stages because the cache closes. */
+  abandon(): Promise<void>;
+}
+
+export function createPackStages(parts: PackCacheParts, calls: Calls): PackStages {
+  const directory = parts.directory.stages;
+  const stages = new Set<DiskPackStage>();
+  const files = new Set<string>();
+  let fileCount = 0;
+  const openFile = async (): Promise<StagedFile> => {
+    fileCount += 1;
+    const path = join(directory, `${fileCount}.stage`);
+    files.add(path);
+    try {
+      return { path, handle: await open(path, 'wx+', PRIVATE_FILE) };
+    } catch (error) {
+      files.delete(path);
+      throw ioError(error, `creating a file in ${directory}`);
+    }
+  };
+  const stagedFiles: StagedFiles = { open: openFile, forget: ({ path }) => void files.delete(path) };
+  return {
+    async open() {
+      const stage: DiskPackStage = await openStage(parts, calls, stagedFiles, () => stages.delete(stage));
+      stages.add(stage);
+      return stage;
+    },
+    hasFile: (path) => files.has(path),
+    async abandon() {
+      for (const stage of stages) await stage.abandon();
+    },
+  };
+}

@@ -1,0 +1,205 @@
+import { chmod, mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { samplePack } from '@quarry/content/conformance';
+import { createDiskCache } from '@quarry/cache';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { startChild } from './processes/child.ts';
+import { deps } from './temporary-cache.ts';
+
+let parent: string;
+let directory: string;
+beforeEach(async () => {
+  parent = await mkdtemp(join(tmpdir(), 'quarry-directory-'));
+  directory = join(parent, 'cache');
+});
+afterEach(async () => {
+  await chmod(parent, 0o700);
+  await rm(parent, { recursive: true, force: true });
+});
+
+describe('the directory of a cache', () => {
+  test('is made where it is missing, for its owner alone', async () => {
+    const cache = await createDiskCache(deps, { directory: join(directory, 'below') });
+    const pack = samplePack({ seed: 1 });
+    await cache.packs.addPack(pack.descriptor);
+    await cache.packs.writePiece(pack.piece(0));
+    const modes = new Set<string>();
+    for (const name of await readdir(join(directory, 'below'), { recursive: true })) {
+      if (name.startsWith('index/')) continue; // LevelDB's own files; their directory is closed to others
+      const { mode } = await stat(join(directory, 'below', name));
+      modes.add((mode & 0o7777777).toString(8));
+    }
+    await cache.close();
+    expect([...modes].sort()).toEqual(['100600', '40700']);
+  });
+
+  test('that was open to others is closed to them', async () => {
+    await mkdir(directory, { mode: 0o755 });
+    await (await createDiskCache(deps, { directory })).close();
+    expect((await stat(directory)).mode & 0o777).toBe(0o700);
+  });
+
+  test('that is held by another process is refused, naming that process', async () => {
+    const child = startChild('./lock-store.ts', [directory]);
+    for await (const line of child.lines) if (line === 'open') break;
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+      code: 'CACHE_LOCKED',
+      message: `process ${child.process.pid} uses the cache in ${directory}. Stop it, or choose another directory`,
+      details: { directory, pid: child.process.pid },
+    });
+    child.process.stdin?.end();
+    expect(await child.closed).toEqual({ code: 0, errors: '' });
+    await (await createDiskCache(deps, { directory })).close();
+  });
+
+  test('whose holder was killed is free at once', async () => {
+    const child = startChild('./lock-store.ts', [directory]);
+    for await (const line of child.lines) if (line === 'open') break;
+    child.process.kill('SIGKILL');
+    await child.closed;
+    await (await createDiskCache(deps, { directory })).close();
+  });
+
+  test('cannot be opened twice by one process either', async () => {
+    const cache = await createDiskCache(deps, { directory });
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+      code: 'CACHE_LOCKED',
+      details: { pid: process.pid },
+    });
+    await cache.close();
+  });
+
+  test('of a newer format is refused and left as it is', async () => {
+    await (await createDiskCache(deps, { directory })).close();
+    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 7\n');
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+      code: 'CACHE_VERSION',
+      details: { directory, found: 7, known: 5 },
+    });
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 7\n');
+  });
+
+  test('of an older format is emptied once, also if the first attempt fails', async () => {
+    const pack = samplePack({ seed: 1 });
+    const fill = async (): Promise<void> => {
+      const cache = await createDiskCache(deps, { directory });
+      await cache.packs.addPack(pack.descriptor);
+      await cache.packs.writePiece(pack.piece(0));
+      await cache.packs.pin([pack.descriptor.id], 'operator');
+      await cache.close();
+    };
+    await fill();
+    await writeFile(join(directory, 'images', 'old.image'), 'data');
+    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 2\n');
+    const failing = { ...deps, onOlderCacheEmptied: () => Promise.reject(new Error('killed')) };
+    await expect(createDiskCache(failing, { directory })).rejects.toThrow('killed');
+
+    const onOlderCacheEmptied = vi.fn(async () => {});
+    const emptied = await createDiskCache({ ...deps, onOlderCacheEmptied }, { directory });
+    expect(onOlderCacheEmptied).toHaveBeenCalledOnce();
+    expect(emptied.indexDamage).toBeUndefined();
+    expect(emptied.packs.usage().packs).toBe(0);
+    expect([...(await emptied.packs.pins())]).toEqual([]);
+    await emptied.close();
+    for (const folder of ['packs', 'images']) expect(await readdir(join(directory, folder))).toEqual([]);
+
+    await fill();
+    const again = await createDiskCache(failing, { directory });
+    expect(again.packs.usage().packs).toBe(1);
+    await again.close();
+  });
+
+  test('of an older format that another holds is left as it is', async () => {
+    const cache = await createDiskCache(deps, { directory });
+    await writeFile(join(directory, 'FORMAT'), 'quarry-cache 1\n');
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({ code: 'CACHE_LOCKED' });
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 1\n');
+    await cache.close();
+  });
+
+  test.for([
+    ['empty', ''],
+    ['cut', 'quarry-st'],
+    ['full of zeros', '\0\0\0\0'],
+    ['gone', undefined],
+  ] as const)('whose mark is %s after a power cut is opened with its packs', async ([, text]) => {
+    const pack = samplePack({ seed: 1 });
+    const cache = await createDiskCache(deps, { directory });
+    await cache.packs.addPack(pack.descriptor);
+    await cache.close();
+    await rm(join(directory, 'FORMAT'));
+    if (text !== undefined) await writeFile(join(directory, 'FORMAT'), text);
+    const again = await createDiskCache(deps, { directory });
+    expect(again.packs.usage().packs).toBe(1);
+    await again.close();
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
+  });
+
+  test('with a mark that is not ours is refused', async () => {
+    await mkdir(directory);
+    await writeFile(join(directory, 'FORMAT'), 'something else');
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({ code: 'CACHE_UNUSABLE' });
+  });
+
+  test('that holds something else is refused and left as it is', async () => {
+    await mkdir(directory);
+    await writeFile(join(directory, 'thesis.tex'), 'important');
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+      code: 'CACHE_UNUSABLE',
+      message: `${directory} has files of another program (thesis.tex). Choose an empty directory for the cache`,
+    });
+    expect(await readdir(directory)).toEqual(['thesis.tex']);
+  });
+
+  test('that was being made when its process was killed is made again', async () => {
+    await mkdir(directory);
+    await writeFile(join(directory, 'FORMAT.new'), 'quarry-st');
+    await (await createDiskCache(deps, { directory })).close();
+    expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
+  });
+
+  test('that is a file, or lies below one, is refused', async () => {
+    await writeFile(directory, '');
+    await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+      code: 'CACHE_UNUSABLE',
+      message: `${directory} is a file. Choose a directory`,
+    });
+    await expect(createDiskCache(deps, { directory: join(directory, 'below') })).rejects.toMatchObject({
+      code: 'CACHE_UNUSABLE',
+    });
+  });
+
+  test('that may not be written is refused', async () => {
+    await chmod(parent, 0o500);
+    await asOrdinaryUser(async () => {
+      await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
+        code: 'CACHE_UNUSABLE',
+        message: `${directory} is not writable for this user. Change its owner, or choose another directory`,
+      });
+    });
+  });
+});
+
+describe('the options of a cache', () => {
+  test.for([
+    [{ directory: '' }, 'a cache needs a directory'],
+    [{ directory: '/x', syncBites: 1 }, 'a cache has no option syncBites'],
+    [{ directory: '/x', syncBytes: -1 }, 'syncBytes must be 0 or more, not -1'],
+    [{ directory: '/x', syncDelayMs: Number.NaN }, 'syncDelayMs must be 0 or more, not NaN'],
+  ] as const)('%j are refused', async ([options, message]) => {
+    await expect(createDiskCache(deps, options)).rejects.toThrow(new TypeError(message));
+  });
+});
+
+/** The administrator may write everywhere: steps down for a moment. */
+async function asOrdinaryUser(work: () => Promise<void>): Promise<void> {
+  const nobody = 65534;
+  const isRoot = process.geteuid?.() === 0;
+  if (isRoot) process.seteuid?.(nobody);
+  try {
+    await work();
+  } finally {
+    if (isRoot) process.seteuid?.(0);
+  }
+}

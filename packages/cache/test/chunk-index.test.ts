@@ -1,0 +1,193 @@
+import { domain, publicDomain } from '@quarry/content';
+import type { Domain } from '@quarry/content';
+import { digestsOf, samplePack } from '@quarry/content/conformance';
+import type { SamplePack } from '@quarry/content/conformance';
+import { silentLogger } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { createChunkIndex } from '../src/chunk-index.ts';
+import type { ChunkIndex } from '../src/chunk-index.ts';
+import { chunkKeys, unindexedKey, unindexedPrefix } from '../src/database-keys.ts';
+import { openDatabase } from '../src/database.ts';
+import type { Database } from '../src/database.ts';
+import { createPackTable } from '../src/pack-table.ts';
+import type { PackTable } from '../src/pack-table.ts';
+import { createPresentChunks } from '../src/present-chunks.ts';
+import { temporaryCache } from './temporary-cache.ts';
+import type { TemporaryCache } from './temporary-cache.ts';
+
+// The index is only a hint. These tests put wrong entries into it, and the cache must notice.
+
+let temporary: TemporaryCache;
+beforeEach(async () => {
+  temporary = await temporaryCache();
+});
+afterEach(() => temporary.dispose());
+
+async function addWhole(pack: SamplePack): Promise<void> {
+  await temporary.cache.packs.addPack(pack.descriptor);
+  for (const piece of pack.pieces()) await temporary.cache.packs.writePiece(piece);
+}
+
+/** Changes the index while the cache is closed. */
+async function whileClosed(work: (database: Database) => Promise<void>): Promise<void> {
+  await temporary.cache.close();
+  const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
+  const database = await openDatabase(`${temporary.directory}/index`, { ...sizes, logger: silentLogger });
+  await work(database);
+  await database.close();
+  await temporary.reopen();
+}
+
+/** Changes an entry of the index, or moves it to another key. */
+async function falsify(
+  digest: Uint8Array,
+  change: (entry: Uint8Array) => Uint8Array,
+  options: { readonly from: Domain; readonly to: Domain } = { from: publicDomain, to: publicDomain },
+): Promise<void> {
+  const [from = Buffer.of(), to = Buffer.of()] = [options.from, options.to].flatMap((each) => chunkKeys(each, digest));
+  await whileClosed(async (database) => {
+    const entry = (await database.find(from)) ?? Buffer.of();
+    expect(entry).toHaveLength(10);
+    await database.write([{ key: to, value: change(new Uint8Array(entry)) }], { isDurable: true });
+  });
+}
+
+const withByte = (at: number, value: number) => (entry: Uint8Array) => entry.with(at, value);
+const pack = samplePack({ seed: 1 });
+const find = (digests: Uint8Array, domains: readonly Domain[] = [publicDomain]): Promise<readonly unknown[]> =>
+  temporary.cache.packs.findChunks(digests, { domains, allowAbsent: true });
+
+test.for([
+  ['another chunk of the pack', withByte(5, 3)],
+  ['a chunk that the pack does not have', withByte(4, 15)],
+  ['another pack', withByte(3, 2)],
+  ['a pack that is no more', withByte(3, 77)],
+  ['the right place with a wrong check', withByte(9, 0x55)],
+  ['half a place', (entry: Uint8Array) => entry.subarray(0, 9)],
+  ['no place', () => new Uint8Array(0)],
+] as const)('an entry that leads to %s finds nothing', async ([, change]) => {
+  await addWhole(pack);
+  await addWhole(samplePack({ seed: 2 }));
+  await falsify(digestsOf(pack, [0]), change);
+  expect(await find(digestsOf(pack, [0, 1]))).toEqual([undefined, { pack: pack.descriptor.id, chunk: 1 }]);
+});
+
+test('an entry that leads into another domain finds nothing', async () => {
+  await addWhole(pack);
+  const red = domain('project:red');
+  await falsify(digestsOf(pack, [0]), (entry) => entry, { from: publicDomain, to: red });
+  expect(await find(digestsOf(pack, [0]), [red])).toEqual([undefined]);
+});
+
+test('the entry of another digest with the same beginning finds nothing', async () => {
+  await addWhole(pack);
+  const similar = new Uint8Array(digestsOf(pack, [0])).with(31, 0x77);
+  expect(await find(similar)).toEqual([undefined]);
+});
+
+test('the right one of several places is found behind wrong ones', async () => {
+  await addWhole(pack);
+  const wrongFirst = (entry: Uint8Array): Uint8Array =>
+    Buffer.concat([withByte(3, 77)(entry), withByte(5, 3)(entry), entry]);
+  await falsify(digestsOf(pack, [0]), wrongFirst);
+  expect(await find(digestsOf(pack, [0]))).toEqual([{ pack: pack.descriptor.id, chunk: 0 }]);
+});
+
+test('packs added at the same moment are all found by the chunks that they share', async () => {
+  const shared = Array.from({ length: 5 }, (_, i) => pack.chunk(i));
+  const packs = Array.from({ length: 8 }, (_, i) => samplePack({ seed: 10 + i, shared }));
+  await Promise.all(packs.map(({ descriptor }) => temporary.cache.packs.addPack(descriptor)));
+  for (const each of packs) {
+    await temporary.cache.packs.writePiece(each.piece(0));
+    expect(await find(digestsOf(pack, [2]))).toEqual([{ pack: each.descriptor.id, chunk: 2 }]);
+    await temporary.cache.packs.dropChunks(each.descriptor.id, { chunkCount: 16, bits: Uint8Array.of(0xff, 0) });
+  }
+});
+
+test('what a process that died had not added to the index yet is added by the next', async () => {
+  await addWhole(pack);
+  const waiting = unindexedKey(pack.descriptor.id);
+  const entries = chunkKeys(publicDomain, digestsOf(pack, [0, 1]));
+  await whileClosed(async (database) => {
+    expect(await database.find(waiting)).toBeUndefined();
+    const gone = entries.map((key) => ({ key, value: undefined }));
+    const unknown = unindexedKey(samplePack({ seed: 2 }).descriptor.id);
+    const marks = [waiting, unknown].map((key) => ({ key, value: new Uint8Array(0) }));
+    await database.write([...gone, ...marks], { isDurable: true });
+  });
+  const ids = [0, 1].map((chunk) => ({ pack: pack.descriptor.id, chunk }));
+  expect(await find(digestsOf(pack, [0, 1]))).toEqual(ids);
+  await whileClosed(async (database) => {
+    for await (const entry of database.scan(unindexedPrefix)) expect(entry).toBeUndefined();
+  });
+});
+
+/** An index with a modified database. */
+async function ownIndex(change: (database: Database) => Partial<Database>): Promise<{
+  readonly index: ChunkIndex;
+  readonly database: Database;
+  readonly known: PackTable;
+  readonly warnings: readonly string[];
+}> {
+  const sizes = { cacheBytes: 2 ** 20, writeBufferBytes: 2 ** 20 };
+  const database = await openDatabase(`${temporary.directory}/other-index`, { ...sizes, logger: silentLogger });
+  const known = createPackTable({ wallMs: () => 0, onTouch: () => {}, isProtected: () => false });
+  const warnings: string[] = [];
+  const index = createChunkIndex({
+    database: { ...database, ...change(database) },
+    findByNumber: (number) => known.findByNumber(number),
+    countIn: (each) => known.countIn(each),
+    exclusively: (work) => work(),
+    logger: { ...silentLogger, warn: (message) => void warnings.push(message) },
+  });
+  return { index, database, known, warnings };
+}
+
+test('a failed update of the index is logged, and repeated at the next start', async () => {
+  const write = (): Promise<void> => Promise.reject(new Error('no space'));
+  const { index, database, known, warnings } = await ownIndex(() => ({ write }));
+  const { descriptor } = pack;
+  const added = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
+  known.publish(added);
+  await index.add(added, descriptor);
+  const options = { domains: [publicDomain], allowAbsent: true };
+  expect(await index.find(digestsOf(pack, [0]), options)).toEqual([undefined]);
+  expect(warnings).toEqual(['some chunks of a pack are missing in the index. The next start adds them']);
+  await database.close();
+});
+
+test('the index is read only where another pack of the domain could be named', async () => {
+  let reads = 0;
+  const { index, database, known } = await ownIndex((real) => ({
+    findMany: (keys) => {
+      reads += 1;
+      return real.findMany(keys);
+    },
+  }));
+  const { descriptor } = pack;
+  const digests = digestsOf(pack, [0]);
+  const request = async (each: Domain): Promise<unknown> =>
+    (await index.find(digests, { domains: [each], allowAbsent: true }))[0];
+  expect(await request(publicDomain)).toBeUndefined();
+  const first = known.reserve(descriptor.id, descriptor, createPresentChunks(descriptor.chunkCount));
+  await index.add(first, descriptor);
+  known.publish(first);
+  expect(await request(domain('project:another'))).toBeUndefined();
+  expect(reads).toBe(0);
+  expect(await request(publicDomain)).toEqual({ pack: descriptor.id, chunk: 0 });
+  expect(reads).toBe(1);
+  // the second pack has the same chunk, and must not replace the first
+  const twin = samplePack({ seed: 1, chunkCount: 1 });
+  const second = known.reserve(twin.descriptor.id, twin.descriptor, createPresentChunks(1));
+  await index.add(second, twin.descriptor);
+  known.publish(second);
+  await index.settled();
+  expect(reads).toBe(2);
+  known.remove(second);
+  expect(await request(publicDomain)).toEqual({ pack: descriptor.id, chunk: 0 });
+  known.remove(first);
+  reads = 0;
+  expect(await request(publicDomain)).toBeUndefined();
+  expect(reads).toBe(0);
+  await database.close();
+});

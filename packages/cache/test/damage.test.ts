@@ -1,0 +1,295 @@
+import { appendFile, copyFile, mkdir, readFile, readdir, rm, stat, truncate, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { chunkOffset, chunksOf, createChunkSet, publicDomain } from '@quarry/content';
+import type { PackId, PackCache } from '@quarry/content';
+import { digestsOf, samplePack } from '@quarry/content/conformance';
+import type { SamplePack } from '@quarry/content/conformance';
+import { createDiskCache } from '@quarry/cache';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
+import type { Logger } from '@quarry/runtime';
+import { deps, packPath, temporaryCache } from './temporary-cache.ts';
+import type { TemporaryCache } from './temporary-cache.ts';
+
+let temporary: TemporaryCache;
+beforeEach(async () => {
+  temporary = await temporaryCache();
+});
+afterEach(() => temporary.dispose());
+
+const pack = samplePack({ seed: 1 });
+const other = samplePack({ seed: 2 });
+const { id } = pack.descriptor;
+
+async function writeBoth(): Promise<void> {
+  for (const each of [pack, other]) {
+    await temporary.cache.packs.addPack(each.descriptor);
+    for (const piece of each.pieces()) await temporary.cache.packs.writePiece(piece);
+  }
+}
+
+function descriptorPath(pack: PackId): string {
+  return packPath(temporary.directory, pack).replace(/pack$/, 'descriptor');
+}
+
+/** Closes the cache, does something to its files, opens it again. */
+async function whileClosed(work: () => Promise<unknown>): Promise<PackCache> {
+  await temporary.cache.close();
+  await work();
+  return (await temporary.reopen()).packs;
+}
+
+async function expectWhole(cache: PackCache, whole: SamplePack): Promise<void> {
+  const bytes = await cache.readChunks(whole.descriptor.id, 0, whole.descriptor.chunkCount);
+  expect(Buffer.compare(bytes, whole.bytes)).toBe(0);
+}
+
+function presentIn(cache: PackCache, pack: PackId): number[] {
+  return [...chunksOf(cache.present(pack) ?? createChunkSet(1))];
+}
+
+describe('a pack file', () => {
+  test('that was cut while the cache was closed loses the chunks behind the cut and no other', async () => {
+    await writeBoth();
+    const cache = await whileClosed(() =>
+      truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 6) + 5),
+    );
+    expect(presentIn(cache, id)).toEqual([0, 1, 2, 3, 4, 5]);
+    expect(Buffer.compare(await cache.readChunks(id, 0, 6), pack.run(0, 6))).toBe(0);
+    await expectWhole(cache, other);
+    for (const piece of pack.pieces()) await cache.writePiece(piece);
+    await expectWhole((await temporary.reopen()).packs, pack);
+  });
+
+  test('that was cut and written over is hashed again at open, and loses what is wrong', async () => {
+    await writeBoth();
+    const cache = await whileClosed(async () => {
+      await truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 2));
+      await appendFile(packPath(temporary.directory, id), Buffer.alloc(300));
+    });
+    expect(presentIn(cache, id)).toEqual([0, 1]);
+  });
+
+  test('that is cut while the cache is open answers with absence, and can be written again', async () => {
+    await writeBoth();
+    const { packs } = temporary.cache;
+    const notified: string[] = [];
+    packs.onAbsent((absent) => notified.push(absent));
+    await truncate(packPath(temporary.directory, id), chunkOffset(pack.descriptor, 9));
+    await expect(packs.readChunks(id, 7, 4)).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
+    expect(presentIn(packs, id)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8]);
+    expect(notified).toEqual([id]);
+    await packs.writePiece(pack.piece(2));
+    await expectWhole(packs, pack);
+  });
+
+  test('that is gone at open leaves its pack known and empty', async () => {
+    await writeBoth();
+    const cache = await whileClosed(() => rm(packPath(temporary.directory, id)));
+    expect(presentIn(cache, id)).toEqual([]);
+    await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_CHUNK_ABSENT' });
+    await cache.writePiece(pack.piece(1));
+    // Killed now, or closed, the marks of the lost file must not come back.
+    const reopened = (await temporary.reopen()).packs;
+    expect(presentIn(reopened, id)).toEqual([4, 5, 6, 7]);
+    expect((await reopened.verify()).badChunks).toEqual([]);
+  });
+
+  test('that is replaced by zeros is found by verify, chunk by chunk, and its marks do not come back', async () => {
+    await writeBoth();
+    const cache = await whileClosed(() =>
+      writeFile(packPath(temporary.directory, id), Buffer.alloc(pack.bytes.length)),
+    );
+    const report = await cache.verify();
+    expect(report.badChunks).toEqual(Array.from({ length: 11 }, (_, chunk) => ({ pack: id, chunk })));
+    expect(presentIn((await temporary.reopen()).packs, id)).toEqual([]);
+  });
+});
+
+describe('a descriptor', () => {
+  test.for([
+    ['half written', (path: string) => truncate(path, 100)],
+    ['gone', (path: string) => rm(path)],
+    ['of another pack', async (path: string) => await copyFile(descriptorPath(other.descriptor.id), path)],
+  ] as const)('that is %s makes its pack unknown, and it can be added again', async ([, damage]) => {
+    await writeBoth();
+    const cache = await whileClosed(() => damage(descriptorPath(id)));
+    await expect(cache.readChunks(id, 0, 1)).rejects.toMatchObject({ code: 'CACHE_PACK_UNKNOWN' });
+    expect(await cache.findPack(id)).toBeUndefined();
+    expect(cache.usage().packs).toBe(1);
+    expect(await cache.findChunks(digestsOf(pack, [0]), { domains: [publicDomain], allowAbsent: true })).toEqual([
+      undefined,
+    ]);
+    await cache.addPack(pack.descriptor);
+    expect(presentIn(cache, id)).toEqual([]);
+    for (const piece of pack.pieces()) await cache.writePiece(piece);
+    await expectWhole(cache, pack);
+    await expectWhole((await temporary.reopen()).packs, pack);
+  });
+
+  test('that is damaged is found by verify, which counts its chunks as bad', async () => {
+    await writeBoth();
+    const cache = await whileClosed(() => truncate(descriptorPath(id), 100));
+    const report = await cache.verify();
+    expect(report.badChunks).toHaveLength(11);
+    expect(report.checkedChunks).toBe(11);
+  });
+});
+
+describe('stray files', () => {
+  test('are named by verify, and not removed', async () => {
+    await writeBoth();
+    const { directory } = temporary;
+    const stranger = samplePack({ seed: 3 }).descriptor.id;
+    const strays = [
+      packPath(directory, stranger),
+      packPath(directory, stranger).replace(/pack$/, 'descriptor'),
+      join(directory, 'packs', id.slice(0, 2), 'notes.txt'),
+      join(directory, 'packs', 'core'),
+      join(directory, 'stages', '99.stage'),
+    ].sort();
+    for (const stray of strays) {
+      await mkdir(join(stray, '..'), { recursive: true });
+      await writeFile(stray, 'x');
+    }
+    const { packs } = temporary.cache;
+    expect((await packs.verify()).strayFiles).toEqual(strays);
+    for (const stray of strays) await rm(stray);
+    expect(await packs.verify()).toMatchObject({ badChunks: [], strayFiles: [] });
+    await expectWhole(packs, pack);
+  });
+
+  test('are named in the log when the cache opens', async () => {
+    const { directory } = temporary;
+    const stray = join(directory, 'packs', 'core');
+    await temporary.cache.close();
+    await writeFile(stray, 'x');
+    const warnings: unknown[] = [];
+    const logger: Logger = { ...deps.logger, child: () => logger, warn: (_, fields) => void warnings.push(fields) };
+    await (await createDiskCache({ ...deps, logger }, { directory })).close();
+    expect(warnings).toEqual([{ files: 1, examples: [stray] }]);
+  });
+
+  test('that carry the name of a pack are not believed when the pack is added', async () => {
+    await writeBoth();
+    const { directory } = temporary;
+    const saved = await readFile(packPath(directory, id));
+    await temporary.cache.packs.evict(0);
+    await writeFile(packPath(directory, id), saved.fill(7, 0, 10));
+    await temporary.cache.packs.addPack(pack.descriptor);
+    expect(presentIn(temporary.cache.packs, id)).toEqual([]);
+    for (const piece of pack.pieces()) await temporary.cache.packs.writePiece(piece);
+    await expectWhole(temporary.cache.packs, pack);
+    expect((await temporary.cache.packs.verify()).badChunks).toEqual([]);
+  });
+
+  test('left by an eviction that was killed between its mark and its unlink are removed by the next open', async () => {
+    await writeBoth();
+    const path = packPath(temporary.directory, id);
+    const saved = await readFile(path);
+    await temporary.cache.packs.evict(other.bytes.length);
+    const cache = await whileClosed(() => writeFile(path, saved));
+    expect((await cache.verify()).strayFiles).toEqual([]);
+    expect(cache.present(id)).toBeUndefined();
+    await expect(stat(path)).rejects.toMatchObject({ code: 'ENOENT' });
+  });
+});
+
+describe('a damaged index', () => {
+  const index = (): string => join(temporary.directory, 'index');
+  const filesOf = async (kind: RegExp): Promise<string[]> =>
+    (await readdir(index())).filter((name) => kind.test(name)).map((name) => join(index(), name));
+  const truncateAll = async (kind: RegExp, bytes: number): Promise<void> => {
+    for (const path of await filesOf(kind)) await truncate(path, bytes);
+  };
+  const removeAll = async (kind: RegExp): Promise<void> => {
+    for (const path of await filesOf(kind)) await rm(path);
+  };
+
+  test.for([
+    ['CURRENT is empty', 'repaired', () => truncateAll(/^CURRENT$/, 0)],
+    ['CURRENT is gone', 'repaired', () => removeAll(/^CURRENT$/)],
+    ['CURRENT names another file', 'repaired', () => writeFile(join(index(), 'CURRENT'), 'MANIFEST-999999\n')],
+    ['MANIFEST is cut', 'repaired', () => truncateAll(/^MANIFEST/, 10)],
+    ['MANIFEST is gone', 'repaired', () => removeAll(/^MANIFEST/)],
+    ['all tables are empty', 'repaired', () => truncateAll(/ldb$/, 0)],
+    ['all tables are cut', 'repaired', () => truncateAll(/ldb$/, 100)],
+    ['all tables are gone', 'repaired', () => removeAll(/ldb$/)],
+    ['every file is empty', 'repaired', () => truncateAll(/./, 0)],
+    ['the log is empty', undefined, () => truncateAll(/log$/, 0)],
+    ['the index is gone', 'lost', () => rm(index(), { recursive: true })],
+  ] as const)('does not stop the cache when %s, and the chunks are found again', async ([, damage, harm]) => {
+    await writeBoth();
+    const large = samplePack({ seed: 4, chunkBytes: () => 8192 });
+    await temporary.cache.packs.addPack(large.descriptor);
+    for (const piece of [0, 1, 2]) await temporary.cache.packs.writePiece(large.piece(piece));
+    await temporary.reopen(); // the first records are in a table now, later ones in the log
+    await temporary.cache.packs.pin([id], 'later');
+    const cache = await whileClosed(harm);
+    expect(temporary.cache.indexDamage).toBe(damage);
+    expect((await cache.verify()).badChunks).toEqual([]);
+    for (const each of [pack, other, large]) await expectWhole(cache, each);
+    await expectWhole((await temporary.reopen()).packs, pack);
+    expect(temporary.cache.indexDamage).toBeUndefined();
+  });
+
+  test('that cannot be repaired is set aside', async () => {
+    await writeBoth();
+    const cache = await whileClosed(async () => {
+      await truncateAll(/^MANIFEST/, 0);
+      await mkdir(join(index(), '000001.dbtmp')); // where a repair writes its result
+    });
+    expect(temporary.cache.indexDamage).toBe('replaced');
+    expect(await readdir(`${index()}.damaged`)).toContain('CURRENT');
+    expect((await cache.verify()).badChunks).toEqual([]);
+    await expectWhole(cache, pack);
+  });
+
+  test('deletes no pack whose descriptor cannot be read, but is not known to be damaged', async () => {
+    await writeBoth();
+    const descriptor = descriptorPath(id);
+    const cache = await whileClosed(async () => {
+      await rm(index(), { recursive: true });
+      await rm(descriptor);
+      await mkdir(descriptor);
+    });
+    await cache.verify(); // waits for the recovery
+    expect(await readFile(packPath(temporary.directory, id))).toEqual(Buffer.from(pack.bytes));
+  });
+
+  test('brings back no chunk that the disk does not have', async () => {
+    await writeBoth();
+    const cache = await whileClosed(async () => {
+      await truncateAll(/^MANIFEST/, 0);
+      await writeFile(packPath(temporary.directory, id), Buffer.alloc(pack.bytes.length));
+    });
+    expect((await cache.verify()).badChunks).toEqual([]);
+    expect(cache.present(id)).toBeUndefined();
+    await expectWhole(cache, other);
+  });
+});
+
+test('an index whose log was torn keeps everything before the tear', async () => {
+  await writeBoth();
+  await temporary.cache.packs.sync();
+  const index = join(temporary.directory, 'index');
+  await temporary.cache.packs.pin([id], 'the last thing written');
+  // As the disk would be after a power cut: copied while the cache is open, the end of the log missing.
+  const copy = `${temporary.directory}/../${id.slice(0, 16)}-torn`;
+  try {
+    await mkdir(copy, { mode: 0o700 });
+    for (const name of await readdir(temporary.directory, { recursive: true })) {
+      const from = join(temporary.directory, name);
+      if ((await stat(from)).isDirectory()) await mkdir(join(copy, name), { recursive: true });
+      else await copyFile(from, join(copy, name));
+    }
+    const log = (await readdir(index)).find((name) => name.endsWith('.log')) ?? '';
+    await truncate(join(copy, 'index', log), (await stat(join(index, log))).size - 3);
+    const cache = await createDiskCache(deps, { directory: copy });
+    expect(await cache.packs.pins()).toEqual(new Map());
+    await expectWhole(cache.packs, pack);
+    await expectWhole(cache.packs, other);
+    await cache.close();
+  } finally {
+    await rm(copy, { recursive: true, force: true });
+  }
+});

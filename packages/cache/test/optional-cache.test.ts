@@ -1,0 +1,77 @@
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { sampleManifest } from '@quarry/content/conformance';
+import { createVirtualClock, isDiskFault, silentLogger } from '@quarry/runtime';
+import { Level } from 'level';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { addWhole } from '../../content/test/conformance/pack-cache/subject.ts';
+import { openOptionalCache } from '../src/index.ts';
+
+async function openCache(directory?: string) {
+  const root = directory ?? (await mkdtemp(join(tmpdir(), 'quarry-optional-')));
+  onTestFinished(() => rm(root, { recursive: true, force: true }));
+  const clock = createVirtualClock();
+  const deps = { clock, logger: silentLogger, onFault() {} };
+  const cache = await openOptionalCache(deps, { directory: root, hangMs: 3000 });
+  onTestFinished(() => cache.close());
+  return { cache, clock, root };
+}
+
+test('a second user of the directory is refused', async () => {
+  const { root } = await openCache();
+  await expect(openCache(root)).rejects.toMatchObject({ code: 'CACHE_LOCKED' });
+});
+
+test.each(['garbage', 'quarry-cache 99\n'])(
+  'a cache whose format is %j stays as it is, and is used once it is repaired',
+  async (text) => {
+    const root = await mkdtemp(join(tmpdir(), 'quarry-optional-'));
+    await writeFile(join(root, 'FORMAT'), text);
+    const { cache, clock } = await openCache(root);
+    expect([cache.loss().aborted, await readFile(join(root, 'FORMAT'), 'utf8')]).toEqual([true, text]);
+    await rm(join(root, 'FORMAT'));
+    await clock.advance(5000);
+    await vi.waitFor(() => expect(cache.loss().aborted).toBe(false), { timeout: 60_000 });
+  },
+);
+
+test('a reference from before the cache was open protects its pack afterwards', async () => {
+  const first = await openCache();
+  const { id } = (await addWhole(first.cache.packs, { seed: 1 })).descriptor;
+  await first.cache.close();
+  const formatFile = join(first.root, 'FORMAT');
+  const format = await readFile(formatFile);
+  await writeFile(formatFile, 'garbage');
+  const { cache, clock } = await openCache(first.root);
+  const reference = cache.packs.reference([id]);
+  await expect(cache.packs.evict(0)).rejects.toMatchObject({ code: 'CACHE_IO' });
+  await writeFile(formatFile, format);
+  await clock.advance(5000);
+  await vi.waitFor(() => expect(cache.loss().aborted).toBe(false), { timeout: 60_000 });
+  expect(await cache.packs.evict(0)).toMatchObject({ evictedPacks: 0 });
+  reference.release();
+  expect(await cache.packs.evict(0)).toMatchObject({ evictedPacks: 1 });
+});
+
+test('a file system without locks is a fault of the disk', async () => {
+  const error = Object.assign(new Error('IO error: lock /index/LOCK: No locks available'), { code: 'LEVEL_LOCKED' });
+  const spy = vi.spyOn(Level.prototype, 'open').mockRejectedValue(error);
+  onTestFinished(() => spy.mockRestore());
+  const { cache } = await openCache();
+  expect(isDiskFault(cache.loss().reason)).toBe(true);
+});
+
+test('a slow sync neither fails the publication of an image nor sends downloads to the origin', async () => {
+  const { cache, clock } = await openCache();
+  const synced = Promise.withResolvers<void>();
+  const batch = { put() {}, write: () => synced.promise };
+  const spy = vi.spyOn(Level.prototype, 'batch').mockReturnValueOnce(batch as never);
+  onTestFinished(() => spy.mockRestore());
+  const putting = cache.images.putManifest(sampleManifest(1));
+  await clock.advance(4000);
+  const isFailing = cache.isFailing();
+  synced.resolve();
+  await putting;
+  expect(isFailing).toBe(false);
+});

@@ -1,0 +1,263 @@
+import { mkdtemp, open, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { addChunk, chunksOf, createChunkSet } from '@quarry/content';
+import type { ChunkSet } from '@quarry/content';
+import { samplePack } from '@quarry/content/conformance';
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { afterEach, beforeEach, expect, test } from 'vitest';
+import { packKey } from '../src/database-keys.ts';
+import { openDatabase } from '../src/database.ts';
+import type { Database } from '../src/database.ts';
+import { cacheSettings } from '../src/cache-settings.ts';
+import { keepStaged } from '../src/keep-staged.ts';
+import { decodePackRecord } from '../src/pack-record.ts';
+import { openPackCacheParts } from '../src/open-cache-parts.ts';
+import type { PackCacheParts } from '../src/cache-parts.ts';
+import { loseAll } from '../src/present-chunks.ts';
+import { packFile, openCacheDirectory } from '../src/cache-directory.ts';
+
+const pack = samplePack({ seed: 1 });
+const { id } = pack.descriptor;
+
+let path: string;
+let database: Database;
+let parts: PackCacheParts;
+let events: string[];
+let syncFailure: Error | undefined;
+let writeFailure: Error | undefined;
+
+/** The real parts, with an ear on the two calls whose order is the crash rule, and a way to make them fail. */
+beforeEach(async () => {
+  path = await mkdtemp(join(tmpdir(), 'quarry-marks-'));
+  const directory = await openCacheDirectory(path);
+  const real = await openDatabase(directory.index, {
+    cacheBytes: 2 ** 20,
+    writeBufferBytes: 2 ** 20,
+    logger: silentLogger,
+  });
+  database = {
+    ...real,
+    async write(writes, options) {
+      const record = writes.find(({ key, value }) => value && Buffer.compare(key, packKey(id)) === 0)?.value;
+      const chunks = record && marksIn(record);
+      if (chunks) events.push(`${options.isDurable ? 'durably ' : ''}marked ${chunks.join(' ') || 'nothing'}`);
+      if (writeFailure && options.isDurable) throw writeFailure;
+      await real.write(writes, options);
+    },
+  };
+  events = [];
+  syncFailure = undefined;
+  writeFailure = undefined;
+  const settings = cacheSettings({ directory: path, syncDelayMs: 1e6, syncBytes: 1e9 });
+  parts = await openPackCacheParts({ clock: systemClock, logger: silentLogger, database, directory }, settings);
+  const sync = parts.files.sync.bind(parts.files);
+  Object.assign(parts.files, {
+    sync: async (file: string) => {
+      if (syncFailure) throw syncFailure;
+      await sync(file);
+      events.push('synced');
+    },
+  });
+});
+afterEach(async () => {
+  parts.recency.close();
+  await parts.files.close();
+  await database.close();
+  await rm(path, { recursive: true, force: true });
+});
+
+function marksIn(record: Uint8Array): number[] {
+  const { chunkCount, bits } = decodePackRecord(record);
+  return [...chunksOf({ chunkCount, bits })];
+}
+
+async function write(piece: number, mask?: number): Promise<void> {
+  const known = await parts.lifecycle.enter(pack.descriptor);
+  try {
+    await parts.writer.write(known, pack.piece(piece, mask));
+  } finally {
+    parts.lifecycle.leave(known);
+  }
+}
+
+async function recorded(): Promise<number[]> {
+  return marksIn((await database.find(packKey(id))) ?? Buffer.of());
+}
+
+function present(): number[] {
+  return [...chunksOf(parts.known.get(id).presence.present)];
+}
+
+test('chunks are marked only after their file was synced, and only those written before', async () => {
+  await write(0);
+  expect(await recorded()).toEqual([]);
+  await parts.batcher.sync();
+  await write(1, 0b0101);
+  await parts.batcher.sync();
+  expect(events).toEqual([
+    'marked nothing',
+    'synced',
+    'durably marked 0 1 2 3',
+    'synced',
+    'durably marked 0 1 2 3 4 6',
+  ]);
+});
+
+test('chunks that are written while the file is being synced wait for the next time', async () => {
+  await write(0);
+  const sync = parts.files.sync.bind(parts.files);
+  Object.assign(parts.files, {
+    sync: async (file: string) => {
+      Object.assign(parts.files, { sync });
+      await sync(file);
+      await write(1);
+    },
+  });
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3]);
+  expect(present()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+});
+
+test('a file that cannot be synced loses what was written since the last time, and sync says so', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  await write(1);
+  const notified: string[] = [];
+  parts.onAbsent.add((absent) => notified.push(absent));
+  syncFailure = Object.assign(new Error('EIO: i/o error, fdatasync'), { code: 'EIO' });
+  await expect(parts.batcher.sync()).rejects.toMatchObject({ code: 'CACHE_IO', cause: syncFailure });
+  expect(present()).toEqual([0, 1, 2, 3]);
+  expect(await recorded()).toEqual([0, 1, 2, 3]);
+  expect(notified).toEqual([id]);
+  syncFailure = undefined;
+  await write(1);
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3, 4, 5, 6, 7]);
+});
+
+test('records that cannot be written lose nothing: they are written the next time', async () => {
+  await write(0);
+  writeFailure = new Error('No space left on device');
+  await expect(parts.batcher.sync()).rejects.toThrow(writeFailure);
+  expect(present()).toEqual([0, 1, 2, 3]);
+  writeFailure = undefined;
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3]);
+});
+
+test('dropped chunks are written over only when the record does not name them any more', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  const dropped = createChunkSet(11);
+  dropped.bits[0] = 0b0010;
+  writeFailure = new Error('No space left on device');
+  await expect(parts.marks.drop(parts.known.get(id), pack.descriptor, dropped)).rejects.toThrow(writeFailure);
+  expect(present()).toEqual([0, 2, 3]);
+  await expect(write(0)).rejects.toThrow(writeFailure);
+  expect(present()).toEqual([0, 2, 3]);
+  writeFailure = undefined;
+  events.length = 0;
+  await write(0);
+  expect(events).toEqual(['durably marked 0 2 3']);
+  expect(present()).toEqual([0, 1, 2, 3]);
+  await parts.batcher.sync();
+  expect(await recorded()).toEqual([0, 1, 2, 3]);
+});
+
+test('an evicted pack whose record could not be deleted is emptied durably before it is written again', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  writeFailure = new Error('No space left on device');
+  expect(await parts.lifecycle.remove(parts.known.get(id))).toBe(true);
+  expect(await recorded()).toEqual([0, 1, 2, 3]);
+  writeFailure = undefined;
+  events.length = 0;
+  await write(1);
+  expect(events).toEqual(['durably marked nothing']);
+});
+
+function chunks(...which: number[]): ChunkSet {
+  const set = createChunkSet(11);
+  for (const chunk of which) addChunk(set, chunk);
+  return set;
+}
+
+test('chunks are written over only when the record does not name them any more', async () => {
+  const second = () => write(0, 0b0110);
+  await write(0);
+  await parts.batcher.sync();
+  const known = parts.known.get(id);
+  writeFailure = new Error('No space left on device');
+  await expect(parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3))).rejects.toThrow(writeFailure);
+  await expect(second()).rejects.toThrow(writeFailure);
+  expect(present()).toEqual([]);
+  writeFailure = undefined;
+  events.length = 0;
+  const use = parts.files.use.bind(parts.files);
+  Object.assign(parts.files, {
+    use: async (...args: Parameters<typeof use>) => {
+      events.push('written');
+      return await use(...args);
+    },
+  });
+  await second();
+  expect(events).toEqual(['durably marked nothing', 'written']);
+});
+
+test('a piece that is being dropped while another writer comes is not written before the drop is durable', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  events.length = 0;
+  const use = parts.files.use.bind(parts.files);
+  Object.assign(parts.files, {
+    use: async (...args: Parameters<typeof use>) => {
+      events.push('written');
+      return await use(...args);
+    },
+  });
+  const dropping = parts.marks.drop(parts.known.get(id), pack.descriptor, chunks(2));
+  await Promise.all([dropping, write(0), write(0)]);
+  expect(events).toEqual(['durably marked 0 1 3', 'written']);
+  expect(present()).toEqual([0, 1, 2, 3]);
+});
+
+test('a staged file takes the place of a lost one only when the record does not name what was in that', async () => {
+  await write(0);
+  await parts.batcher.sync();
+  const known = parts.known.get(id);
+  // As the next open finds a pack whose file is gone.
+  parts.files.forget(packFile(parts.directory.packs, id));
+  await rm(packFile(parts.directory.packs, id));
+  loseAll(known.presence);
+  known.hasFile = false;
+  const path = join(parts.directory.stages, '1.stage');
+  const handle = await open(path, 'wx+');
+  await handle.write(pack.bytes);
+  events.length = 0;
+  await keepStaged(parts, { file: { path, handle }, descriptor: pack.descriptor });
+  expect(events).toEqual(['durably marked nothing']);
+  expect(present()).toHaveLength(11);
+});
+
+test('a read of chunks that are dropped and written again meanwhile gets the right bytes', async () => {
+  await write(0);
+  const known = parts.known.get(id);
+  const use = parts.files.use.bind(parts.files);
+  let isOvertaken = false;
+  Object.assign(parts.files, {
+    use: async (...args: Parameters<typeof use>) => {
+      Object.assign(parts.files, { use });
+      isOvertaken = true;
+      await parts.marks.drop(known, pack.descriptor, chunks(0, 1, 2, 3));
+      await write(0);
+      return await use(...args);
+    },
+  });
+  const into = new Uint8Array(pack.run(1, 2).length);
+  await parts.reader.read(known, pack.descriptor, { first: 1, count: 2 }, into);
+  expect(Buffer.compare(into, pack.run(1, 2))).toBe(0);
+  expect(isOvertaken).toBe(true);
+});

@@ -1,0 +1,119 @@
+// Cuts the power of a directory, without a process to kill: the test notes the state of all files at one instant, lets
+// the cache end, and then restores that state. Files keep their inodes and their other names.
+import {
+  chmodSync,
+  closeSync,
+  copyFileSync,
+  fstatSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { open } from 'node:fs/promises';
+import type { FileHandle } from 'node:fs/promises';
+import { join, relative } from 'node:path';
+import { errorCode } from '@quarry/runtime';
+
+export interface Power extends Disposable {
+  /**
+   * Runs `work` and `close`. Afterwards the directory is as it was at one instant of `work`.
+   * @param instant counts the starts and the ends of all syncs. The end of `work` is the last instant
+   * @param losesUnsynced whether packs and images have only their synced bytes. Otherwise only the process has died
+   */
+  cut(work: () => Promise<void>, close: () => Promise<void>, instant: number, losesUnsynced: boolean): Promise<void>;
+}
+
+const DATA_FILE = /\.(pack|image)$/;
+
+/** Watches all syncs of this process until it is disposed. */
+export async function watchPower(root: string): Promise<Power> {
+  await using sample = await open(import.meta.filename);
+  const prototype = Object.getPrototypeOf(sample) as Record<'sync' | 'datasync', (this: FileHandle) => Promise<void>>;
+  const originals = { sync: prototype.sync, datasync: prototype.datasync };
+  const syncedByInode = new Map<number, Buffer>();
+  /** The number of an open inode is not used again. */
+  const descriptors: number[] = [];
+  let onInstant = (): void => {};
+
+  for (const name of ['sync', 'datasync'] as const) {
+    prototype[name] = async function () {
+      onInstant();
+      const stats = fstatSync(this.fd);
+      const fd = stats.isFile() ? openSync(`/proc/self/fd/${this.fd}`, 'r') : undefined;
+      if (fd !== undefined) descriptors.push(fd);
+      const bytes = fd === undefined ? undefined : readFileSync(fd);
+      await originals[name].call(this);
+      if (bytes) syncedByInode.set(stats.ino, bytes);
+      onInstant();
+    };
+  }
+  return {
+    async cut(work, close, instant, losesUnsynced) {
+      let restore: (() => void) | undefined;
+      let instantsLeft = instant;
+      const note = (): (() => void) => noteFiles(root, losesUnsynced ? syncedByInode : undefined);
+      onInstant = () => {
+        if (instantsLeft === 0) restore = note();
+        instantsLeft -= 1;
+      };
+      await work().catch((error: unknown) => {
+        if (!restore) throw error; // what happens after the instant does not count
+      });
+      onInstant = () => {};
+      restore ??= note();
+      await close();
+      restore();
+      for (const path of filesBelow(root)) syncedByInode.set(statSync(path).ino, readFileSync(path));
+      for (const path of filesBelow(root)) descriptors.push(openSync(path, 'r'));
+    },
+    [Symbol.dispose]() {
+      Object.assign(prototype, originals);
+      for (const fd of descriptors) closeSync(fd);
+    },
+  };
+}
+
+export function filesBelow(directory: string): string[] {
+  const entries = readdirSync(directory, { recursive: true, withFileTypes: true });
+  return entries.filter((entry) => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name));
+}
+
+/** Returns a function that restores the present state. */
+function noteFiles(root: string, syncedByInode: ReadonlyMap<number, Buffer> | undefined): () => void {
+  const shadow = `${root}.shadow`;
+  const noted: { readonly path: string; readonly bytes: Buffer; readonly mode: number }[] = [];
+  for (const entry of readdirSync(root, { recursive: true, withFileTypes: true })) {
+    const path = join(entry.parentPath, entry.name);
+    const copy = join(shadow, relative(root, path));
+    mkdirSync(entry.isDirectory() ? copy : join(copy, '..'), { recursive: true });
+    if (entry.isDirectory()) continue;
+    try {
+      if (entry.parentPath.endsWith('/index')) {
+        copyFileSync(path, copy);
+        continue;
+      }
+      linkSync(path, copy);
+    } catch (error) {
+      if (errorCode(error) === 'ENOENT') continue; // another thread has just deleted it
+      throw error;
+    }
+    const { ino, mode } = statSync(copy);
+    const isLossy = syncedByInode && DATA_FILE.test(path);
+    noted.push({ path, mode, bytes: isLossy ? (syncedByInode.get(ino) ?? Buffer.alloc(0)) : readFileSync(copy) });
+  }
+  return () => {
+    rmSync(root, { recursive: true });
+    renameSync(shadow, root);
+    // The files of the cache come last, because they may be the same inodes as other files.
+    for (const { path, bytes, mode } of noted.sort((a, b) => +DATA_FILE.test(a.path) - +DATA_FILE.test(b.path))) {
+      if (!readFileSync(path).equals(bytes)) writeFileSync(path, bytes);
+      chmodSync(path, mode);
+    }
+  };
+}

@@ -1,0 +1,8 @@
+// Opens a cache, prints a line, and keeps the cache open until standard input ends. Argument: directory.
+import { silentLogger, systemClock } from '@quarry/runtime';
+import { createDiskCache } from '@quarry/cache';
+
+const [directory = ''] = process.argv.slice(2);
+const cache = await createDiskCache({ clock: systemClock, logger: silentLogger }, { directory });
+console.log('open');
+process.stdin.resume().on('end', () => void cache.close());

@@ -1,0 +1,34 @@
+import { describe } from 'vitest';
+import { discardingLaws, readdingLaws } from './pack-cache/discarding-laws.ts';
+import { droppingLaws } from './pack-cache/dropping-laws.ts';
+import { evictingLaws, referenceLaws } from './pack-cache/evicting-laws.ts';
+import { findingLaws } from './pack-cache/finding-laws.ts';
+import { readingLaws } from './pack-cache/reading-laws.ts';
+import { reopeningLaws } from './pack-cache/reopening-laws.ts';
+import { stagingLaws, stageEndLaws } from './pack-cache/staging-laws.ts';
+import { stateLaws } from './pack-cache/state-laws.ts';
+import { fileHandleLaws } from './pack-cache/file-handle-laws.ts';
+import { lawsOf } from './pack-cache/subject.ts';
+import type { PackCacheHarness } from './pack-cache/subject.ts';
+import { writingLaws, listeningLaws } from './pack-cache/writing-laws.ts';
+
+/** Tests the rules of the PackCache port. */
+export function packCacheSuite(name: string, harness: PackCacheHarness): void {
+  describe(name, () => {
+    const laws = lawsOf(harness);
+    describe('its states', () => stateLaws(laws));
+    describe('writing', () => writingLaws(laws));
+    describe('listeners and buffers', () => listeningLaws(laws));
+    describe('reading', () => readingLaws(laws));
+    describe('file handles', () => fileHandleLaws(laws));
+    describe('finding', () => findingLaws(laws));
+    describe('staging', () => stagingLaws(laws));
+    describe('ending a stage', () => stageEndLaws(laws));
+    describe('keeping and evicting', () => evictingLaws(laws));
+    describe('references and pins', () => referenceLaws(laws));
+    describe('discarding', () => discardingLaws(laws));
+    describe('adding a discarded pack', () => readdingLaws(laws, harness));
+    describe('dropping and verifying', () => droppingLaws(laws, harness));
+    if (harness.capabilities.isDurable) describe('reopening', () => reopeningLaws(laws));
+  });
+}

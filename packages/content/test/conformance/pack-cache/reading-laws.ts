@@ -1,0 +1,81 @@
+import { expect, test } from 'vitest';
+import { samplePack } from '../sample-pack.ts';
+import { addWhole, expectBytes, expectCode } from './subject.ts';
+import type { Laws } from './subject.ts';
+
+export function readingLaws({ open }: Laws): void {
+  test('consecutive chunks are read across the borders of pieces', async () => {
+    const cache = await open();
+    const pack = await addWhole(cache, { seed: 1 });
+    expectBytes(await cache.readChunks(pack.descriptor.id, 2, 7), pack.run(2, 7));
+  });
+
+  test('chunks are read into the buffer that the reader brings', async () => {
+    const cache = await open();
+    const pack = await addWhole(cache, { seed: 1 });
+    const buffer = new Uint8Array(pack.run(3, 2).length + 20);
+    const into = buffer.subarray(10, buffer.length - 10);
+    expect(await cache.readChunks(pack.descriptor.id, 3, 2, { into })).toBe(into);
+    expectBytes(into, pack.run(3, 2));
+    expectBytes(buffer.subarray(0, 10), new Uint8Array(10));
+    expectBytes(buffer.subarray(buffer.length - 10), new Uint8Array(10));
+  });
+
+  test('a buffer of another length is a mistake of the caller', async () => {
+    const cache = await open();
+    const pack = await addWhole(cache, { seed: 1 });
+    await expect(cache.readChunks(pack.descriptor.id, 0, 1, { into: new Uint8Array(3) })).rejects.toThrow(TypeError);
+  });
+
+  test.for([
+    [-1, 1],
+    [0, 0],
+    [10, 2],
+    [11, 1],
+    [0.5, 1],
+  ] as const)('a pack of 11 chunks has no chunks from %d, %d of them', async ([first, count]) => {
+    const cache = await open();
+    const pack = await addWhole(cache, { seed: 1 });
+    await expect(cache.readChunks(pack.descriptor.id, first, count)).rejects.toThrow(TypeError);
+  });
+
+  test('the reader owns what it got: changing it changes nothing', async () => {
+    const cache = await open();
+    const pack = await addWhole(cache, { seed: 1 });
+    const { id } = pack.descriptor;
+    (await cache.readChunks(id, 0, 4)).fill(0xff);
+    expectBytes(await cache.readChunks(id, 0, 4), pack.run(0, 4));
+  });
+
+  test('reads of a pack that was never added say so', async () => {
+    const cache = await open();
+    const { id } = samplePack({ seed: 1 }).descriptor;
+    await expectCode(cache.readChunks(id, 0, 1), 'CACHE_PACK_UNKNOWN');
+  });
+
+  test('reads of what was never written say so, and name the chunk', async () => {
+    const cache = await open();
+    const pack = samplePack({ seed: 1 });
+    const { id } = pack.descriptor;
+    await cache.addPack(pack.descriptor);
+    await expectCode(cache.readChunks(id, 0, 1), 'CACHE_CHUNK_ABSENT');
+    await cache.writePiece(pack.piece(0));
+    await expect(cache.readChunks(id, 3, 2)).rejects.toMatchObject({
+      code: 'CACHE_CHUNK_ABSENT',
+      details: { pack: id, chunk: 4 },
+    });
+  });
+
+  test('reads go on while other pieces are written', async () => {
+    const cache = await open();
+    const pack = samplePack({ seed: 1, chunkCount: 400 });
+    await cache.addPack(pack.descriptor);
+    await cache.writePiece(pack.piece(0));
+    const writes = pack.pieces().map((piece) => cache.writePiece(piece));
+    for (let i = 0; i < 50; i += 1) {
+      expectBytes(await cache.readChunks(pack.descriptor.id, 0, 4), pack.run(0, 4));
+    }
+    await Promise.all(writes);
+    expectBytes(await cache.readChunks(pack.descriptor.id, 0, 400), pack.bytes);
+  });
+}

@@ -1,0 +1,265 @@
+import {
+  chmod,
+  link,
+  mkdir,
+  mkdtemp,
+  open,
+  readdir,
+  readFile,
+  rm,
+  stat,
+  writeFile,
+  type FileHandle,
+} from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createManifestBuilder, fixed64k, publicDomain } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { destinationFailure } from '../src/file/destination.ts';
+import { checkRoom, createPartFile, dataBytesOf, writeCachedImage } from '../src/index.ts';
+import { diskImage, noise } from './support/any-image.ts';
+import { plantRotten } from './support/rotten-pack.ts';
+import { createTestNode, ingestBytes } from './support/test-node.ts';
+
+const CHUNK = 65536;
+const image = Buffer.concat([diskImage(3, 1), Buffer.alloc(40 * CHUNK), noise(5 * CHUNK, 2), Buffer.alloc(7 * CHUNK)]);
+
+let directory = '';
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'quarry-rebuild-'));
+});
+afterEach(() => rm(directory, { recursive: true }));
+
+/** Writes the image as `quarry fetch --overwrite` does. */
+async function overwrite(destination: string): Promise<void> {
+  const size = { fileBytes: image.length, dataBytes: 8 * CHUNK };
+  const file = await createPartFile(createTestNode(), destination, { ...size, mayOverwrite: true });
+  await file.write(image.subarray(0, 3 * CHUNK), 0);
+  await file.write(image.subarray(43 * CHUNK, 48 * CHUNK), 43 * CHUNK);
+  await file.publish();
+}
+
+describe('a stored image', () => {
+  test('is a sparse file, bit for bit the same', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const destination = join(directory, 'image');
+    await writeCachedImage(node, manifest, destination);
+    expect((await readFile(destination)).equals(image)).toBe(true);
+    expect((await stat(destination)).blocks * 512).toBeLessThan(12 * CHUNK);
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test('may be empty', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, Buffer.alloc(0));
+    await writeCachedImage(node, manifest, join(directory, 'image'));
+    expect(await readFile(join(directory, 'image'))).toEqual(Buffer.alloc(0));
+  });
+});
+
+describe('chunks in the cache that are not what they should be', () => {
+  test('are an error that names them, and are absent afterwards', async () => {
+    const seeder = createTestNode();
+    const { manifest } = await ingestBytes(seeder, image);
+    const node = createTestNode();
+    const { pack } = await plantRotten(seeder, manifest, node.cache, { rottenChunk: 6 });
+    const write = () => writeCachedImage(node, manifest, join(directory, 'image'));
+    await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNK_BAD', details: { pack, chunks: [6] } });
+    await expect(write()).rejects.toMatchObject({ code: 'IMAGE_CHUNKS_ABSENT', details: { offset: 46 * CHUNK } });
+    expect(await readdir(directory)).toEqual([]);
+  });
+
+  test('are looked for in vain if the pack itself is unknown', async () => {
+    const { manifest } = await ingestBytes(createTestNode(), image);
+    await expect(writeCachedImage(createTestNode(), manifest, join(directory, 'image'))).rejects.toMatchObject({
+      code: 'IMAGE_UNKNOWN_PARTS',
+    });
+  });
+
+  test('cannot be asked for by a manifest that does not fit its packs', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, Buffer.concat([diskImage(2, 1), noise(512, 4)]));
+    const [pack] = manifest.packs;
+    if (!pack) throw new Error('the image has a pack');
+    const builder = createManifestBuilder({ domain: publicDomain, cutter: fixed64k });
+    builder.addChunk(pack, 2, CHUNK); // which has 512 bytes
+    await expect(writeCachedImage(node, builder.build(), join(directory, 'image'))).rejects.toMatchObject({
+      code: 'IMAGE_BAD_MANIFEST',
+    });
+  });
+});
+
+describe('a destination', () => {
+  test('that exists is left alone unless it may be overwritten', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const destination = join(directory, 'image');
+    await writeFile(destination, 'precious');
+    await expect(writeCachedImage(node, manifest, destination)).rejects.toMatchObject({
+      code: 'IMAGE_DESTINATION_EXISTS',
+    });
+    expect(await readFile(destination, 'utf8')).toBe('precious');
+    await overwrite(destination);
+    expect((await readFile(destination)).equals(image)).toBe(true);
+  });
+
+  test('whose owner no new file can get is refused', async () => {
+    const destination = join(directory, 'image');
+    await writeFile(destination, 'old');
+    await using anyFile = await open(destination);
+    // Only root could create the file of another user.
+    using _chmod = vi.spyOn(Object.getPrototypeOf(anyFile), 'chmod').mockRejectedValue(new Error('EPERM'));
+    await expect(overwrite(destination)).rejects.toThrow('keeping its owner and mode');
+    expect(await readFile(destination, 'utf8')).toBe('old');
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test('stays as it was after an abort during the last sync', async () => {
+    const destination = join(directory, 'image');
+    await writeFile(destination, 'old');
+    await using anyFile = await open(destination);
+    const file = await createPartFile(createTestNode(), destination, {
+      fileBytes: 1,
+      dataBytes: 1,
+      mayOverwrite: true,
+    });
+    const stop = new AbortController();
+    const reason = new Error('stopped');
+    using _sync = vi
+      .spyOn(Object.getPrototypeOf(anyFile) as FileHandle, 'sync')
+      .mockImplementation(async () => stop.abort(reason));
+    await expect(file.publish({ signal: stop.signal })).rejects.toBe(reason);
+    await file.discard();
+    expect(await readFile(destination, 'utf8')).toBe('old');
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test('that appears while the image is written is left alone too', async () => {
+    const destination = join(directory, 'image');
+    const file = await createPartFile(createTestNode(), destination, {
+      fileBytes: 1,
+      dataBytes: 1,
+      mayOverwrite: false,
+    });
+    await writeFile(destination, 'precious');
+    await expect(file.publish()).rejects.toMatchObject({ code: 'IMAGE_DESTINATION_EXISTS' });
+    await file.discard();
+    expect(await readFile(destination, 'utf8')).toBe('precious');
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test.for([
+    ['in no directory', 'ENOENT', 'does not exist', async (at: string) => rm(join(at, '..'), { recursive: true })],
+    [
+      'under a file',
+      'ENOTDIR',
+      'not a directory',
+      async (at: string) => (await rm(join(at, '..'), { recursive: true }), writeFile(join(at, '..'), '')),
+    ],
+  ] as const)('that is %s is refused, and the error says so', async ([, systemCode, advice, prepare]) => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const destination = join(directory, 'sub', 'image');
+    await mkdir(join(directory, 'sub'));
+    await prepare(destination);
+    await expect(writeCachedImage(node, manifest, destination)).rejects.toMatchObject({
+      code: 'IMAGE_DESTINATION_UNUSABLE',
+      message: expect.stringContaining(advice),
+      details: { destination, systemCode },
+    });
+  });
+
+  test('where nobody may write is refused, and the error says so', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    await expect(writeCachedImage(node, manifest, '/sys/image')).rejects.toMatchObject({
+      code: 'IMAGE_DESTINATION_UNUSABLE',
+      details: { destination: '/sys/image', systemCode: expect.stringMatching(/^(EACCES|EPERM|EROFS)$/) },
+    });
+  });
+
+  test('that is a device or a pipe is refused', async () => {
+    await expect(overwrite('/dev/full')).rejects.toMatchObject({
+      code: 'IMAGE_DESTINATION_UNUSABLE',
+      message: expect.stringContaining('not a regular file'),
+    });
+  });
+
+  test('without room left is IMAGE_NO_SPACE', () => {
+    for (const code of ['ENOSPC', 'EDQUOT']) {
+      const cause = Object.assign(new Error('write'), { code });
+      expect(destinationFailure('/images/noble', 'writing', cause)).toMatchObject({
+        code: 'IMAGE_NO_SPACE',
+        message: expect.stringContaining('/images/noble'),
+        canRetry: true,
+        cause,
+      });
+    }
+  });
+
+  test('gets its directory cleared of what killed runs for it left behind, and of nothing else', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const others = ['.other.quarry-0123456789ab.part', '.image.part', '.image.quarry-notes'];
+    for (const name of ['.image.quarry-0123456789ab.part', ...others]) await writeFile(join(directory, name), 'x');
+    await writeCachedImage(node, manifest, join(directory, 'image'));
+    expect((await readdir(directory)).toSorted()).toEqual([...others, 'image'].toSorted());
+  });
+
+  test('keeps the part file of another process that is still running', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const others = [`.image.quarry-${process.ppid}-0123456789ab.part`];
+    for (const name of others) await writeFile(join(directory, name), 'x');
+    await writeCachedImage(node, manifest, join(directory, 'image'));
+    expect((await readdir(directory)).toSorted()).toEqual([...others, 'image']);
+  });
+
+  test('that is replaced keeps its mode, and leaves its other names alone', async () => {
+    const at = (name: string): string => join(directory, name);
+    for (const name of ['moded', 'linked']) await writeFile(at(name), 'old');
+    await chmod(at('moded'), 0o640);
+    await link(at('linked'), at('other name'));
+    for (const name of ['moded', 'linked']) await overwrite(at(name));
+    expect((await stat(at('moded'))).mode & 0o7777).toBe(0o640);
+    for (const name of ['moded', 'linked']) expect((await readFile(at(name))).equals(image)).toBe(true);
+    expect(await readFile(at('other name'), 'utf8')).toBe('old');
+    expect((await stat(at('linked'))).blocks * 512).toBeLessThan(12 * CHUNK);
+    expect(await readdir(directory)).toHaveLength(3);
+  });
+
+  test('with too little room is refused before anything is written', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    expect(dataBytesOf(manifest)).toBe(8 * CHUNK);
+    await checkRoom(join(directory, 'image'), 8 * CHUNK);
+    await expect(checkRoom(join(directory, 'image'), 2 ** 60)).rejects.toMatchObject({
+      code: 'IMAGE_NO_SPACE',
+      message: expect.stringContaining('Free some space'),
+    });
+  });
+
+  test('may be written by two at once: one wins, the other is told', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const destination = join(directory, 'image');
+    const results = await Promise.allSettled(
+      [1, 2].map((seed) => writeCachedImage({ ...node, random: createSeededRandom(seed) }, manifest, destination)),
+    );
+    expect(results.map(({ status }) => status).toSorted()).toEqual(['fulfilled', 'rejected']);
+    expect(results.find(({ status }) => status === 'rejected')).toMatchObject({
+      reason: { code: 'IMAGE_DESTINATION_EXISTS' },
+    });
+    expect(await readdir(directory)).toEqual(['image']);
+  });
+
+  test('may have the longest name that there is', async () => {
+    const node = createTestNode();
+    const { manifest } = await ingestBytes(node, image);
+    const name = 'n'.repeat(255);
+    await writeCachedImage(node, manifest, join(directory, name));
+    expect(await readdir(directory)).toEqual([name]);
+  });
+});
