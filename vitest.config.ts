@@ -35,8 +35,8 @@ const clusters = ['packages/download/test/images/large.test.ts', 'packages/storm
 /** Unit tests that `npm test` has no time for: those of the laboratory, and those with many processes or large files. */
 const slow = [
   'packages/{scenario,simulator,storm}/test/**/*.test.ts',
-  'packages/seeder/test/{signing/false-offers,signing/sign-image,views/fair-views,views/hostile-qemu-img}.test.ts',
-  'packages/seeder/test/views/view-maker.test.ts',
+  'packages/seeder/test/{signing/false-offers,signing/sign-image,raw-images/fair-raw-images,raw-images/hostile-qemu-img}.test.ts',
+  'packages/seeder/test/raw-images/raw-image-maker.test.ts',
   'packages/tracker/test/{priorities/urgent-reads,scheduler/storms,settings/settings}.test.ts',
   'packages/cache/test/{agreement,crash,damage,disk-full,optional-pack-cache,cache-directory}.test.ts',
   'packages/network/test/{buffer-limits,join-exchange,stop-node,streams}.test.ts',

@@ -9,7 +9,7 @@ import { silentLogger, systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { digestOfContent } from '../../packages/download/src/images/digest-of-content.ts';
 import { ChunkPacker } from '../../packages/image/src/ingest/chunk-packer.ts';
-import { reorderChunks } from '../../packages/seeder/src/views/reorder-chunks.ts';
+import { reorderChunks } from '../../packages/seeder/src/raw-images/reorder-chunks.ts';
 
 export interface StepFigures {
   readonly name: string;

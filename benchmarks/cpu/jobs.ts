@@ -35,7 +35,7 @@ export async function shelve(site: Site, snapshot: Snapshot, { signal }: Abortab
     id = await shelving.images.shelve({ name, path: snapshot.path }, base.id, { signal });
     await pollUntilSolved({ clock, signal }, POLL, async () => {
       await meter.waitUntilIdle(); // each question costs the seeder CPU time
-      return (await seeder.hasView(id)) ? undefined : 'the seeder has not signed the snapshot';
+      return (await seeder.hasRawImage(id)) ? undefined : 'the seeder has not signed the snapshot';
     });
   });
   if ((await seeder.countSigned()).offered === offered)

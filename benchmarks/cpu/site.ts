@@ -59,9 +59,9 @@ export async function startSite(base: BaseImage, options: SiteOptions): Promise<
   // The host that unshelves must not get a copy in advance.
   const seeder = await startGlanceSeeder(cluster, url, { token, flags: [...CACHE_FLAGS, '--shelved-copies=1'] });
   const id = await createImageClient(url, token).publish({ name: 'base', path: base.qcow2 }, { signal });
-  await seeder.seed(id, { getsView: false });
+  await seeder.seed(id, { getsRawImage: false });
   await pollUntilSolved({ clock: systemClock, signal }, POLL, async () =>
-    (await seeder.hasView(id)) ? undefined : 'the seeder has made no raw image',
+    (await seeder.hasRawImage(id)) ? undefined : 'the seeder has made no raw image',
   );
 
   // The mounts of `quarry files` end with this namespace, even if the benchmark is killed.

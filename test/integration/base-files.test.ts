@@ -108,9 +108,9 @@ describeWithOpenStack('a base file', () => {
     await startNode('whole');
     await until(async () => {
       const listed = await seeder.client.call(listImages, {});
-      const hasView = (id: string): boolean =>
-        listed.some((each) => each.image === `guest-view:${id}` || (each.image === id && 'guestViewBytes' in each));
-      return NAMES.every((name) => name === 'signed' || hasView(images[name].id));
+      const hasRawImage = (id: string): boolean =>
+        listed.some((each) => each.image === `raw-image:${id}` || (each.image === id && 'rawImageBytes' in each));
+      return NAMES.every((name) => name === 'signed' || hasRawImage(images[name].id));
     });
     await until(async () => (await createPlacerClient({ socketPath: at('placer') }).status()) !== undefined);
   });
@@ -168,7 +168,7 @@ describeWithOpenStack('a base file', () => {
     await runToEnd(['cmp', await novaOn().spawnDisk(kernel), images.rescue.path], { signal });
   });
 
-  test('is made by Nova if the image is pinned here without its guest view', async () => {
+  test('is made by Nova if the image is pinned here without its raw image', async () => {
     const before = await count('whole');
     await novaOn().download(images.here.id, at('here'));
     await node.client.call(pinImage, { image: images.here.id });

@@ -48,7 +48,7 @@ async function startHosts(): Promise<void> {
   cluster = await createCluster();
   glance = await startSmallGlance([...cases.map(({ disk }) => disk), unsigned]);
   seeder = await startGlanceSeeder(cluster, glance.url);
-  for (const { disk } of cases) await seeder.seed(disk.id, { getsView: true });
+  for (const { disk } of cases) await seeder.seed(disk.id, { getsRawImage: true });
   const start = async (name: string): Promise<GatewayNode> => {
     const host = await startLazyHost(cluster, name);
     const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, '--zone', name, ...host.flags]);

@@ -42,13 +42,13 @@ describeWithGlance('two full seeders', () => {
     const first = await startGlanceSeeder(cluster, glance.url, { flags });
     const second = await startGlanceSeeder(cluster, glance.url, { name: 'b', flags: [...flags, ...first.joining] });
     const seeders = [first, second];
-    const haveViews = async (ids: readonly string[]): Promise<void> => {
-      for (const seeder of seeders) for (const id of ids) await until(() => seeder.hasView(id));
+    const haveRawImages = async (ids: readonly string[]): Promise<void> => {
+      for (const seeder of seeders) for (const id of ids) await until(() => seeder.hasRawImage(id));
     };
     const startHost = (name: string) =>
       startGatewayNode(cluster, name, glance.url, [...first.joining, ...second.joining]);
     const shelving = await startHost('shelving');
-    await haveViews([base]);
+    await haveRawImages([base]);
     await until(async () => (await shelving.client.call(showStatus)).members === 3);
     await expectOn(shelving, base, BASE);
     const before = await Promise.all(seeders.map(storeBytesOf));
@@ -56,7 +56,7 @@ describeWithGlance('two full seeders', () => {
     const ids: string[] = [];
     for (const bytes of SNAPSHOTS)
       ids.push((await createGlanceClient(shelving.url).createImage({ name: 'vm', diskFormat: 'raw', bytes })).id);
-    await Promise.all([haveViews(ids), hasSigned(shelving, ids)]);
+    await Promise.all([haveRawImages(ids), hasSigned(shelving, ids)]);
     const [ofFirst, ofSecond] = await Promise.all([first.countSigned(), second.countSigned()]);
     expect(ofFirst.offered + ofSecond.offered).toBe(ids.length);
     expect(await Promise.all(seeders.map(storeBytesOf))).toEqual(before);

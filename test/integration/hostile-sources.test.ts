@@ -18,8 +18,8 @@ const image = rawImageOf(randomBytes(16 * 2 ** 20));
 const other = newImage(16);
 
 /** A cluster, and a hostile host that has the image and sends `bytesPerSecond`. */
-async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasView = false } = {}) {
-  const world = await createAttackedCluster([image], { flags: ['--raw-images', String(hasView)] });
+async function prepare(bytesPerSecond: number, { bytes = image.bytes, hasRawImage = false } = {}) {
+  const world = await createAttackedCluster([image], { flags: ['--raw-images', String(hasRawImage)] });
   const victim = await world.startNode('victim');
   const scout = await world.hostile.start();
   const { pack, descriptor } = await learn(scout, world.seeder, image);
@@ -134,7 +134,7 @@ describeIf(missingForFuse, 'a source of a lazy file', () => {
   test('that is silent, and comes back after each request, delays no read of a guest by 10 s', { retry: 1 }, async ({
     expect,
   }) => {
-    await using world = await prepare(0, { hasView: true });
+    await using world = await prepare(0, { hasRawImage: true });
     await using guestHost = await startLazyHost(world, 'guest');
     // The slow link keeps the image incomplete, so each read needs a source.
     const guest = await world.startNode('guest', ...guestHost.flags, '--download-rate', '500kB/s');

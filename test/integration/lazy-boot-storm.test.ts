@@ -75,7 +75,7 @@ test.runIf(HOSTS > 0)(
     const glance = await startSmallGlance([{ ...image, fields: { name: 'debian' } }]);
     onTestFinished(glance.stop);
     const seeder = await startGlanceSeeder(cluster, glance.url);
-    await seeder.seed(image.id, { getsView: true });
+    await seeder.seed(image.id, { getsRawImage: true });
     await using started = new AsyncDisposableStack();
     const hosts = new Map<GatewayNode, LazyHost>();
     while (hosts.size < HOSTS) {

@@ -1,9 +1,9 @@
-// A host can finish a private guest view that was deleted. The cores of real daemons run in this process, on loopback.
+// A host can finish a private raw image that was deleted. The cores of real daemons run in this process, on loopback.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { findGuestView, openImageFile } from '@quarry/download';
+import { findRawImage, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
 import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
@@ -14,7 +14,7 @@ import { openCluster } from '../../packages/daemon/src/node/open-cluster.ts';
 import { openDisk } from '../../packages/daemon/src/node/open-disk.ts';
 import { openImages } from '../../packages/daemon/src/node/open-images.ts';
 import { openOperatorState } from '../../packages/daemon/src/operator/operator-state.ts';
-import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/view-host.ts';
+import { publish, rawBytes, sourceKey } from '../../packages/daemon/test/support/raw-image-host.ts';
 import { runQuarry } from './support/cluster.ts';
 import { until } from './support/until.ts';
 
@@ -40,21 +40,21 @@ async function createCores() {
   return { root, open };
 }
 
-test('a host finishes a deleted view after a restart of the seeder, and no other host finds it', async () => {
+test('a host finishes a deleted raw image after a restart of the seeder, and no other host finds it', async () => {
   const { open } = await createCores();
   const openNode = (name: string) => open(name, { 'network.bootstrap': seeder.network.addresses() });
   let seeder = await open('seeder');
   await publish(seeder, 1, 'image');
-  const view = await publish(seeder, 1, 'view');
-  const image = { ...sourceKey(1), domain: view.record.domain };
+  const rawImage = await publish(seeder, 1, 'rawImage');
+  const image = { ...sourceKey(1), domain: rawImage.record.domain };
   let host = await openNode('host');
   const giveToken = (to: typeof host): typeof host => {
     seeder.swarm.handle({ mayDownload: async () => true });
     to.swarm.noteCaller(image.ref, { authToken: 'token' });
     return to;
   };
-  expect((await findGuestView(giveToken(host), image, { searchMs: 60_000 }))?.manifest.id).toBe(view.manifest.id);
-  const first = host.pinLazyView(view.record);
+  expect((await findRawImage(giveToken(host), image, { searchMs: 60_000 }))?.manifest.id).toBe(rawImage.manifest.id);
+  const first = host.pinLazyRawImage(rawImage.record);
   await until(() => first.isKept());
 
   await seeder.imageLifecycle.publishTombstone(image);
@@ -62,35 +62,35 @@ test('a host finishes a deleted view after a restart of the seeder, and no other
   await Promise.all([host.close(), seeder.close()]);
   seeder = await open('seeder');
   await seeder.cache.evict(0);
-  expect(await findGuestView(giveToken(await openNode('other')), image, { searchMs: 0 })).toBeUndefined();
+  expect(await findRawImage(giveToken(await openNode('other')), image, { searchMs: 0 })).toBeUndefined();
 
   host = await openNode('host');
-  const second = host.pinLazyView(view.record);
+  const second = host.pinLazyRawImage(rawImage.record);
   await until(() => second.isKept());
-  const file = openImageFile(host, view, { searchMs: 60_000 });
-  const bytes = await buffer(file.read([{ from: 0, to: view.manifest.imageBytes }]));
+  const file = openImageFile(host, rawImage, { searchMs: 60_000 });
+  const bytes = await buffer(file.read([{ from: 0, to: rawImage.manifest.imageBytes }]));
   await file.close();
   expect(bytes.equals(rawBytes(1))).toBe(true);
   second.release();
   await until(async () => seeder.cache.usage().cachedBytes === 0);
 });
 
-test('a stopped seeder names the host for which it keeps a view, until that host has released it', async () => {
+test('a stopped seeder names the host for which it keeps a raw image, until that host has released it', async () => {
   const { root, open } = await createCores();
   const findDependents = () => runQuarry(['dependents', '--data', join(root, 'seeder')]);
   let seeder = await open('seeder');
   const openHost = () => open('host', { 'network.bootstrap': seeder.network.addresses() });
   await publish(seeder, 1, 'image');
-  const view = await publish(seeder, 1, 'view');
+  const rawImage = await publish(seeder, 1, 'rawImage');
   let host = await openHost();
-  const first = host.pinLazyView(view.record);
+  const first = host.pinLazyRawImage(rawImage.record);
   await until(() => first.isKept());
   await Promise.all([host.close(), seeder.close()]);
   expect(await findDependents()).toMatchObject({ code: 6, err: expect.stringContaining(host.self.peer) });
 
   seeder = await open('seeder');
   host = await openHost();
-  const second = host.pinLazyView(view.record);
+  const second = host.pinLazyRawImage(rawImage.record);
   await until(() => second.isKept());
   second.release();
   await until(async () => (await seeder.cache.pins()).size === 0);

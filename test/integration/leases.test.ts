@@ -24,7 +24,7 @@ test('a host deletes a disk that all other daemons have forgotten, and the rest 
   const node = await startGatewayNode(cluster, 'node', glance.url, seeder.joining);
   await usesTracker(node, seeder.id);
   for (const image of [deleted, living]) {
-    await seeder.seed(image.id, { getsView: false });
+    await seeder.seed(image.id, { getsRawImage: false });
     expect(await boots(node, image)).toBe(true);
   }
   await hasSigned(node, [deleted.id, living.id]);

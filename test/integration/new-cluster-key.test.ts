@@ -2,7 +2,7 @@
 import { randomBytes, randomUUID } from 'node:crypto';
 import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { guestViewRef, imageKeyOf, imageRef, type ImageRecord } from '@quarry/content';
+import { rawImageRef, imageKeyOf, imageRef, type ImageRecord } from '@quarry/content';
 import { ingestImage } from '@quarry/image';
 import { generateClusterKey, loadClusterKey, loadIdentity } from '@quarry/network';
 import { systemRandom } from '@quarry/runtime';
@@ -48,8 +48,8 @@ async function hasBothCopies(host: Member): Promise<boolean> {
   return pins === 2 && (await readMetric(host, 'quarry_incomplete_pins{owner="shelve"}')) === 0;
 }
 
-/** Signs other bytes as the guest views of these images, as an intruder on the seeder can. */
-async function forgeViews({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
+/** Signs other bytes as the raw images of these images, as an intruder on the seeder can. */
+async function forgeRawImages({ keyFile }: Cluster, seeder: Seeder, images: readonly string[]): Promise<void> {
   await seeder.kill();
   const node = createTestNode();
   const disk = await createDiskCache(node, { directory: join(seeder.directory, 'cache'), reserveBytes: 0 });
@@ -57,10 +57,10 @@ async function forgeViews({ keyFile }: Cluster, seeder: Seeder, images: readonly
   const signer = { ...own, authority: await loadClusterKey(keyFile) };
   for (const image of images) {
     const [record] = (await disk.images.findRecords(imageRef(image))) as [ImageRecord];
-    const view = { ref: guestViewRef(record.ref), viewOf: imageKeyOf(record), domain: record.domain };
-    await disk.images.removeRecords(view.ref);
+    const rawImage = { ref: rawImageRef(record.ref), rawImageOf: imageKeyOf(record), domain: record.domain };
+    await disk.images.removeRecords(rawImage.ref);
     const deps = { ...node, cache: disk.packs, catalog: disk.images, signer };
-    await ingestImage(deps, { ...view, bytes: streamOf(newDisk()) });
+    await ingestImage(deps, { ...rawImage, bytes: streamOf(newDisk()) });
   }
   await disk.close();
   await seeder.start();
@@ -127,8 +127,8 @@ describeWithOpenStack('after a new cluster key', () => {
       forgedOfProject: await site.publish('forged-of-project', 'qcow2', 'shared'),
     };
     const { base, raw, ofProject, forged, forgedOfProject } = images;
-    for (const image of Object.values(images)) await old.seed(image, { getsView: true });
-    await forgeViews(cluster, old, [forged, forgedOfProject]);
+    for (const image of Object.values(images)) await old.seed(image, { getsRawImage: true });
+    await forgeRawImages(cluster, old, [forged, forgedOfProject]);
 
     const shelving = await startHost('shelving', old.joining);
     let keeping = await startHost('keeping', old.joining);
@@ -159,12 +159,12 @@ describeWithOpenStack('after a new cluster key', () => {
     await writeFile(cluster.keyFile, generateClusterKey(systemRandom));
     const earlierRequests = (await readAccessLog(site.glance)).length;
     const seeder = await site.startSeeder();
-    await seeder.seed(base, { getsView: true });
+    await seeder.seed(base, { getsRawImage: true });
     await joinAgain(cluster, keeping, seeder);
     keeping = await startHost('keeping', seeder.joining);
     compute = await startHost('compute', [...seeder.joining, ...site.preparing]);
     await hasSigned(keeping, [snapshot]);
-    await until(() => seeder.hasView(raw));
+    await until(() => seeder.hasRawImage(raw));
     await until(() => hasBothCopies(keeping));
 
     const disk = await novaOn(compute).unshelveDisk({ instance, snapshot, base, diskBytes: DISK_BYTES });

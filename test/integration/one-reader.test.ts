@@ -21,7 +21,7 @@ import { until } from './support/until.ts';
 
 const IMAGE_BYTES = 32 * 2 ** 20;
 const HOSTS = ['first', 'second', 'third'];
-const NO_VIEWS = ['--raw-images', 'false'];
+const NO_RAW_IMAGES = ['--raw-images', 'false'];
 
 /** The manifests in the records of an image, in the cache of a seeder that has stopped. */
 async function manifestsOn({ directory }: Seeder, id: string): Promise<string[]> {
@@ -77,7 +77,7 @@ describeWithGlance('an unread image that three hosts want at once', () => {
 
   test('leaves Glance once, and lies on each host once', async () => {
     const cluster = await openCluster();
-    const nodes = await startHosts(cluster, [await startGlanceSeeder(cluster, glance.url, { flags: NO_VIEWS })]);
+    const nodes = await startHosts(cluster, [await startGlanceSeeder(cluster, glance.url, { flags: NO_RAW_IMAGES })]);
     const image = await createImage('one seeder');
     await downloadOnAll(nodes, image);
     await expectOneRead(image.id);
@@ -87,7 +87,7 @@ describeWithGlance('an unread image that three hosts want at once', () => {
 
   test('leaves Glance once with two seeders that watch, and both sign the same manifest', async () => {
     const cluster = await openCluster();
-    const flags = [...NO_VIEWS, '--watch', '1h'];
+    const flags = [...NO_RAW_IMAGES, '--watch', '1h'];
     const first = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-1', flags });
     const secondFlags = [...flags, ...first.joining];
     const second = await startGlanceSeeder(cluster, glance.url, { name: 'seeder-2', flags: secondFlags });

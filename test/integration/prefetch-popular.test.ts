@@ -114,7 +114,8 @@ describeWithOpenStack('quarry prefetch --popular', () => {
     const names = Object.keys(IMAGES) as Name[];
     await Promise.all(names.map(createImage));
     seeder = await startGlanceSeeder(cluster, cloud.glance.url, { token: cloud.nova.token });
-    for (const name of names) await seeder.seed(images[name].id, { getsView: IMAGES[name].visibility === 'public' });
+    for (const name of names)
+      await seeder.seed(images[name].id, { getsRawImage: IMAGES[name].visibility === 'public' });
     const placing = ['--unshelve-base-files', 'whole', '--unshelve-instances', instances];
     await Promise.all([
       startHost('c1', 'a'),

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { syncDirectory, systemClock } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { CHUNK, numbers, openRawFileHost, publishView } from '../../packages/daemon/test/support/raw-file-host.ts';
-import { publishRelatedViews, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
+import { CHUNK, numbers, openRawFileHost, publishRawImage } from '../../packages/daemon/test/support/raw-file-host.ts';
+import { publishRelatedRawImages, type RawFileHost } from '../../packages/daemon/test/support/raw-file-host.ts';
 import { createTestNode } from '../../packages/image/test/support/test-node.ts';
 import { writeDisk } from '../../packages/nova/src/placer/write-disk.ts';
 import { flatDiskOf, qcow2Of } from '../../packages/nova/test/support/nova-host.ts';
@@ -43,26 +43,30 @@ async function hostOn(mount: string, { hasCache = false } = {}) {
   return { ...host, base, freeBytes: disk.freeBytes, cutPower };
 }
 
-/** Writes a disk with all clusters of the view, as the placer does. */
-async function writeChanges(host: RawFileHost, view: Parameters<RawFileHost['open']>[0], path: string): Promise<void> {
-  await using file = host.open(view);
-  const virtualBytes = view.manifest.imageBytes;
+/** Writes a disk with all clusters of the raw image, as the placer does. */
+async function writeChanges(
+  host: RawFileHost,
+  rawImage: Parameters<RawFileHost['open']>[0],
+  path: string,
+): Promise<void> {
+  await using file = host.open(rawImage);
+  const virtualBytes = rawImage.manifest.imageBytes;
   async function* batches() {
     for await (const { ranges } of file.readFiles([{ from: 0, to: virtualBytes }])) yield ranges;
   }
-  const disk = { ...flatDiskOf(Buffer.from(view.bytes)), batches: batches() };
+  const disk = { ...flatDiskOf(Buffer.from(rawImage.bytes)), batches: batches() };
   await writeDisk({ path, virtualBytes, backingFile: undefined }, disk, {});
 }
 
 describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xfsprogs'], 'on XFS', () => {
   test('images share the blocks of their common chunks, at any offsets and in any order', async () => {
     const host = await hostOn(XFS);
-    const original = await publishView(seeder, 'original', numbers(1000, 128));
-    const changed = await publishView(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
-    const snapshot = await publishView(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
+    const original = await publishRawImage(seeder, 'original', numbers(1000, 128));
+    const changed = await publishRawImage(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
+    const snapshot = await publishRawImage(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
     const before = await host.freeBytes();
-    for (const view of [changed, original, snapshot])
-      expect((await readFile(await host.place(view, view.record.ref))).equals(view.bytes)).toBe(true);
+    for (const rawImage of [changed, original, snapshot])
+      expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
     // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the original that the first file lacks.
     // They lie in the cache, on another file system, so both files have a copy.
     expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
@@ -71,34 +75,34 @@ describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xf
 
   test('the disk of an unshelve is a clone of the chunks in the cache, and keeps them after their eviction', async () => {
     const host = await hostOn(XFS, { hasCache: true });
-    const view = await publishView(seeder, 'snapshot', numbers(6000, 128), 'project:a');
+    const rawImage = await publishRawImage(seeder, 'snapshot', numbers(6000, 128), 'project:a');
     const path = join(host.base, 'disk');
-    await writeChanges(host, view, path);
+    await writeChanges(host, rawImage, path);
     const before = await host.freeBytes();
-    await writeChanges(host, view, `${path}-2`);
+    await writeChanges(host, rawImage, `${path}-2`);
     expect(before - (await host.freeBytes())).toBeLessThan(MIB);
     expect((await host.cache.packs.evict(0)).evictedPacks).toBeGreaterThan(0);
-    expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
+    expect((await readFile(`${path}-2`)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
   });
 
   test.for([true, false])('a disk and a base file survive a power cut. They are clones: %s', async (hasCache) => {
     const host = await hostOn(XFS, { hasCache });
-    const view = await publishView(seeder, 'snapshot', numbers(7000, 64), 'project:a');
+    const rawImage = await publishRawImage(seeder, 'snapshot', numbers(7000, 64), 'project:a');
     const [disk, baseFile] = [join(host.base, 'disk'), join(host.base, 'base')];
-    await writeChanges(host, view, disk);
-    await host.place(view, 'base');
+    await writeChanges(host, rawImage, disk);
+    await host.place(rawImage, 'base');
     await syncDirectory(host.base);
     await host.cutPower();
-    expect((await readFile(disk)).equals(qcow2Of(Buffer.from(view.bytes)))).toBe(true);
-    expect((await readFile(baseFile)).equals(view.bytes)).toBe(true);
+    expect((await readFile(disk)).equals(qcow2Of(Buffer.from(rawImage.bytes)))).toBe(true);
+    expect((await readFile(baseFile)).equals(rawImage.bytes)).toBe(true);
   });
 });
 
 describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file system', () => {
   test('an image that does not fit leaves nothing, and the space returns when Nova deletes a file', async () => {
     const host = await hostOn(TMPFS);
-    const one = await publishView(seeder, 'one', numbers(4000, 64));
-    const two = await publishView(seeder, 'two', numbers(5000, 64));
+    const one = await publishRawImage(seeder, 'one', numbers(4000, 64));
+    const two = await publishRawImage(seeder, 'two', numbers(5000, 64));
     const path = await host.place(one, 'one');
     await expect(host.place(two, 'two')).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
     expect(await readdir(host.directory)).toHaveLength(1);
@@ -110,20 +114,20 @@ describeIf((await canMount(TMPFS)) ? [] : ['root'], 'on another, small file syst
 
   test('a disk that fills up during the download is an error, and the space returns', async () => {
     const host = await hostOn(TMPFS);
-    const view = await publishView(seeder, 'late', numbers(6000, 64));
+    const rawImage = await publishRawImage(seeder, 'late', numbers(6000, 64));
     let isFilled = false;
     const onFetch = (): void => {
       if (!isFilled) spawnSync('fallocate', ['-l', '3M', join(host.directory, '..', 'guest')]);
       isFilled = true;
     };
-    const completing = host.place(view, 'late', onFetch);
+    const completing = host.place(rawImage, 'late', onFetch);
     await expect(completing).rejects.toMatchObject({ code: 'IMAGE_NO_SPACE' });
     expect(await readdir(host.directory)).toEqual([]);
   });
 });
 
 test('after a kill at any moment, the cache and each base file are right, and the download continues', async () => {
-  const views = await publishRelatedViews(seeder);
+  const rawImages = await publishRelatedRawImages(seeder);
   const script = join(import.meta.dirname, '../../packages/daemon/test/processes/place-until-killed.ts');
   for (const round of numbers(0, Number(process.env.QUARRY_RAW_KILLS ?? 4))) {
     const child = startProcess('a host', nodeCommand(script, root));
@@ -133,11 +137,11 @@ test('after a kill at any moment, the cache and each base file are right, and th
     const host = await openRawFileHost(seeder, root);
     try {
       expect((await host.cache.packs.verify()).badChunks).toEqual([]);
-      for (const view of views) {
-        const left = await readFile(join(root, '_base', view.record.ref)).catch(() => view.bytes);
-        expect(left.equals(view.bytes)).toBe(true);
-        const path = await host.place(view, 'again');
-        expect((await readFile(path)).equals(view.bytes)).toBe(true);
+      for (const rawImage of rawImages) {
+        const left = await readFile(join(root, '_base', rawImage.record.ref)).catch(() => rawImage.bytes);
+        expect(left.equals(rawImage.bytes)).toBe(true);
+        const path = await host.place(rawImage, 'again');
+        expect((await readFile(path)).equals(rawImage.bytes)).toBe(true);
         await rm(path);
       }
     } finally {

@@ -57,7 +57,7 @@ describeWithOpenStack('a retired base image', () => {
       await runToEnd(['qemu-img', 'convert', '-O', 'qcow2', disk, path]);
       const shelved = await site.shelve(path, base, home);
       await hasSigned(home, [shelved.snapshot]);
-      await until(() => seeder.hasView(shelved.snapshot));
+      await until(() => seeder.hasRawImage(shelved.snapshot));
       return shelved;
     };
 

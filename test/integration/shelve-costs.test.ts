@@ -12,7 +12,7 @@ import { startSmallGlance } from './support/small-glance.ts';
 const MIB = 2 ** 20;
 /** A seeder hashes an image of up to 32 MiB on its main thread, because a thread would cost more. */
 const IMAGE_BYTES = 96 * MIB;
-/** For manifests, messages, and the chunks that the seeder inspects for a guest view. */
+/** For manifests, messages, and the chunks that the seeder inspects for a raw image. */
 const OVERHEAD_BYTES = IMAGE_BYTES / 8;
 
 async function countsOf(process: RunningProcess, report: number) {

@@ -100,7 +100,7 @@ describeWithOpenStack('a shelved snapshot', () => {
         const record = { name: 'linux', diskFormat: 'qcow2', bytes, more: { visibility } } as const;
         const { id } = await cloud.as(owner).createImage(record);
         snapshots.set(id, snapshot);
-        await seeder.seed(id, { getsView: true });
+        await seeder.seed(id, { getsRawImage: true });
         await download(hosts.shelving, id);
         return id;
       },
@@ -137,7 +137,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     for (const visibility of ['public', 'private'] as const) {
       const id = await shelve(await boot(visibility));
       await hasSigned(hosts.shelving, [id]);
-      // The host lacks the guest view of a public original. Of a private one, the snapshot has its own copy.
+      // The host lacks the raw image of a public original. Of a private one, the snapshot has its own copy.
       expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
       expect(await readsOfGlance(id), visibility).toBe(0);
     }
@@ -160,9 +160,9 @@ describeWithOpenStack('a shelved snapshot', () => {
     for (const { client } of [seeder.member(), hosts.shelving])
       await until(async () => !(await client.call(listImages, {})).some((listed) => listed.image === base));
     await unshelve(id);
-    await until(() => seeder.hasView(id));
+    await until(() => seeder.hasRawImage(id));
     const before = await presentBytes(seeder.member());
-    await seeder.seed(id, { getsView: true });
+    await seeder.seed(id, { getsRawImage: true });
     expect(await presentBytes(seeder.member())).toBe(before);
     expect(await readsOfGlance(id)).toBe(0);
 
@@ -179,7 +179,7 @@ describeWithOpenStack('a shelved snapshot', () => {
     const id = await shelve(base);
     await hosts.shelving.kill('SIGTERM');
     await seeder.start();
-    if (reads > 0) await seeder.seed(id, { getsView: false });
+    if (reads > 0) await seeder.seed(id, { getsRawImage: false });
     await restartShelving();
     await hasSigned(hosts.shelving, [id]);
 

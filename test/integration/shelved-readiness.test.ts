@@ -39,7 +39,7 @@ describeWith(['qemu-utils', 'Landlock'], 'the count of ready snapshots', () => {
     const seeder = await startGlanceSeeder(cluster, url, { flags: ['--watch', '1m', '--shelved-copies', '1'] });
     const readiness = async () => (await statusOf(seeder.member())).readiness;
     await cluster.startNode('plain', seeder.joining);
-    await until(async () => (await seeder.hasView(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
+    await until(async () => (await seeder.hasRawImage(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
     await seeder.member().client.call(startPrefetch, { images: [snapshot.id], nodes: [], zones: [], percent: 100 });
     await until(async () => (await readiness())?.readySnapshots === 1);
 

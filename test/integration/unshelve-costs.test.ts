@@ -94,7 +94,7 @@ describeWithOpenStack('an unshelve', () => {
           await copyFile(original, disk);
           await writeRandom(disk, 1 + originalMiB, changedMiB);
           const shelved = await site.shelve(disk, base);
-          await until(() => site.seeder.hasView(shelved.snapshot));
+          await until(() => site.seeder.hasRawImage(shelved.snapshot));
           await until(async () => Date.now() - (await stat(baseFile)).ctimeMs > SETTLED_MS);
 
           const before = await count();

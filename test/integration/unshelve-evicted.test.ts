@@ -46,7 +46,7 @@ describeWithOpenStack('an unshelve', () => {
         await writeRandom(disk, 1 + BASE_MIB, changedMiB);
         const shelved = await site.shelve(disk, base);
         await hasSigned(site.shelving, [shelved.snapshot]);
-        await until(() => site.seeder.hasView(shelved.snapshot));
+        await until(() => site.seeder.hasRawImage(shelved.snapshot));
         return { shelved, changedMiB };
       };
       const instances = [await shelve(CACHE_MIB / 2), await shelve(2 * CACHE_MIB)];

@@ -18,7 +18,7 @@ describeWithOpenStack('a shelved snapshot in each format', () => {
     await until(async () => (await shelving.node().client.call(showStatus)).members === 4);
     const base = await site.publish('community');
     const privateBase = await site.publish('shared');
-    for (const seeder of [first, second]) await seeder.seed(base.id, { getsView: true });
+    for (const seeder of [first, second]) await seeder.seed(base.id, { getsRawImage: true });
     await site.boot(shelving, base);
     const snapshots: Snapshot[] = [];
     for (const format of ['qcow2', 'compressed', 'raw'] as const)

@@ -358,7 +358,7 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     else await expectSlow(snapshot, 'nova-settings', `images_type is ${imagesType}`);
   });
 
-  test('is slow if the seeder makes no guest views', async () => {
+  test('is slow if the seeder makes no raw images', async () => {
     await startPlacer('qcow2');
     await seeder.kill('SIGTERM');
     await seeder.start(['--raw-images', 'false']);

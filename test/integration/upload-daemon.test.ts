@@ -100,7 +100,7 @@ test('if an upload changes on its way to Glance, its host serves the bytes that 
   expect((await fetch(url, { method: 'PUT', headers, body: DATA })).status).toBe(204);
   await knows(host, [id]);
   expect((await download()).equals(inGlance)).toBe(true);
-  await seeder.seed(id, { getsView: false });
+  await seeder.seed(id, { getsRawImage: false });
   expect((await download()).equals(inGlance)).toBe(true);
   await hasSigned(host, [id]);
   expect(await seeder.countSigned()).toMatchObject({ offered: 0 });

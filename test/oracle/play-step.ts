@@ -31,7 +31,7 @@ export interface Tally {
   /** Unshelves without a fault, and the disks that Quarry prepared for them. */
   unshelves: number;
   prepared: number;
-  /** Base files with a guest view that steps without a fault needed, and those that came from Quarry. */
+  /** Base files with a raw image that steps without a fault needed, and those that came from Quarry. */
   needed: number;
   whole: number;
   lazy: number;
@@ -93,7 +93,7 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
     case 'upload': {
       const url = hosts[step.host].endpoint();
       const visibility = step.owner === 'operator' ? 'public' : 'private';
-      // On a full seeder only this format gets a guest view, without which no disk could lie on the image.
+      // On a full seeder only this format gets a raw image, without which no disk could lie on the image.
       const format = world.site.isSeederFull && ['raw', 'compressed'].includes(step.format) ? 'qcow2' : step.format;
       const record = {
         ...propertiesOf(world, step.claims),
@@ -120,7 +120,7 @@ async function tryStep(step: Step, attempt: Try): Promise<Outcome> {
     }
     case 'seed': {
       const { isRefused } = itemOf(world.model.images, step.image);
-      await seeder?.seed(itemOf(world.imageIds, step.image), { getsView: !isRefused });
+      await seeder?.seed(itemOf(world.imageIds, step.image), { getsRawImage: !isRefused });
       return DONE;
     }
     case 'clean': {
@@ -276,7 +276,7 @@ async function runNova(attempt: Try, instance: number, index: HostIndex, call: N
   if (fault) return await runWithFault(world.site, { call, host, identity, fault });
   const id = itemOf(world.imageIds, image);
   const isMissing = (await kindOf(pathInBase(host.instancesPath, id))) === undefined;
-  const isNeeded = isMissing && !itemOf(next.images, image).isDeleted && (await world.site.seeder?.hasView(id));
+  const isNeeded = isMissing && !itemOf(next.images, image).isDeleted && (await world.site.seeder?.hasRawImage(id));
   if (isNeeded && call.do !== 'snapshot') tally.needed += 1;
   const before = await host.countPlaced();
   const outcome = await runWithFault(world.site, { call, host, identity });

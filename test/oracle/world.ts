@@ -21,7 +21,7 @@ export interface Site {
   readonly hosts: Hosts;
   /** Undefined for Nova alone. */
   readonly seeder?: Seeder;
-  /** Such a seeder has no room for a guest view that needs a conversion. */
+  /** Such a seeder has no room for a raw image that needs a conversion. */
   readonly isSeederFull?: boolean;
   readonly mounts: Mounts;
   /** Path for temporary files. */

@@ -178,7 +178,7 @@ function findVictims(parts: PlanParts, maxBytes: number, options: EvictionOption
     if (only) return remains === 'nothing' || (remains === 'descriptor' && pack.presence.source !== undefined);
     return remains === 'nothing' && !keepsDescriptors && !protections.keepsDescriptor(pack.id);
   };
-  // A guest view can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
+  // A raw image can end in a pack of one chunk, which only the seeder has. Evicting it gains little.
   const goesLast = ({ id, chunkCount }: KnownPack): boolean =>
     protections.isWeaklyPinned(id) || (keepsDescriptors && chunkCount === 1);
   const evictable = keepsDescriptors ? known.cached() : known.all();

@@ -13,7 +13,7 @@ import type { TemporaryCache } from './temporary-cache.ts';
 const one = samplePack({ seed: 1, chunkCount: 40 });
 const two = samplePack({ seed: 2, chunkCount: 25 });
 const GAP = 5000;
-/** The image lacks chunk 12 of pack two, as a guest view lacks the tables of its qcow2 file. */
+/** The image lacks chunk 12 of pack two, as a raw image lacks the tables of its qcow2 file. */
 const image = sampleImage('noble', [[two, 0, 12], GAP, [two, 13, 12], one]);
 const IN_GAP = two.run(0, 12).length + 10;
 const IN_PACK_ONE = image.imageBytes - 10;

@@ -26,7 +26,7 @@ const snapshot = sampleImage('snapshot', [secret, [base, 2, 5], 900]);
 export const modelImages = [
   sampleImage('qcow2', [base, tail]),
   // Chunks 0 and 6 are the tables of the qcow2 file. Chunk 3 occurs twice.
-  sampleImage('view', [[base, 7, 5], 5000, [base, 1, 5], tail, [base, 3, 1], 700]),
+  sampleImage('rawImage', [[base, 7, 5], 5000, [base, 1, 5], tail, [base, 3, 1], 700]),
   sampleImage('update', [100, update, [base, 4, 4]]),
   snapshot,
 ] as const;

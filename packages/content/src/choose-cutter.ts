@@ -91,7 +91,7 @@ export function isQcow2(head: Uint8Array): boolean {
 
 /**
  * Whether the clusters are so large that the head cannot show a table of QEMU. Such files are rarely compressed, and
- * only fixed chunks can also be those of their guest view.
+ * only fixed chunks can also be those of their raw image.
  */
 function hasLargeClusters(head: Uint8Array): boolean {
   const clusterBits = head.length < V2_HEADER_BYTES ? 0 : dataViewOf(head).getUint32(20);

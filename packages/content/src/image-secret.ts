@@ -2,7 +2,7 @@
 import { timingSafeEqual } from 'node:crypto';
 import { ByteWriter } from './bytes.ts';
 import { digestOf } from './digest.ts';
-import { asImage } from './guest-view.ts';
+import { asImage } from './raw-image.ts';
 import type { ImageRef } from './ids.ts';
 import { writeImageHash } from './image-key.ts';
 import type { ImageHash } from './image-key.ts';
@@ -14,7 +14,7 @@ const PROOF = Buffer.from('quarry image proof v1\0', 'latin1');
 
 /**
  * 32 bytes that look random to all who lack the key of the signer's authority. So all seeders of a cluster derive the
- * same secret, and no other host can. An image and its guest view have one secret.
+ * same secret, and no other host can. An image and its raw image have one secret.
  */
 export async function deriveImageSecret(
   signer: Signer,

@@ -50,7 +50,7 @@ export type * from './ports/swarm.ts';
 export type * from './ports/transfer.ts';
 
 export type { AbortOptions } from '@quarry/runtime';
-export * from './guest-view.ts';
+export * from './raw-image.ts';
 export { findFormats, SIGNATURE_BYTES } from './disk-formats.ts';
 export { isOfImage, isOwnRecord } from './image-record.ts';
 export { deriveImageSecret, isImageProof, makeImageProof } from './image-secret.ts';

@@ -2,7 +2,7 @@ import { generateKeyPairSync, sign } from 'node:crypto';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { imageRef } from '../src/ids.ts';
-import { guestViewKey } from '../src/guest-view.ts';
+import { rawImageKey } from '../src/raw-image.ts';
 import { encodeImageKey, imageKeyOf, imageLocator } from '../src/image-key.ts';
 import type { ImageKey } from '../src/image-key.ts';
 import { deriveImageSecret, isImageProof, makeImageProof } from '../src/image-secret.ts';
@@ -31,7 +31,7 @@ const clusterKey = newSigner();
 const secret = await deriveImageSecret(clusterKey, key);
 
 test('all seeders of a cluster derive one secret for an image and its view, and other hosts another one', async () => {
-  expect(await deriveImageSecret(newSigner(clusterKey), guestViewKey(key))).toEqual(secret);
+  expect(await deriveImageSecret(newSigner(clusterKey), rawImageKey(key))).toEqual(secret);
   expect(await deriveImageSecret(newSigner(), key)).not.toEqual(secret);
 });
 

@@ -1,4 +1,4 @@
-import { guestViewRef, imageKeyOf, possibleViewKey, publicDomain } from '@quarry/content';
+import { rawImageRef, imageKeyOf, possibleRawImageKey, publicDomain } from '@quarry/content';
 import type { Domain, ImageKey, ImageReads, ImageRef, OpenedImage, OriginImage } from '@quarry/content';
 import type { ProgressSource, SignatureWait, Swarm } from '@quarry/content';
 import { rangeOf } from '@quarry/image';
@@ -145,39 +145,39 @@ export async function findManifest(
 }
 
 /**
- * Asks the seeders to sign the image and to make its guest view, and finds the view then. Undefined: there is none.
+ * Asks the seeders to sign the image and to make its raw image, and finds the raw image then. Undefined: there is none.
  * @throws as `Swarm.awaitSignature`
  */
-export async function findViewWhenSigned(
+export async function findRawImageWhenSigned(
   deps: ManifestDeps & { readonly swarm: Pick<Swarm, 'awaitSignature'> },
   image: ImageKey & { readonly domain: Domain | undefined },
   wait: SignatureWait,
 ): Promise<FoundManifest | undefined> {
   const { ref, imageBytes, hash } = image;
-  await deps.swarm.awaitSignature({ ref, imageBytes, hash }, { ...wait, awaitsView: true });
-  return await findGuestView(deps, image, { signal: wait.signal, searchMs: downloadDefaults.searchMs });
+  await deps.swarm.awaitSignature({ ref, imageBytes, hash }, { ...wait, awaitsRawImage: true });
+  return await findRawImage(deps, image, { signal: wait.signal, searchMs: downloadDefaults.searchMs });
 }
 
 /**
- * Finds the guest view that a seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
- * an image without a view costs one request to the tracker. The size of the view is `manifest.imageBytes`.
+ * Finds the raw image that a seeder has signed for exactly this reference, size and hash. With `searchMs: 0`
+ * an image without a raw image costs one request to the tracker. The size of the raw image is `manifest.imageBytes`.
  */
-export async function findGuestView(
+export async function findRawImage(
   deps: ManifestDeps,
   image: ImageKey & { readonly domain: Domain | undefined },
   options: AbortOptions & { readonly searchMs: number },
 ): Promise<FoundManifest | undefined> {
-  const key = possibleViewKey(image);
+  const key = possibleRawImageKey(image);
   return key && (await findManifest(deps, { ...key, domain: image.domain }, options));
 }
 
-/** Like `findGuestView`, for a public image of which the caller knows only the reference. Asks the tracker once. */
-export async function findPublicView(
+/** Like `findRawImage`, for a public image of which the caller knows only the reference. Asks the tracker once. */
+export async function findPublicRawImage(
   deps: ManifestDeps,
   image: ImageRef,
   { signal }: AbortOptions,
 ): Promise<FoundManifest | undefined> {
-  const ref = guestViewRef(image);
+  const ref = rawImageRef(image);
   const finder = { ...deps, origin: undefined };
   const { found } = await findImage(finder, ref, { signal, searchMs: 0, domain: publicDomain });
   return found?.manifest.domain === publicDomain ? found : undefined;

@@ -11,10 +11,10 @@
 export { limitedBytes, limitedOrigin, type LimitedOrigin } from './direct/limited-origin.ts';
 export {
   createDownload,
-  findGuestView,
+  findRawImage,
   findManifest,
-  findPublicView,
-  findViewWhenSigned,
+  findPublicRawImage,
+  findRawImageWhenSigned,
 } from './download.ts';
 export type { DownloadDeps, ManifestDeps, OpenOptions } from './download.ts';
 export type { FetchListener, ImageFile, ImageFileDeps } from './file/file-port.ts';

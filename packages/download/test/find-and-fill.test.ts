@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { createManifestBuilder, domain, guestViewRef, imageRef, publicDomain, signImageRecord } from '@quarry/content';
+import { createManifestBuilder, domain, rawImageRef, imageRef, publicDomain, signImageRecord } from '@quarry/content';
 import type { ImageHash, ImageRecord, PackId, Swarm } from '@quarry/content';
 import { createMemoryOrigin } from '@quarry/content/memory';
 import type { MemoryOriginOptions } from '@quarry/content/memory';
 import { describe, expect, test } from 'vitest';
 import { ingestImage } from '@quarry/image';
-import { findViewWhenSigned, type ChunkCounts } from '../src/index.ts';
+import { findRawImageWhenSigned, type ChunkCounts } from '../src/index.ts';
 import { fillImage } from './support/fill-image.ts';
 import { readImage } from '../../image/test/support/read-image.ts';
 import { diskImage, noise } from '../../image/test/support/any-image.ts';
@@ -133,16 +133,16 @@ describe('whose word counts', () => {
 });
 
 describe('where an image comes from', () => {
-  test('the seeder, when it makes the guest view on request', async () => {
+  test('the seeder, when it makes the raw image on request', async () => {
     const seeder = createTestNode();
     const node = createFetchNode(seeder, [seeder]);
     const key = { ref: anyRef, imageBytes: 1, hash: { algorithm: 'sha512', value: 'ab'.repeat(64) } } as const;
-    const source = { ref: guestViewRef(anyRef), domain: publicDomain, bytes: streamOf(image), viewOf: key };
-    const awaitSignature: Swarm['awaitSignature'] = async (_, { awaitsView }) => {
-      if (awaitsView) await ingestImage(seeder, source);
+    const source = { ref: rawImageRef(anyRef), domain: publicDomain, bytes: streamOf(image), rawImageOf: key };
+    const awaitSignature: Swarm['awaitSignature'] = async (_, { awaitsRawImage }) => {
+      if (awaitsRawImage) await ingestImage(seeder, source);
     };
     const deps = { ...node, swarm: { ...node.swarm, awaitSignature } };
-    const found = await findViewWhenSigned(deps, { ...key, domain: publicDomain }, { stallMs: 1000 });
+    const found = await findRawImageWhenSigned(deps, { ...key, domain: publicDomain }, { stallMs: 1000 });
     expect([found?.record.ref, found?.manifest.imageBytes]).toEqual([source.ref, image.length]);
   });
 

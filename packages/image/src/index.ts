@@ -19,7 +19,7 @@ export type { ImageRange, ImageStep, StepPart, VerifiedStep } from './image-step
 export { digestImage, type DigestedBatch, type DigestedImage } from './ingest/cut-image.ts';
 export { openSparse, type SparseSource } from './ingest/open-sparse.ts';
 export { ingestImage, keepShared, nextPublishTime } from './ingest/ingest-image.ts';
-export { publishView } from './ingest/publish-view.ts';
+export { publishRawImage } from './ingest/publish-raw-image.ts';
 export type { IngestDeps, IngestOptions, IngestProgress, IngestResult } from './ingest/ingest-image.ts';
 export type { ImageSource, IngestReport } from './ingest/ingest-port.ts';
 export { imageDefaults } from './options.ts';

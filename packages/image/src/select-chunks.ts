@@ -1,4 +1,4 @@
-/** Selects chunks of a manifest that is cut every 64 KiB, as each guest view is. That needs no descriptors. */
+/** Selects chunks of a manifest that is cut every 64 KiB, as each raw image is. That needs no descriptors. */
 import { addRun, createChunkSet, hasChunk, limits } from '@quarry/content';
 import type { ChunkSet, Manifest, PackId, PackCache } from '@quarry/content';
 import { extentAtOffset, rangeOf, type ImageRange } from './image-steps.ts';

@@ -49,7 +49,7 @@ test.for([
   expect(isStale(instance, displayed, { snapshot: snapshot.ref }) === true).toBe(isPrepared);
 });
 
-test('the guest view of a shelved instance becomes no base file, unlike that of another snapshot', () => {
+test('the raw image of a shelved instance becomes no base file, unlike that of another snapshot', () => {
   expect(findBaseObstacle(snapshot)).toContain('shelved instance');
   expect(findBaseObstacle({ ...snapshot, name: 'backup' })).toBeUndefined();
 });

@@ -1,10 +1,10 @@
 // A snapshot whose chunks only Glance has. Its store has no ranges, and its file has the clusters in reverse order.
 import { mkdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { domain, guestViewRef, imageKeyOf, imageRef } from '@quarry/content';
-import { findGuestView, openImageFile } from '@quarry/download';
+import { domain, rawImageRef, imageKeyOf, imageRef } from '@quarry/content';
+import { findRawImage, openImageFile } from '@quarry/download';
 import type { GlanceImage, GlanceOrigin } from '@quarry/gateway';
-import { findAbsentRanges, ingestImage, publishView } from '@quarry/image';
+import { findAbsentRanges, ingestImage, publishRawImage } from '@quarry/image';
 import { systemClock } from '@quarry/runtime';
 import { createDiskCache } from '@quarry/cache';
 import { expect, onTestFinished, test, vi } from 'vitest';
@@ -13,8 +13,8 @@ import { connect, createKnowingPeer } from '../../image/test/support/fetch-node.
 import { readBatches } from '../../image/test/support/read-batches.ts';
 import { streamOf } from '../../image/test/support/streams.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
-import { reorderChunks } from '../../seeder/src/views/reorder-chunks.ts';
-import { writeQcow2 } from '../../seeder/test/views/write-qcow2.ts';
+import { reorderChunks } from '../../seeder/src/raw-images/reorder-chunks.ts';
+import { writeQcow2 } from '../../seeder/test/raw-images/write-qcow2.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
 import { createOriginals } from '../src/prepare/originals.ts';
@@ -32,19 +32,24 @@ const numbers = Array.from({ length: CLUSTERS }, (_, i) => CLUSTERS - 1 - i);
 const clusters = new Map(numbers.map((i) => [i, disk.subarray(i * CLUSTER, (i + 1) * CLUSTER)]));
 const fileBytes = writeQcow2({ virtualBytes: disk.length, clusters, tablesAfter: 4 });
 
-/** `isConverted`: the view has packs of its own, as that of a compressed image. */
+/** `isConverted`: the raw image has packs of its own, as that of a compressed image. */
 async function sign(isConverted: boolean) {
   const seeder = createTestNode();
   const source = { ref: imageRef(snapshot), domain: domain('project:p1'), imageBytes: fileBytes.length };
   const file = await ingestImage(seeder, { ...source, bytes: streamOf(fileBytes), hash: 'sha512' });
   const key = imageKeyOf(file.record) ?? expect.unreachable();
   const read = async (offset: number, length: number) => fileBytes.subarray(offset, offset + length);
-  const converted = { ref: guestViewRef(key.ref), domain: source.domain, bytes: streamOf(disk), viewOf: key };
+  const converted = { ref: rawImageRef(key.ref), domain: source.domain, bytes: streamOf(disk), rawImageOf: key };
   const converter = { ...createTestNode(), signer: seeder.signer };
-  const view = isConverted
+  const rawImage = isConverted
     ? (await ingestImage(converter, converted)).manifest
-    : await publishView(converter, key, (await reorderChunks(new Uint8Array(32), file.manifest, read)).manifest, {});
-  const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, view)];
+    : await publishRawImage(
+        converter,
+        key,
+        (await reorderChunks(new Uint8Array(32), file.manifest, read)).manifest,
+        {},
+      );
+  const peers = [await createKnowingPeer(seeder, file.manifest), await createKnowingPeer(converter, rawImage)];
   const fields = { name: 'web', baseImage: undefined, instance, diskFormat: 'qcow2', isSigned: false };
   const image: GlanceImage = { ...source, ...key, ...fields };
   return { seeder, peers, complete: [seeder, converter], image, file: file.manifest };
@@ -76,8 +81,8 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   const usual = preparerDepsOf(node, { placer, settings, lazyFiles: { open: async () => ({ name: 'lazy' }) } });
   const reads = { openOriginRead: async () => ({ take, release() {} }) };
   const deps = { ...usual, reads, room: { ...usual.room, ...room } };
-  const view = (await findGuestView(deps, image, { searchMs: 0 })) ?? expect.unreachable();
-  const wanted = { image, origin, view, lazyObstacle: undefined };
+  const rawImage = (await findRawImage(deps, image, { searchMs: 0 })) ?? expect.unreachable();
+  const wanted = { image, origin, rawImage, lazyObstacle: undefined };
   const unshelve = { ...wanted, instance, original: undefined };
   return {
     deps,
@@ -119,7 +124,7 @@ test('after a failure of the placer, the cache has all that the ordinary downloa
 test('a read of Glance goes on to its end after its fetch has ended', async () => {
   const { deps, wanted, counts, file } = await start();
   const fallback = openGlanceFallback(deps, wanted, { signal });
-  await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.view);
+  await using opened = openImageFile({ ...deps, swarm: fallback.swarm }, wanted.rawImage);
   const leaving = new AbortController();
   deps.cache.onPresent(() => leaving.abort(new Error('the placer has died')));
   await expect(opened.fill(undefined, { signal: leaving.signal })).rejects.toThrow('died');

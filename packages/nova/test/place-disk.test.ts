@@ -11,7 +11,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { domain, guestViewRef, imageRef } from '@quarry/content';
+import { domain, rawImageRef, imageRef } from '@quarry/content';
 import type { Manifest } from '@quarry/content';
 import type { FoundManifest } from '@quarry/download';
 import { lazyMountPath, lazyRawPath } from '@quarry/files/protocol';
@@ -135,8 +135,8 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   /** Both images are private, so they share no pack. */
   function publish(id: string, bytes: Buffer): Promise<FoundManifest> {
     const { ref, imageBytes, hash } = imageOf(id);
-    const viewOf = { ref, imageBytes, hash };
-    return ingestImage(seeder, { ref: guestViewRef(ref), domain: project, bytes: streamOf(bytes), viewOf });
+    const rawImageOf = { ref, imageBytes, hash };
+    return ingestImage(seeder, { ref: rawImageRef(ref), domain: project, bytes: streamOf(bytes), rawImageOf });
   }
 
   /**
@@ -145,8 +145,8 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
     const { original, isLazy = false, isGone = false, hasRoom = true, beforePass, error } = conditions;
-    const view = await publish(snapshot, disk);
-    const contents = new Map([[view.manifest.id, disk]]);
+    const rawImage = await publish(snapshot, disk);
+    const contents = new Map([[rawImage.manifest.id, disk]]);
     if (original) contents.set((await publish(originalId, original)).manifest.id, original);
     const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
     const usual = preparerDepsOf(node, {
@@ -160,12 +160,12 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
       settings: { instancesPath: host.nova.instancesPath, isLazy, readTimeoutMs: 1000 },
     });
     const read: BaseDigests['read'] = async (path, options) => {
-      await beforePass?.(view.manifest);
+      await beforePass?.(rawImage.manifest);
       return await usual.baseDigests.read(path, options);
     };
     const room = hasRoom ? usual.room : { ...usual.room, reserveInCache: async () => undefined };
     const deps = { ...usual, room, baseDigests: { ...usual.baseDigests, read } };
-    const plan = { image: imageOf(snapshot), view, instance, original: isGone ? undefined : imageOf(originalId) };
+    const plan = { image: imageOf(snapshot), rawImage, instance, original: isGone ? undefined : imageOf(originalId) };
     return await placeDisk(
       { ...deps, originals: createOriginals(deps) },
       { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
@@ -333,7 +333,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 });
 
 interface Conditions {
-  /** The content of which the seeder has a guest view. */
+  /** The content of which the seeder has a raw image. */
   readonly original?: Buffer;
   readonly isLazy?: boolean;
   readonly isGone?: boolean;

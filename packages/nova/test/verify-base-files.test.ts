@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { createCompute } from '@quarry/image';
 import fc from 'fast-check';
 import { expect, onTestFinished, test } from 'vitest';
-import { CHUNK, publishView } from '../../files/test/lazy/sample-view.ts';
+import { CHUNK, publishRawImage } from '../../files/test/lazy/sample-raw-image.ts';
 import { connect } from '../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../image/test/support/test-node.ts';
 import { verifyBaseFiles } from '../src/doctor/verify-base-files.ts';
@@ -17,23 +17,23 @@ async function start() {
   onTestFinished(() => compute.close());
   onTestFinished(() => rm(baseDirectory, { recursive: true }));
   const seeder = createTestNode();
-  const view = await publishView(seeder, randomUUID(), [1, 0, 2, 0]);
-  const { ref, imageBytes } = view.record;
-  const hash = { algorithm: 'sha256', value: createHash('sha256').update(view.bytes).digest('hex') } as const;
-  const findSigned = async () => ({ key: { ref, imageBytes, hash }, view });
+  const rawImage = await publishRawImage(seeder, randomUUID(), [1, 0, 2, 0]);
+  const { ref, imageBytes } = rawImage.record;
+  const hash = { algorithm: 'sha256', value: createHash('sha256').update(rawImage.bytes).digest('hex') } as const;
+  const findSigned = async () => ({ key: { ref, imageBytes, hash }, rawImage });
   const deps = { ...connect(createTestNode(), [seeder], [seeder]), compute, findSigned };
   const verify = async (more: Partial<Parameters<typeof verifyBaseFiles>[2]> = {}): Promise<string[]> => {
     const options = { images: [ref], signal: new AbortController().signal, onProgress() {}, ...more };
     return (await verifyBaseFiles(deps, baseDirectory, options)).map(({ result }) => result);
   };
   const path = baseFilesOf({ baseDirectory }, ref).base;
-  await writeFile(path, view.bytes);
-  return { view, path, verify };
+  await writeFile(path, rawImage.bytes);
+  return { rawImage, path, verify };
 }
 
 test('a base file is wrong with any other byte, a cluster of zeros, or another size', async () => {
-  const { view, path, verify } = await start();
-  const { bytes } = view;
+  const { rawImage, path, verify } = await start();
+  const { bytes } = rawImage;
   const expectWrong = async (content: Uint8Array): Promise<void> => {
     await writeFile(path, content);
     expect(await verify()).toEqual(['wrong']);

@@ -31,7 +31,7 @@ export const ownerRules: Readonly<Record<PinOwner, OwnerRules>> = {
 /** Identifies a pin among those of one requester. */
 export interface PinName {
   readonly owner: PinOwner;
-  /** An image, or the guest view of one. */
+  /** An image, or the raw image of one. */
   readonly image: ImageRef;
   readonly manifest: ManifestId;
 }

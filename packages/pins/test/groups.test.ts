@@ -6,7 +6,7 @@ import { expect, test } from 'vitest';
 import { DEFAULT_GROUP, findGroupObstacle } from '../src/groups.ts';
 import { pinRequest } from '../src/pin-messages.ts';
 import { ShelvedCopies } from '../src/shelved/shelved-copies.ts';
-import { createWorld, imageOf, listedOf, WITHOUT_STORE, trust, viewOf, wanted } from './pin-world.ts';
+import { createWorld, imageOf, listedOf, WITHOUT_STORE, trust, rawImageOf, wanted } from './pin-world.ts';
 import type { Host, World } from './pin-world.ts';
 
 const HOSTS = 5;
@@ -40,9 +40,9 @@ test('a node sends no key to another node, and a seeder sends none to a waiting 
 test('the pins that a host has on a seeder end with its ban or its removal', async () => {
   const { add, expelled, clock } = createWorld();
   const seeder = await add('seeder');
-  const view = await viewOf(web, [4]);
-  await seeder.download(view);
-  for (const name of ['gone', 'other']) await (await add(name)).request(seeder, { add: [wanted('lazy', view)] });
+  const rawImage = await rawImageOf(web, [4]);
+  await seeder.download(rawImage);
+  for (const name of ['gone', 'other']) await (await add(name)).request(seeder, { add: [wanted('lazy', rawImage)] });
   expelled.add('gone');
   await clock.advance(10_000);
   expect(seeder.pins().list()).toMatchObject([{ requester: 'other' }]);

@@ -1,4 +1,4 @@
-// A seeder keeps a guest view exactly while a host needs it.
+// A seeder keeps a raw image exactly while a host needs it.
 import { fullChunkSet, type PeerId } from '@quarry/content';
 import { createLifecycle } from '@quarry/runtime';
 import * as fc from 'fast-check';
@@ -9,27 +9,27 @@ import type { LazyPin } from '../src/cluster/lazy-pins.ts';
 import { createWorld, DAY_MS, imageOf, PACK_CHUNKS, packId, wanted } from './pin-world.ts';
 import type { Host } from './pin-world.ts';
 
-const view = await imageOf('guest-view:web', [4, 5]);
+const rawImage = await imageOf('raw-image:web', [4, 5]);
 const image = await imageOf('web', [6]);
 
 async function start() {
   const world = createWorld();
   const seeder = await world.add('seeder');
-  await seeder.download(view);
+  await seeder.download(rawImage);
   const counts = { reports: 0 };
   const startDaemon = (host: Host) => {
     const running = createLifecycle();
     onTestFinished(() => running.close());
     const seeders = (): PeerId[] => world.peersOf('seeder');
     const pin = createLazyPins({ ...host, seeders, reportNoSource: () => void (counts.reports += 1) }, running);
-    return { keep: () => pin(view.record), stop: () => running.close() };
+    return { keep: () => pin(rawImage.record), stop: () => running.close() };
   };
-  const isKept = async (from: Host, found = view): Promise<boolean> =>
+  const isKept = async (from: Host, found = rawImage): Promise<boolean> =>
     (await from.request(seeder, { add: [wanted('lazy', found)] }))[0]?.state === 'complete';
   return { ...world, seeder, counts, startDaemon, isKept, a: await world.add('a'), b: await world.add('b') };
 }
 
-test('a deleted view stays until the last lazy file is released, whatever restarts meanwhile', async () => {
+test('a deleted raw image stays until the last lazy file is released, whatever restarts meanwhile', async () => {
   const actions = fc.constantFrom('keep', 'release', 'restart host', 'restart seeder', 'evict', 'delete');
   const steps = fc.array(fc.tuple(actions, fc.constantFrom('a', 'b'), fc.constantFrom(0, 1000)), { maxLength: 12 });
   const property = fc.asyncProperty(steps, async (sequence) => {
@@ -44,7 +44,7 @@ test('a deleted view stays until the last lazy file is released, whatever restar
       if (action === 'release') pins[name].pop()?.release();
       if (action === 'restart seeder') await seeder.stop().then(() => seeder.start());
       if (action === 'evict') await seeder.cache.evict(0);
-      if (action === 'delete') await seeder.delete(view);
+      if (action === 'delete') await seeder.delete(rawImage);
       if (action === 'restart host' && name === 'b' && pins.b.length > 0) {
         const stopped = daemons.b.stop();
         for (const pin of pins.b) pin.release();
@@ -53,13 +53,13 @@ test('a deleted view stays until the last lazy file is released, whatever restar
         pins.b = [daemons.b.keep()];
       }
       await clock.advance(ms);
-      expect(seeder.has(view)).toBe(true);
+      expect(seeder.has(rawImage)).toBe(true);
     }
-    await seeder.delete(view);
+    await seeder.delete(rawImage);
     await clock.advance(5000);
     for (const pin of [first, ...pins.a]) pin.release();
     await clock.advance(5000);
-    expect(seeder.has(view)).toBe(pins.b.length > 0);
+    expect(seeder.has(rawImage)).toBe(pins.b.length > 0);
     for (const pin of pins.b) pin.release();
     await clock.advance(5000);
     expect([seeder.content(), (await seeder.cache.pins()).size]).toEqual([{}, 0]);
@@ -70,19 +70,19 @@ test('a deleted view stays until the last lazy file is released, whatever restar
 test('the pin of a silent host runs out, but not in the first hour of a seeder, which warns of the deleted image', async () => {
   const { seeder, a, b, clock, isKept } = await start();
   await isKept(a);
-  await Promise.all([a.stop(), b.stop(), seeder.delete(view)]);
+  await Promise.all([a.stop(), b.stop(), seeder.delete(rawImage)]);
   await clock.advance(3_610_000);
   expect(seeder.state.outlived).toEqual(['a']);
   await seeder.stop();
   await clock.advance(DAY_MS);
   await seeder.start();
   await clock.advance(3_500_000);
-  expect(seeder.has(view)).toBe(true);
+  expect(seeder.has(rawImage)).toBe(true);
   await clock.advance(200_000);
   expect([seeder.content(), seeder.state.outlived]).toEqual([{}, []]);
 });
 
-test('a host learns soon that no seeder keeps its private view, and reports only the loss of a kept one', async () => {
+test('a host learns soon that no seeder keeps its private raw image, and reports only the loss of a kept one', async () => {
   const { seeder, a, clock, counts, startDaemon } = await start();
   await seeder.stop();
   const pin = startDaemon(a).keep();
@@ -92,7 +92,7 @@ test('a host learns soon that no seeder keeps its private view, and reports only
   await seeder.start();
   await clock.advance(600_000);
   expect([await pin.isKept(), counts.reports]).toEqual([false, 0]);
-  await seeder.download(view);
+  await seeder.download(rawImage);
   await clock.advance(20_000);
   counts.reports = 0;
   await clock.advance(60_000);
@@ -106,7 +106,7 @@ test('a host learns soon that no seeder keeps its private view, and reports only
   expect([await pin.isKept(), counts.reports > 0]).toEqual([false, true]);
 });
 
-test('a view is not kept if the seeder evicts a chunk of it while it saves the pin', async () => {
+test('a raw image is not kept if the seeder evicts a chunk of it while it saves the pin', async () => {
   const { seeder, a, isKept } = await start();
   const pin = seeder.cache.pin.bind(seeder.cache);
   seeder.cache.pin = async (...args) => {
@@ -116,7 +116,7 @@ test('a view is not kept if the seeder evicts a chunk of it while it saves the p
   expect(await isKept(a)).toBe(false);
 });
 
-test('a host that the seeder does not know yet learns within 2 s that its view is kept', async () => {
+test('a host that the seeder does not know yet learns within 2 s that its raw image is kept', async () => {
   const { a, clock, members, startDaemon } = await start();
   const member = members.get(a.peer);
   members.delete(a.peer);
@@ -126,21 +126,21 @@ test('a host that the seeder does not know yet learns within 2 s that its view i
   expect(await answer).toBe(true);
 });
 
-test('a seeder keeps only whole views whose record the host has read, and a limited number for each host', async () => {
+test('a seeder keeps only whole raw images whose record the host has read, and a limited number for each host', async () => {
   const { seeder, a, add, isKept } = await start();
   await seeder.download(image);
   const guesses = [
-    { ...view.record, hash: image.record.hash },
-    { ...view.record, manifest: image.manifest.id },
+    { ...rawImage.record, hash: image.record.hash },
+    { ...rawImage.record, manifest: image.manifest.id },
     image.record,
   ];
-  for (const record of guesses) expect(await isKept(a, { ...view, record })).toBe(false);
+  for (const record of guesses) expect(await isKept(a, { ...rawImage, record })).toBe(false);
 
   const greedy = await add('c');
-  const views = await Promise.all(Array.from({ length: 1026 }, (_, n) => imageOf(`guest-view:${n}`, [4])));
-  for (const { record, manifest } of views)
+  const rawImages = await Promise.all(Array.from({ length: 1026 }, (_, n) => imageOf(`raw-image:${n}`, [4])));
+  for (const { record, manifest } of rawImages)
     await Promise.all([seeder.catalog.putManifest(manifest), seeder.catalog.putRecord(record)]);
-  const answers = await greedy.request(seeder, { add: views.map((one) => wanted('lazy', one)) });
+  const answers = await greedy.request(seeder, { add: rawImages.map((one) => wanted('lazy', one)) });
   const kept = answers.filter(({ state }) => state !== 'refused').length;
   expect([kept, await isKept(a)]).toEqual([1024, true]);
 });

@@ -16,7 +16,7 @@ import {
   packId,
   wanted,
   PACK_CHUNKS,
-  viewOf,
+  rawImageOf,
 } from './pin-world.ts';
 
 const base = await imageOf('base', [0, 1]);
@@ -110,14 +110,14 @@ test('a download goes on after a failure and after a restart, without another re
 });
 
 test('an end survives a restart: the latest one of a prefetch, and the last one of a member, at most a week', async () => {
-  const view = await viewOf(web, [4]);
+  const rawImage = await rawImageOf(web, [4]);
   const lives = fc.array(fc.constantFrom(15_000, 3_000_000, 30 * DAY_MS, Infinity), { minLength: 1, maxLength: 3 });
   const property = fc.asyncProperty(lives, async (all) => {
     const { seeder, node } = await start();
-    await seeder.download(view);
+    await seeder.download(rawImage);
     for (const lifeMs of all) {
       await seeder.request(node, { add: [wanted('prefetch', web, lifeMs)] });
-      await node.request(seeder, { add: [wanted('lazy', view, lifeMs)] });
+      await node.request(seeder, { add: [wanted('lazy', rawImage, lifeMs)] });
     }
     for (const host of [seeder, node]) await host.stop().then(() => host.start());
     const lastMs = all.at(-1) ?? 0;
@@ -139,11 +139,11 @@ test('a host fetches a damaged chunk of a pinned image again', async () => {
 });
 
 describe('a host refuses', () => {
-  test('what no trusted seeder has signed, a deleted image, a guest view, and new images during a drain', async () => {
+  test('what no trusted seeder has signed, a deleted image, a raw image, and new images during a drain', async () => {
     const { seeder, node, tombstones } = await start();
     tombstones.add('mail');
     const forged = { record: { ...web.record, publishedAtMs: 5 } };
-    const refused = [forged, await imageOf('web', [4], createSigner()), mail, await imageOf('guest-view:web', [4])];
+    const refused = [forged, await imageOf('web', [4], createSigner()), mail, await imageOf('raw-image:web', [4])];
     for (const image of refused)
       expect(await seeder.request(node, { add: [wanted('prefetch', image)] })).toMatchObject([{ state: 'refused' }]);
     node.state.isDraining = true;

@@ -3,7 +3,7 @@
  * chunk from a library of all packs.
  */
 import { generateKeyPairSync, sign } from 'node:crypto';
-import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, guestViewRef, imageRef } from '@quarry/content';
+import { chunksOf, createManifestBuilder, digestHex, domain, fixed64k, rawImageRef, imageRef } from '@quarry/content';
 import { publicDomain, signImageRecord, verifyImageRecord } from '@quarry/content';
 import type { ChunkSet, ImageRecord, Manifest, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { samplePack } from '@quarry/content/conformance';
@@ -60,15 +60,15 @@ export async function imageOf(name: string, seeds: readonly number[], signer = s
     if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
   }
   const hash = { algorithm: 'sha256', value: digestHex(Buffer.from(name)) } as const;
-  const manifest = builder.build(name.startsWith('guest-view:') ? {} : { hash });
+  const manifest = builder.build(name.startsWith('raw-image:') ? {} : { hash });
   manifests.set(manifest.id, manifest);
   const fields = { ref: imageRef(name), domain: owner, imageBytes: manifest.imageBytes, hash, manifest: manifest.id };
   return { record: await signImageRecord({ ...fields, publishedAtMs: 0 }, signer), manifest };
 }
 
-/** The signed guest view of an image, of these whole packs. */
-export async function viewOf({ record }: FoundManifest, seeds: readonly number[]): Promise<FoundManifest> {
-  const ref = guestViewRef(record.ref);
+/** The signed raw image of an image, of these whole packs. */
+export async function rawImageOf({ record }: FoundManifest, seeds: readonly number[]): Promise<FoundManifest> {
+  const ref = rawImageRef(record.ref);
   const { manifest } = await imageOf(ref, seeds);
   const fields = { ref, domain: record.domain, imageBytes: record.imageBytes, hash: record.hash, publishedAtMs: 0 };
   return { record: await signImageRecord({ ...fields, manifest: manifest.id }, seederKey), manifest };
@@ -102,7 +102,7 @@ export const WITHOUT_STORE = {
   reportRefusal() {},
   noteShelvedOn() {},
   adopt() {},
-  isMakingView: () => false,
+  isMakingRawImage: () => false,
   recentMs: 30 * DAY_MS,
   pinnedPart: 0.8,
 };
@@ -124,8 +124,11 @@ export function createWorld() {
   const tombstones = new Set<string>();
   /** A host that is not named here is in the default group. Undefined: it waits for approval. */
   const groups = new Map<string, string | undefined>();
-  /** The guest views that hosts find, and the answer of each seeder about a snapshot. */
-  const signing = { views: [] as ImageRecord[], answer: (_kind: SignRequest['kind']): SignAnswer['state'] => 'gone' };
+  /** The raw images that hosts find, and the answer of each seeder about a snapshot. */
+  const signing = {
+    rawImages: [] as ImageRecord[],
+    answer: (_kind: SignRequest['kind']): SignAnswer['state'] => 'gone',
+  };
   const expelled = new Set<string>();
   const isExpelled = (host: string): boolean => expelled.has(host);
   const lastGroupOf = (host: string) => (groups.has(host) ? groups.get(host) : DEFAULT_GROUP);
@@ -159,7 +162,7 @@ export function createWorld() {
       state.cachedChunks += count;
     };
     const swarm: PinsDeps['swarm'] = {
-      findRecords: async (ref) => signing.views.filter((view) => view.ref === ref),
+      findRecords: async (ref) => signing.rawImages.filter((rawImage) => rawImage.ref === ref),
       seedersFor: () => peersOf('seeder'),
       askSeeder: async (_, { kind }) => ({ state: signing.answer(kind), reason: '', workedBytes: 0 }),
       findManifest: async (id) => manifests.get(id),

@@ -387,7 +387,7 @@ function readinessDeps({ holdings, peersOf, clock }: World, seeder: Host): Readi
     unaskedReads: () => ({ bytes: 0, bytesPerSecond: 0 }),
     recentMs: WITHOUT_STORE.recentMs,
     requestForms: async () => new Set(['file']),
-    isMakingView: () => false,
+    isMakingRawImage: () => false,
     listedAtMs: () => clock.wallMs(),
   };
 }
@@ -421,7 +421,7 @@ test('a snapshot is ready if connected compute hosts have all its packs, and els
 });
 
 describe('the count', async () => {
-  const compressedView = await imageOf('guest-view:web', [1, 5, 6]);
+  const compressedRawImage = await imageOf('raw-image:web', [1, 5, 6]);
   /** The seeder has the snapshot, and a node has it too. */
   async function startCounting() {
     const world = createWorld();
@@ -443,30 +443,30 @@ describe('the count', async () => {
 
   test('of a compressed snapshot is that of the forms which the hosts read', async () => {
     const { seeder, node, count } = await startCounting();
-    await seeder.download(compressedView);
+    await seeder.download(compressedRawImage);
     expect(await count(reading('file'))).toEqual(ready);
     // Nova then gets the file from the host, and converts it.
-    expect(await count(reading('view'))).toEqual(needing(0));
-    expect(await count(reading('file', 'view'))).toEqual(needing(0));
+    expect(await count(reading('rawImage'))).toEqual(needing(0));
+    expect(await count(reading('file', 'rawImage'))).toEqual(needing(0));
     await node.cache.evict(0);
-    await node.download(compressedView);
+    await node.download(compressedRawImage);
     expect(await count(reading('file'))).toEqual(needing(2));
-    expect(await count(reading('view'))).toEqual(ready);
-    expect(await count(reading('file', 'view'))).toEqual(needing(2));
+    expect(await count(reading('rawImage'))).toEqual(ready);
+    expect(await count(reading('file', 'rawImage'))).toEqual(needing(2));
   });
 
   test('of an uncompressed snapshot needs no request to the hosts', async () => {
     const { seeder, count } = await startCounting();
-    await seeder.download(await imageOf('guest-view:web', [4, 0]));
+    await seeder.download(await imageOf('raw-image:web', [4, 0]));
     expect(await count({ requestForms: () => Promise.reject(new Error('not needed')) })).toEqual(ready);
   });
 
-  test('has no snapshot as ready whose prepared disk would wait for its view', async () => {
+  test('has no snapshot as ready whose prepared disk would wait for its raw image', async () => {
     const { count } = await startCounting();
-    const isMakingView = (): boolean => true;
-    expect(await count({ ...reading('view'), isMakingView })).toEqual(needing(0));
-    expect(await count({ ...reading('file'), isMakingView })).toEqual(ready);
-    expect(await count(reading('view'))).toEqual(ready);
+    const isMakingRawImage = (): boolean => true;
+    expect(await count({ ...reading('rawImage'), isMakingRawImage })).toEqual(needing(0));
+    expect(await count({ ...reading('file'), isMakingRawImage })).toEqual(ready);
+    expect(await count(reading('rawImage'))).toEqual(ready);
   });
 
   test('has the whole file for one missing chunk, unless a seeder has it', async () => {

@@ -1,11 +1,11 @@
-// The pin of a shelved snapshot also keeps its guest view, whenever a seeder signs that.
+// The pin of a shelved snapshot also keeps its raw image, whenever a seeder signs that.
 import { expect, test } from 'vitest';
-import { createWorld, DAY_MS, imageOf, PACK_BYTES, packId, viewOf, wanted } from './pin-world.ts';
+import { createWorld, DAY_MS, imageOf, PACK_BYTES, packId, rawImageOf, wanted } from './pin-world.ts';
 
 const HOUR_MS = 3_600_000;
-// As for a compressed snapshot, only the view shares a pack with the base image.
+// As for a compressed snapshot, only the raw image shares a pack with the base image.
 const file = await imageOf('web', [4]);
-const view = await viewOf(file, [0, 5, 6]);
+const rawImage = await rawImageOf(file, [0, 5, 6]);
 
 async function start() {
   const world = createWorld();
@@ -19,12 +19,12 @@ async function start() {
     host,
     status,
     pin: () => seeder.request(host, { add: [wanted('shelve', file, Infinity)] }),
-    signView: () => world.signing.views.push(view.record),
+    signRawImage: () => world.signing.rawImages.push(rawImage.record),
     expectWholeCopy: async (): Promise<void> => {
       expect(status()).toMatchObject({ state: 'complete', reason: '', presentBytes: 3 * PACK_BYTES });
       expect(Object.keys(host.content())).toEqual(['0', '4', '5', '6']);
       expect([...(await host.cache.pins()).values()]).toEqual([[4, 5, 6, 0].map(packId)]);
-      expect(await host.catalog.findRecords(view.record.ref)).toHaveLength(1);
+      expect(await host.catalog.findRecords(rawImage.record.ref)).toHaveLength(1);
     },
   };
 }
@@ -33,31 +33,34 @@ test.for([
   [0, 'filling'],
   [10_000, 'filling'],
   [HOUR_MS, 'complete'],
-] as const)('a copy soon gets a view that takes the seeder %i ms, and is %s until then', async ([delayMs, state]) => {
-  const { signing, clock, pin, status, signView, expectWholeCopy } = await start();
-  signing.answer = () => 'working';
-  await pin();
-  await clock.advance(delayMs);
-  expect(status()?.state).toBe(state);
-  signView();
-  await clock.advance(15_000);
-  await expectWholeCopy();
-});
+] as const)(
+  'a copy soon gets a raw image that takes the seeder %i ms, and is %s until then',
+  async ([delayMs, state]) => {
+    const { signing, clock, pin, status, signRawImage, expectWholeCopy } = await start();
+    signing.answer = () => 'working';
+    await pin();
+    await clock.advance(delayMs);
+    expect(status()?.state).toBe(state);
+    signRawImage();
+    await clock.advance(15_000);
+    await expectWholeCopy();
+  },
+);
 
 test('a copy is whole after a restart without a seeder', async () => {
-  const { signing, clock, host, seeder, pin, signView, expectWholeCopy } = await start();
-  signView();
+  const { signing, clock, host, seeder, pin, signRawImage, expectWholeCopy } = await start();
+  signRawImage();
   await pin();
   await seeder.stop();
   await host.stop();
-  signing.views = [];
+  signing.rawImages = [];
   await host.start();
   await clock.advance(0);
   await expectWholeCopy();
 });
 
-test('a copy without a view stays complete, asks rarely, and never makes the seeder read the store', async () => {
-  const { signing, clock, pin, status, signView, expectWholeCopy } = await start();
+test('a copy without a raw image stays complete, asks rarely, and never makes the seeder read the store', async () => {
+  const { signing, clock, pin, status, signRawImage, expectWholeCopy } = await start();
   const requests: { readonly kind: string; readonly state: string | undefined }[] = [];
   await pin();
   signing.answer = (kind) => {
@@ -69,7 +72,7 @@ test('a copy without a view stays complete, asks rarely, and never makes the see
   expect(new Set(requests.map(({ kind }) => kind))).toEqual(new Set(['follow', 'offer']));
   expect(requests.filter(({ state }) => state !== 'complete')).toEqual([]);
   expect(requests.length).toBeLessThan(50);
-  signView();
+  signRawImage();
   await clock.advance(2 * HOUR_MS);
   await expectWholeCopy();
 });
@@ -77,22 +80,25 @@ test('a copy without a view stays complete, asks rarely, and never makes the see
 test.for([
   ['room', { maxPinnedBytes: PACK_BYTES }],
   ['source', { isSourceLost: true }],
-] as const)('a copy keeps the file while its view has no %s, and gets the view later', async ([, obstacle]) => {
-  const { clock, host, pin, status, signView, expectWholeCopy } = await start();
-  Object.assign(host.state, obstacle);
-  signView();
-  await pin();
-  expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('lacks the raw image') });
-  expect(host.state.noSourceReports).toBe(0);
-  Object.assign(host.state, { maxPinnedBytes: Infinity, isSourceLost: false });
-  await clock.advance(60_000);
-  await expectWholeCopy();
-});
+] as const)(
+  'a copy keeps the file while its raw image has no %s, and gets the raw image later',
+  async ([, obstacle]) => {
+    const { clock, host, pin, status, signRawImage, expectWholeCopy } = await start();
+    Object.assign(host.state, obstacle);
+    signRawImage();
+    await pin();
+    expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('lacks the raw image') });
+    expect(host.state.noSourceReports).toBe(0);
+    Object.assign(host.state, { maxPinnedBytes: Infinity, isSourceLost: false });
+    await clock.advance(60_000);
+    await expectWholeCopy();
+  },
+);
 
 test('a copy keeps only its changes while its base image would take most of the room, and says so', async () => {
-  const { clock, host, pin, status, signView, expectWholeCopy } = await start();
+  const { clock, host, pin, status, signRawImage, expectWholeCopy } = await start();
   host.state.maxWithBasesBytes = 1.9 * PACK_BYTES;
-  signView();
+  signRawImage();
   await pin();
   expect(status()).toMatchObject({ state: 'complete', reason: expect.stringContaining('Raise cache.maxBytes') });
   expect(Object.keys(host.content())).toEqual(['4', '5', '6']);

@@ -24,7 +24,7 @@ export interface Host extends TestNode {
 }
 
 export type TestSeeder = ReturnType<typeof createTestSeeder>;
-type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'viewMaker'>>;
+type Settings = Partial<Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageMaker'>>;
 
 const SECOND_MS = 1000;
 /** A silent host answers after this time, so that a seeder without a limit fails a test instead of blocking it. */

@@ -285,8 +285,8 @@ export interface ImageListing {
   readonly isTrusted: boolean;
   /** Bytes of the image that are on this host. Undefined: the chunks of the image are unknown here. */
   readonly localBytes?: number | undefined;
-  /** Bytes of the image's guest view that are on this host. Undefined: this host has no view of it. */
-  readonly guestViewBytes?: number | undefined;
+  /** Bytes of the image's raw image that are on this host. Undefined: this host has no raw image of it. */
+  readonly rawImageBytes?: number | undefined;
   readonly isPinned: boolean;
   /** Requests per day. */
   readonly perDay: number;

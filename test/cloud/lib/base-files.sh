@@ -1,13 +1,13 @@
-# Images with a guest view, and their base files.
+# Images with a raw image, and their base files.
 
-has_view() { on controller journalctl -u quarry-seeder -o cat | grep -q "$1.*raw image published"; }
+has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep -q "$1.*raw image published"; }
 
-# seeded_image FILE: uploads a public image, waits until the seeder has made its guest view, and prints its id.
+# seeded_image FILE: uploads a public image, waits until the seeder has made its raw image, and prints its id.
 seeded_image() {
   local id
   id=$(new_image "$1")
   on controller quarry watch now > /dev/null
-  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_view "$id"
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_raw_image "$id"
   echo "$id"
 }
 

@@ -22,7 +22,7 @@ data_image() {
   echo "$id"
 }
 
-seeded_data_image() { local id; id=$(data_image); await_view "$id"; echo "$id"; }
+seeded_data_image() { local id; id=$(data_image); await_raw_image "$id"; echo "$id"; }
 
 # expect_image SERVER IMAGE: the disk must now equal this image.
 expect_image() { on controller qemu-img create -q -f qcow2 -F raw -b "/shared/data-$2.raw" "/shared/expected-$1.qcow2" 3G; }

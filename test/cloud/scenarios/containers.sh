@@ -70,7 +70,7 @@ ExecStart=setpriv --reuid $user --regid $user --groups quarry $program/bin/node 
   [ "$(backing_of "$id")" = "$(base_of "$image")" ] || fail "the backing file is $(backing_of "$id")"
 }
 
-# A second seeder runs from the image, beside the node. It needs qemu-img for a guest view.
+# A second seeder runs from the image, beside the node. It needs qemu-img for a raw image.
 scenario seeder-in-container
 seeder_in_container() {
   local host settings

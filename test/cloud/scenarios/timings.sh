@@ -8,8 +8,8 @@ TIMING_WAYS=${QUARRY_TIMING_WAYS:-prepared again at-once whole lacking}
 
 # Reads the database, because frequent requests to Nova's API would slow the unshelve down.
 has_no_task() { [ "$(sql "select task_state from nova.instances where uuid = '$1'")" = NULL ]; }
-has_view() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
-await_view() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_view "$1"; }
+has_raw_image() { on controller journalctl -u quarry-seeder -o cat | grep 'raw image published' | grep -q "$1"; }
+await_raw_image() { on controller quarry watch now > /dev/null; POLL_SECONDS=2 wait_until 600 has_raw_image "$1"; }
 
 build_large_image() {
   local raw=$CLOUD/shared/large.raw
@@ -88,7 +88,7 @@ measure_way() {
     return
   fi
   {
-    [ "$1" = off ] || [ "$1" = at-once ] || await_view "$(shelved_image "$id")"
+    [ "$1" = off ] || [ "$1" = at-once ] || await_raw_image "$(shelved_image "$id")"
     [[ $1 != prepared && $1 != again ]] || prepare_base_file "$1" "$2"
     since=$(log_position)
     unshelve_ms=$(time_task "$id" begin_unshelve "$id" c2)
@@ -145,7 +145,7 @@ timings() {
   done
   on controller systemctl start quarry-seeder
   on_each "${COMPUTES[*]}" wait_for_node
-  await_view "$image"
+  await_raw_image "$image"
   for way in $TIMING_WAYS; do
     case $way in
       again) ;; # It continues with the processes of "prepared".

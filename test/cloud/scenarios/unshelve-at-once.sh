@@ -16,7 +16,7 @@ unshelve_at_once() {
   on controller quarry limits --origin-rate 2MiB/s --download-rate 2MiB/s
   shelve "$id"
   snapshot=$(shelved_image "$id")
-  ! has_view "$snapshot" || missed "the seeder was faster"
+  ! has_raw_image "$snapshot" || missed "the seeder was faster"
   since=$(log_position)
   before=$(link_bytes controller tx)
   start=$SECONDS

@@ -18,7 +18,7 @@ import { startGlanceSeeder } from './glance-seeder.ts';
 const BASE_BYTES = 3 * 2 ** 20;
 /** Quarry cuts a raw image every 64 KiB only if it looks like a disk. */
 const EXT4_SIGNATURE = { offset: 0x438, bytes: [0x53, 0xef] };
-/** The disk ends inside a chunk, so the view of a qcow2 file ends in a pack that the seeder makes. */
+/** The disk ends inside a chunk, so the raw image of a qcow2 file ends in a pack that the seeder makes. */
 const CHANGED_BYTES = 2 ** 20 + 512;
 const FORMATS = { qcow2: ['-O', 'qcow2'], compressed: ['-c', '-O', 'qcow2'], raw: ['-O', 'raw'] } as const;
 

@@ -14,9 +14,9 @@ export interface Seeder {
   readonly joining: readonly string[];
   /** The daemon that was started last. */
   member(): Member;
-  /** Resolves when the seeder has the image, and its guest view if it gets one. */
-  seed(image: string, options: { readonly getsView: boolean }): Promise<void>;
-  hasView(image: string): Promise<boolean>;
+  /** Resolves when the seeder has the image, and its raw image if it gets one. */
+  seed(image: string, options: { readonly getsRawImage: boolean }): Promise<void>;
+  hasRawImage(image: string): Promise<boolean>;
   /** Number of images that hosts or the watch had it sign since its start, by the source of the manifest. */
   countSigned(): Promise<Record<'offered' | 'adopted' | 'cut', number>>;
   kill: Member['kill'];
@@ -54,21 +54,21 @@ export async function startGlanceSeeder(
   }
   let member = await cluster.startSeeder([], flags);
   let isKilled = false;
-  const hasView = async (id: string): Promise<boolean> =>
+  const hasRawImage = async (id: string): Promise<boolean> =>
     (await member.client.call(listImages, {})).some(
-      ({ image, guestViewBytes }) => image === id && guestViewBytes !== undefined,
+      ({ image, rawImageBytes }) => image === id && rawImageBytes !== undefined,
     );
   return {
     id: member.id,
     directory,
     joining: ['--bootstrap', member.address],
     member: () => member,
-    async seed(id, { getsView }) {
+    async seed(id, { getsRawImage }) {
       const { failures } = await member.client.call(seedImages, { what: [id] });
       if (failures[0]) throw new Error(`the seeder failed: ${failures[0].message}`);
-      if (getsView) await until(() => hasView(id));
+      if (getsRawImage) await until(() => hasRawImage(id));
     },
-    hasView,
+    hasRawImage,
     async countSigned() {
       const text = await member.client.call(showMetrics);
       const count = (way: string): number =>

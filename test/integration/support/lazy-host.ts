@@ -29,12 +29,12 @@ export interface LazyBase {
   readComplete(): Promise<Buffer>;
 }
 
-/** Has one partition. Nova refuses a disk with an odd table, so the seeder would make no guest view of it. */
+/** Has one partition. Nova refuses a disk with an odd table, so the seeder would make no raw image of it. */
 export const BOOT_SECTOR: Buffer = Buffer.alloc(512);
 BOOT_SECTOR.write('8020210083feffff0008000000080000', 446, 'hex');
 BOOT_SECTOR.writeUInt16BE(0x55aa, 510);
 
-/** Writes a boot sector into `bytes`, so that the image and its guest view have the same chunks. */
+/** Writes a boot sector into `bytes`, so that the image and its raw image have the same chunks. */
 export function rawImageOf(bytes: Buffer): GlanceImage {
   bytes.set(BOOT_SECTOR);
   return { ...imageOfBytes(bytes, 'public'), fields: { name: 'disk', disk_format: 'raw' } };
@@ -72,7 +72,7 @@ async function fetchLink(url: string, base: string): Promise<string> {
   const get = async (path: string): Promise<string> => (await fetch(url + path, { headers })).text();
   const part = `${base}.part`;
   await using _lock = await acquireLock(base, { clock: systemClock, signal: new AbortController().signal });
-  // The gateway hides the hash as soon as the node has found the guest view.
+  // The gateway hides the hash as soon as the node has found the raw image.
   await until(async () => !(await get('')).includes('os_hash_value'));
   using _opening = openLikeNova(part);
   await get('/file');

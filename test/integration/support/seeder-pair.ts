@@ -10,7 +10,7 @@ import type { Cluster, Member } from './cluster.ts';
 import { until } from './until.ts';
 
 export interface SeederPlace {
-  /** Resolves when the seeder has signed the images, and a guest view of each image of Glance. */
+  /** Resolves when the seeder has signed the images, and a raw image of each image of Glance. */
   start(what: readonly string[]): Promise<Member>;
   /** Deletes all that the stopped seeder has stored, except its identity. */
   loseCache(): Promise<void>;
@@ -35,7 +35,7 @@ export async function createSeederPair(cluster: Cluster, flags: readonly string[
       const seeder = await cluster.startNamedSeeder(name, what, [...network, '--drain', '0s', ...flags]);
       await until(async () => {
         const images = await seeder.client.call(listImages, {});
-        const ready = images.filter(({ image, guestViewBytes = 0 }) => guestViewBytes > 0 || !isGlanceId(image));
+        const ready = images.filter(({ image, rawImageBytes = 0 }) => rawImageBytes > 0 || !isGlanceId(image));
         return ready.length >= what.length;
       });
       return seeder;

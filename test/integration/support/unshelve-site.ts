@@ -83,10 +83,10 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     placer,
     compute,
     startCompute,
-    /** Uploads a qcow2 image. Resolves to its id when it has a guest view. */
+    /** Uploads a qcow2 image. Resolves to its id when it has a raw image. */
     async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {
       const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path, more: { visibility } });
-      await seeder.seed(id, { getsView: true });
+      await seeder.seed(id, { getsRawImage: true });
       return id;
     },
     async shelve(path: string, base: string, host = shelving): Promise<Shelved> {

@@ -99,7 +99,7 @@ export interface Swarm {
   reportNoSource(record: ImageRecord): void;
 }
 
-/** Why a host gets no signature or no guest view from a seeder. */
+/** Why a host gets no signature or no raw image from a seeder. */
 export type SeederObstacle =
   /** No seeder is connected, or it does not answer or work. */
   | 'silent'
@@ -113,8 +113,8 @@ export type SeederObstacle =
   | 'origin'
   /** The Glance of the seeder has no such image. */
   | 'unknown-image'
-  /** Guest views are turned off, or qemu-img is missing. */
-  | 'no-views'
+  /** Raw images are turned off, or qemu-img is missing. */
+  | 'no-raw-images'
   /** No download waits, and the seeder has tried in vain to make room for the image. */
   | 'no-room'
   /** No download waits, and the seeder has already read the image unasked. */
@@ -126,7 +126,7 @@ export type SeederObstacle =
 export interface SignatureReport {
   /** Whether the seeder has read the image from the store during this wait. */
   readonly hasReadStore: boolean;
-  /** With `awaitsView`: why the image has no guest view. Empty: the seeder knows no reason. */
+  /** With `awaitsRawImage`: why the image has no raw image. Empty: the seeder knows no reason. */
   readonly reason: string;
   /** The `SeederObstacle` behind the reason. Another version may send an unknown one. */
   readonly obstacle?: string | undefined;
@@ -135,8 +135,8 @@ export interface SignatureReport {
 export interface SignatureWait extends AbortOptions {
   /** How long a seeder may make no progress. */
   readonly stallMs: number;
-  /** Also wait while the seeder makes the guest view. */
-  readonly awaitsView?: boolean;
+  /** Also wait while the seeder makes the raw image. */
+  readonly awaitsRawImage?: boolean;
   /** Also wait while the seeder gets the chunks of a private image that it has evicted. */
   readonly needsChunks?: boolean;
   /** With a client, the wait also ends if the origin would be much quicker. */

@@ -1,6 +1,6 @@
 /** The gateway's interface to a node: opens, ingests and forgets images, using fresh metadata from Glance. */
 import type { ImageReads, ImageRef, OriginImage, PackId, PackReference } from '@quarry/content';
-import { createDownload, findManifest, findPublicView, limitedBytes, openImageFile } from '@quarry/download';
+import { createDownload, findManifest, findPublicRawImage, limitedBytes, openImageFile } from '@quarry/download';
 import type { DownloadDeps, GlanceTokens } from '@quarry/download';
 import type { GlanceImage, ImageService } from '@quarry/gateway';
 import { ingestImage, type Compute, type IngestDeps } from '@quarry/image';
@@ -80,7 +80,7 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
         const remotePacks =
           baseImage && deps.hasSeeder()
             ? await within(deps.clock, numbers.stallMs, signal, (abortOptions) =>
-                findViewPacks(parts, baseImage, abortOptions),
+                findRawImagePacks(parts, baseImage, abortOptions),
               ).catch(() => undefined) // the snapshot then has its own copy of these chunks
             : undefined;
         // Without a thread, the main thread would hash the first chunks.
@@ -112,17 +112,17 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
   };
 }
 
-/** Adds the descriptors of an image's public guest view to the cache, and returns these packs. */
-async function findViewPacks(
+/** Adds the descriptors of an image's public raw image to the cache, and returns these packs. */
+async function findRawImagePacks(
   deps: DownloadDeps,
   image: ImageRef,
   abortOptions: Abortable,
 ): Promise<ReadonlySet<PackId> | undefined> {
-  const view = await findPublicView(deps, image, abortOptions);
-  if (!view) return undefined;
-  await using file = openImageFile(deps, view);
+  const rawImage = await findPublicRawImage(deps, image, abortOptions);
+  if (!rawImage) return undefined;
+  await using file = openImageFile(deps, rawImage);
   await file.describe(undefined, abortOptions);
-  return new Set(view.manifest.packs);
+  return new Set(rawImage.manifest.packs);
 }
 
 /** Glance's metadata as the description of an origin. */

@@ -1,5 +1,5 @@
 /** Finds images, and deletes them. */
-import { asImage, imageKeyOf, imageRef, possibleViewRef, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, imageRef, possibleRawImageRef, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, PackId, PackCache } from '@quarry/content';
 import { usableRecords, type Trust } from '@quarry/download';
 import { removeImage, removeUnnamedPacks } from '@quarry/image';
@@ -33,9 +33,9 @@ type ForgetReason = 'deleted' | 'purged' | 'expired' | 'swept';
 
 export interface ImageLifecycle {
   /**
-   * Deletes an image on this host with its guest view, and the packs that no other image uses. The reference of a view
-   * deletes only the view. Only the purge of a public image also takes its packs out of Nova's base files. Resolves to
-   * what this freed.
+   * Deletes an image on this host with its raw image, and the packs that no other image uses. The reference of a raw
+   * image deletes only the raw image. Only the purge of a public image also takes its packs out of Nova's base files.
+   * Resolves to what this freed.
    */
   forget(
     ref: ImageRef,
@@ -66,8 +66,11 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
   const forget: ImageLifecycle['forget'] = (...image) => deleting.run(() => forgetNow(...image));
   const forgetNow: ImageLifecycle['forget'] = async (ref, why, which = () => true) => {
     const { ref: image } = asImage({ ref });
-    const viewRef = possibleViewRef(image);
-    const records = [...(await catalog.findRecords(image)), ...(viewRef ? await catalog.findRecords(viewRef) : [])];
+    const rawImageRef = possibleRawImageRef(image);
+    const records = [
+      ...(await catalog.findRecords(image)),
+      ...(rawImageRef ? await catalog.findRecords(rawImageRef) : []),
+    ];
     const goes = (record: ImageRecord): boolean => (ref === image || record.ref === ref) && which(record);
     const deleted = records.filter(goes);
     if (deleted.length === 0) return { packs: 0, bytes: 0 };
@@ -76,8 +79,8 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const keepsPublic = why !== 'purged' || deleted.every(({ domain }) => domain !== publicDomain);
     let packs = 0;
     let bytes = 0;
-    // A pin may have stored the view since the records were read.
-    for (const one of viewRef ? [image, viewRef] : [image]) {
+    // A pin may have stored the raw image since the records were read.
+    for (const one of rawImageRef ? [image, rawImageRef] : [image]) {
       const removed = await removeImage({ cache, catalog }, one, { which: goes, keepsPublic });
       packs += removed.packs.length;
       bytes += removed.bytes;

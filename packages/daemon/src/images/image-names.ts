@@ -2,7 +2,7 @@
  * How people name images: by name, id or hash. Glance gives an image its name. In a directory it is that of the file.
  */
 import { join } from 'node:path';
-import { asImage, imageRef, isGlanceId, publicDomain, refuseViewName } from '@quarry/content';
+import { asImage, imageRef, isGlanceId, publicDomain, refuseRawImageName } from '@quarry/content';
 import type { ImageCatalog, ImageHash, ImageRef, Origin } from '@quarry/content';
 import { errorCode, formatBytes, isSameName, readSaved } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger, AbortOptions } from '@quarry/runtime';
@@ -160,7 +160,7 @@ export function createImageNames(deps: {
   return {
     learn,
     async find(text, { signal, isLocal = false }) {
-      refuseViewName(text);
+      refuseRawImageName(text);
       const ref = asRef(text);
       if (isGlanceId(text) || (ref && (await catalog.findRecords(ref, { signal })).length > 0)) return text;
       const records = await Array.fromAsync(catalog.listRecords({ signal }), asImage);

@@ -8,7 +8,7 @@ import type { LeaseVerdict } from '@quarry/seeder/watch';
 export const MAX_LEASES_PER_CALL = 256;
 
 interface WantedLease {
-  /** The key of the image, also if the host has only its guest view. */
+  /** The key of the image, also if the host has only its raw image. */
   readonly key: ImageKey;
   /** See `makeImageProof`. Empty for an offer. */
   readonly proof: Uint8Array;

@@ -34,7 +34,7 @@ const MAX_PENDING_MS = 240_000;
 
 /**
  * Laws:
- * - One lease covers an image with its guest view and its offers, pinned or not. Seeders have leases, too.
+ * - One lease covers an image with its raw image and its offers, pinned or not. Seeders have leases, too.
  * - An image goes as soon as a seeder refuses it, and `LEASE_MS` after its last renewal. A restart changes neither.
  * - An image stays while it is in use. Lazy files have their own pins, which keep their chunks.
  */

@@ -19,7 +19,7 @@ export interface OffersDeps extends DownloadDeps {
   readonly swarm: DownloadDeps['swarm'] & Pick<SeederCalls, 'seedersFor' | 'askSeeder'>;
 }
 
-/** `key` is that of the record, so it can be the key of a guest view. */
+/** `key` is that of the record, so it can be the key of a raw image. */
 interface Offer {
   readonly key: ImageKey;
   readonly record: ImageRecord;
@@ -121,7 +121,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
  */
 function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
-  // Only the guest view of a raw image has the size, and the bytes, of the file in Glance.
+  // Only the raw image of a raw image has the size, and the bytes, of the file in Glance.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));

@@ -1,5 +1,5 @@
 /** Keeps the files of OpenStack out of the public domain, because only Glance knows which of them are private. */
-import { refuseViewName } from '@quarry/content';
+import { refuseRawImageName } from '@quarry/content';
 import type { Origin, OriginImage } from '@quarry/content';
 import { messageOf } from '@quarry/runtime';
 import { refuseOpenStackFile } from '../common/openstack-file.ts';
@@ -12,9 +12,9 @@ export function withoutOpenStackFiles(origin: Origin): Origin {
   return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image)));
 }
 
-/** Refuses in the same way a file with the name of a guest view, which would replace that view. */
-export function withoutViewNames(origin: Origin): Origin {
-  return checked(origin, async ({ ref }) => refuseViewName(ref));
+/** Refuses in the same way a file with the name of a raw image, which would replace that raw image. */
+export function withoutRawImageNames(origin: Origin): Origin {
+  return checked(origin, async ({ ref }) => refuseRawImageName(ref));
 }
 
 function checked(origin: Origin, check: (image: OriginImage) => Promise<void>): Origin {

@@ -1,4 +1,4 @@
-import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleViewRef } from '@quarry/content';
+import { asImage, chunkLength, chunksOf, countChunks, imageRef, packBytes, possibleRawImageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache } from '@quarry/content';
 import { packsUsedOnlyBy, removeUnnamedPacks } from '@quarry/image';
 import type { AbortOptions } from '@quarry/runtime';
@@ -62,7 +62,7 @@ export async function purgeImages(
   return { images, packs, bytes, told: notified };
 }
 
-/** The record of a guest view gets the reference of its image. */
+/** The record of a raw image gets the reference of its image. */
 async function findRecords(catalog: ImageCatalog, what: string, { signal }: AbortOptions): Promise<ImageRecord[]> {
   const records: ImageRecord[] = [];
   if (isGroup(what)) {
@@ -70,7 +70,7 @@ async function findRecords(catalog: ImageCatalog, what: string, { signal }: Abor
       if (what === 'all' || record.domain === what) records.push(asImage(record));
   } else {
     const ref = imageRef(what);
-    for (const each of [ref, possibleViewRef(ref)].filter((one) => one !== undefined))
+    for (const each of [ref, possibleRawImageRef(ref)].filter((one) => one !== undefined))
       records.push(...(await catalog.findRecords(each, { signal })).map(asImage).filter((one) => one.ref === ref));
   }
   if (records.length > 0 || what === 'all') return records;

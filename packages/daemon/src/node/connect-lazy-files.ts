@@ -8,7 +8,7 @@ import { exists, messageOf } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { novaSectionOf, writesNovaFiles } from '../config/nova-section.ts';
 import { removeStaleSocket, closeServer, http, listenOn } from '../control/sockets.ts';
-import { findSignedView } from '../images/find-signed-view.ts';
+import { findSignedRawImage } from '../images/find-signed-raw-image.ts';
 import { readDiskRoom } from '../images/cache-budget.ts';
 import type { Core } from './node.ts';
 
@@ -69,10 +69,10 @@ async function hostOf(parts: Parts): Promise<LazyFilesHost> {
 function imagesOf(parts: Parts): LazyImages {
   const { cluster, images } = parts;
   const { swarm } = cluster;
-  const { pinLazyView, imageLifecycle, labels } = images;
+  const { pinLazyRawImage, imageLifecycle, labels } = images;
   return {
-    keep: ({ record }) => pinLazyView(record),
-    findSigned: (record, options) => findSignedView(images.offersDeps, record, options),
+    keep: ({ record }) => pinLazyRawImage(record),
+    findSigned: (record, options) => findSignedRawImage(images.offersDeps, record, options),
     hasTombstone: (record) => swarm.hasTombstone(record),
     forget: ({ record, manifest }) =>
       imageLifecycle.forget(record.ref, 'deleted', (other) => other.manifest === manifest.id),

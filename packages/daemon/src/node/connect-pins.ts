@@ -1,5 +1,5 @@
 /** Gives the package `pins` the cache, the hosts, the limits and the metrics of this daemon. */
-import { imageOfGuestView, verifyImageRecord } from '@quarry/content';
+import { imageOfRawImage, verifyImageRecord } from '@quarry/content';
 import type { ImageRecord, ImageRef, PeerId } from '@quarry/content';
 import { isTrusted } from '@quarry/download';
 import type { FoundManifest } from '@quarry/download';
@@ -79,7 +79,7 @@ export async function connectPins(parts: PinParts, lifecycle: Lifecycle) {
     requestPins,
     pinLimits,
     /** A seeder on a compute host asks itself, too. */
-    pinLazyView: createLazyPins(
+    pinLazyRawImage: createLazyPins(
       {
         ...base,
         requestPins,
@@ -111,7 +111,7 @@ export function describeOutlived(
     const more = unique.length > MAX_NAMES ? ` and ${unique.length - MAX_NAMES} more` : '';
     return unique.slice(0, MAX_NAMES).join(', ') + more;
   };
-  const images = list(pins.map(({ image }) => imageOfGuestView(image)));
+  const images = list(pins.map(({ image }) => imageOfRawImage(image)));
   const hosts = list(pins.map(({ requester }) => names.get(requester) ?? requester));
   return `this seeder still caches data of deleted images (${images}), because lazy base files on ${hosts} are incomplete. Run "quarry status" there`;
 }

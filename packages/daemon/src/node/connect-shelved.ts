@@ -6,7 +6,7 @@ import { createReadiness, findGroupObstacle, isOnHosts, isShelvedName, ShelvedCo
 import type { ChosenHost, Readiness, RequestPins, SnapshotForm } from '@quarry/pins';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
-import type { ViewMaker } from '@quarry/seeder/views';
+import type { RawImageMaker } from '@quarry/seeder/raw-images';
 import type { Watcher } from '@quarry/seeder/watch';
 import * as v from 'valibot';
 import { requestFromEach } from '../common/timeouts.ts';
@@ -25,7 +25,7 @@ interface ShelvedParts {
   readonly requestPins: RequestPins;
   readonly pinLimits: PinLimits;
   readonly glance: GlanceOrigin | undefined;
-  readonly viewMaker: Pick<ViewMaker, 'isMaking'> | undefined;
+  readonly rawImageMaker: Pick<RawImageMaker, 'isMaking'> | undefined;
 }
 
 export interface Shelved {
@@ -79,7 +79,7 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         // Nova's snapshots of disks in Ceph have no hash, and no host downloads them.
         snapshots: () => watched.images().filter(({ name, hash }) => isShelvedName(name) && hash !== undefined),
         describe: (image: ImageRef) => watched.find(image),
-        isMakingView: (image: ImageRef) => parts.viewMaker?.isMaking(image) === true,
+        isMakingRawImage: (image: ImageRef) => parts.rawImageMaker?.isMaking(image) === true,
         recentMs: parts.pinLimits.recentMs,
       };
       readiness = createReadiness(
@@ -162,8 +162,8 @@ async function requestForms(
   const forms = new Set<SnapshotForm>();
   const requestForm = async (host: PeerId, options: Abortable): Promise<void> => {
     const preparesDisks = await swarm.requestReport(host, 'prepares-disks', {}, options);
-    forms.add(preparesDisks === true ? 'view' : 'file');
+    forms.add(preparesDisks === true ? 'rawImage' : 'file');
   };
-  await requestFromEach(hosts, { clock, signal }, requestForm, () => forms.add('file').add('view'));
+  await requestFromEach(hosts, { clock, signal }, requestForm, () => forms.add('file').add('rawImage'));
   return forms;
 }

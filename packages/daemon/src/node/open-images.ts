@@ -19,7 +19,7 @@ import { createTokenCheck } from '../images/check-tokens.ts';
 import { openImageDemand } from '../images/image-demand.ts';
 import { createImageLifecycle } from '../images/image-lifecycle.ts';
 import { createImageNames, openImageLabels } from '../images/image-names.ts';
-import { withoutOpenStackFiles, withoutViewNames } from '../images/openstack-files.ts';
+import { withoutOpenStackFiles, withoutRawImageNames } from '../images/openstack-files.ts';
 import { createRetiredPacks } from '../images/retired-packs.ts';
 import { createSkippedItems } from '../images/skipped-items.ts';
 import { createCacheBudget, readDiskRoom } from '../images/cache-budget.ts';
@@ -123,7 +123,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   return {
     ...pinning,
     shelved: connectShelved(
-      { base, disk, operator, cluster, requestPins, pinLimits, glance, viewMaker: seeder?.viewMaker },
+      { base, disk, operator, cluster, requestPins, pinLimits, glance, rawImageMaker: seeder?.rawImageMaker },
       lifecycle,
     ),
     ...sources,
@@ -137,7 +137,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     // The parts of a seeder are undefined on a node.
     signing: seeder?.signing,
     seeding: seeder?.seeding,
-    viewMaker: seeder?.viewMaker,
+    rawImageMaker: seeder?.rawImageMaker,
     demand,
     names: createImageNames({
       ...base,
@@ -163,7 +163,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
 function openSources({ config, logger }: Base, { swarm }: Cluster, lifecycle: Lifecycle) {
   const { origin: opened, glance, token } = openOrigin(config.origin, lifecycle);
   /** Every origin of the daemon passes here. Without Glance, all its images are public. */
-  const guard = (source: Origin): Origin => withoutViewNames(glance ? source : withoutOpenStackFiles(source));
+  const guard = (source: Origin): Origin => withoutRawImageNames(glance ? source : withoutOpenStackFiles(source));
   const origin = opened && limitedOrigin(guard(opened), swarm);
   const skipped = createSkippedItems((item, place) =>
     logger.warn('skipped a file or image that cannot be used', { ...item, place }),

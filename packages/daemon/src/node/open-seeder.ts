@@ -1,10 +1,10 @@
-/** Connects the parts of the package `seeder` that every seeder has: signing, guest views and `quarry seed`. */
+/** Connects the parts of the package `seeder` that every seeder has: signing, raw images and `quarry seed`. */
 import { rm } from 'node:fs/promises';
 import { resolve } from 'node:path';
 import { parseAddress, peerOfAddress } from '@quarry/network';
 import type { Abortable, Lifecycle } from '@quarry/runtime';
-import { adoptView, createSeeding, createSigning, openRestorer, withHosts } from '@quarry/seeder/signing';
-import { openViewMaker, type ViewMaker, type ViewMakerDeps } from '@quarry/seeder/views';
+import { adoptRawImage, createSeeding, createSigning, openRestorer, withHosts } from '@quarry/seeder/signing';
+import { openRawImageMaker, type RawImageMaker, type RawImageMakerDeps } from '@quarry/seeder/raw-images';
 import { QEMU_IMG_TOPIC } from '../common/warnings.ts';
 import type { ImageLifecycle } from '../images/image-lifecycle.ts';
 import type { ImageLabels } from '../images/image-names.ts';
@@ -19,7 +19,7 @@ interface SeederDeps extends Pick<Parameters<typeof createSigning>[0], 'originRe
   readonly cluster: Cluster;
   readonly imageLifecycle: ImageLifecycle;
   readonly labels: ImageLabels;
-  readonly freeBytes: ViewMakerDeps['freeBytes'];
+  readonly freeBytes: RawImageMakerDeps['freeBytes'];
 }
 
 /** Time after its start for which a seeder waits for the other seeders, so that it can adopt their manifests. */
@@ -30,16 +30,16 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
   const { base, disk, cluster } = deps;
   const restorer = openRestorer(adoptDepsOf(deps), lifecycle);
   cluster.swarm.handle({ onNoSource: restorer.onNoSource });
-  const viewMaker = await openViews(deps, lifecycle);
+  const rawImageMaker = await openRawImages(deps, lifecycle);
   const signing = createSigning({
     ...adoptDepsOf(deps),
     metrics: cluster.metrics,
     originReads: deps.originReads,
-    viewMaker,
+    rawImageMaker,
   });
   return {
     restorer,
-    viewMaker,
+    rawImageMaker,
     signing,
     seeding: createSeeding({
       ...base,
@@ -47,7 +47,7 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
       catalog: disk.catalog,
       metrics: cluster.metrics,
       labels: deps.labels,
-      viewMaker,
+      rawImageMaker,
       signing,
     }),
   };
@@ -77,15 +77,15 @@ export function createPeerCheck({ base, disk, cluster }: Pick<SeederDeps, 'base'
   };
 }
 
-/** Undefined on a seeder that makes no guest views. */
-async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMaker | undefined> {
+/** Undefined on a seeder that makes no raw images. */
+async function openRawImages(deps: SeederDeps, lifecycle: Lifecycle): Promise<RawImageMaker | undefined> {
   const { base, disk, cluster } = deps;
   const { config } = base;
   const directory = resolve(config.node.dataDirectory, 'converting');
   await rm(directory, { recursive: true, force: true }); // a crash leaves it
   if (!config.seeder.rawImages) return undefined;
   const { originReads } = deps;
-  return openViewMaker(
+  return openRawImageMaker(
     {
       ...base,
       compute: disk.compute,
@@ -95,8 +95,8 @@ async function openViews(deps: SeederDeps, lifecycle: Lifecycle): Promise<ViewMa
       freeBytes: deps.freeBytes,
       directory,
       openDirectory,
-      forget: (view, which) => deps.imageLifecycle.forget(view, 'swept', which),
-      adoptView: (view, options) => adoptView(adoptDepsOf(deps), view, options),
+      forget: (rawImage, which) => deps.imageLifecycle.forget(rawImage, 'swept', which),
+      adoptRawImage: (rawImage, options) => adoptRawImage(adoptDepsOf(deps), rawImage, options),
       withHosts: (domain, options) =>
         withHosts({ clock: base.clock, cache: disk.cache, swarm: cluster.swarm }, domain, options),
       warnOfQemuImg: (message) => base.warnings.set(QEMU_IMG_TOPIC, message),

@@ -14,7 +14,7 @@ import { Leases } from '../../src/images/leases.ts';
 import { createMetrics } from '../../src/metrics/metrics.ts';
 import { openLocalPins } from '../support/local-pins.ts';
 import { createSigner } from '../support/signer.ts';
-import { publish, sourceKey } from '../support/view-host.ts';
+import { publish, sourceKey } from '../support/raw-image-host.ts';
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
@@ -56,7 +56,7 @@ async function createWorld() {
     foundHidden: seeder.foundHidden,
     /** Puts a private image into Glance, and these parts of it on the host. */
     add: async (
-      parts: readonly ('image' | 'view')[] = ['image', 'view'],
+      parts: readonly ('image' | 'rawImage')[] = ['image', 'rawImage'],
       author: Signer = signer,
     ): Promise<ImageKey> => {
       count += 1;
@@ -77,14 +77,14 @@ async function createWorld() {
   };
 }
 
-test('a deleted image goes within ten minutes with its view and its pin, and a living one stays for ever', async () => {
+test('a deleted image goes within ten minutes with its raw image and its pin, and a living one stays for ever', async () => {
   const { add, restart, left, glance, pins, cache, clock, facts } = await createWorld();
-  const living = await add(['view']);
+  const living = await add(['rawImage']);
   const pinned = await add();
-  const viewOnly = await add(['view']);
+  const rawImageOnly = await add(['rawImage']);
   await pins.pinLocal({ image: pinned.ref, manifest: sampleManifest(1).id });
   await restart();
-  for (const { ref } of [pinned, viewOnly]) glance.remove(ref);
+  for (const { ref } of [pinned, rawImageOnly]) glance.remove(ref);
   for (facts.day of [0, 100, 200]) {
     await clock.advance(10 * MINUTE_MS);
     expect([await left(), [...cache.inventory()].length, pins.list()]).toEqual([[living.ref], 1, []]);
@@ -111,7 +111,7 @@ test.for([1, 5, 13])('without a seeder, private images go after 14 days with a r
   await catalog.putRecord(await signImageRecord(open, createSigner()));
   await add();
   await restart();
-  await add(['view']); // the host dies before it has saved a lease for this one
+  await add(['rawImage']); // the host dies before it has saved a lease for this one
   await add(['image'], createSigner());
   facts.isCutOff = true;
   for (facts.day = step; facts.day < 14; facts.day += step) await restart();

@@ -14,7 +14,7 @@ import { downloadBaseFile } from '../../../nova/src/prepare/whole-base-file.ts';
 
 export const CHUNK = 65536;
 
-export interface View {
+export interface RawImage {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
   readonly bytes: Buffer;
@@ -26,12 +26,12 @@ export function numbers(first: number, count: number): number[] {
 }
 
 /** Publishes a disk whose chunks depend only on these numbers. Chunk 0 is zeros. */
-export async function publishView(
+export async function publishRawImage(
   seeder: TestNode,
   name: string,
   chunks: readonly number[],
   project?: string,
-): Promise<View> {
+): Promise<RawImage> {
   const zeros = Buffer.alloc(CHUNK);
   const chunkOf = (number: number): Buffer => {
     const bytes = createCipheriv('aes-128-ctr', String(number).padStart(16), zeros.subarray(0, 16)).update(zeros);
@@ -45,12 +45,12 @@ export async function publishView(
 }
 
 /** A public image with repeated chunks, its update, and a private snapshot. Each has 20 chunks of zeros. */
-export async function publishRelatedViews(seeder: TestNode): Promise<readonly [View, View, View]> {
+export async function publishRelatedRawImages(seeder: TestNode): Promise<readonly [RawImage, RawImage, RawImage]> {
   const zeros = Array.from({ length: 20 }, () => 0);
   return [
-    await publishView(seeder, 'debian', [...numbers(1, 12), ...zeros, ...numbers(13, 8), 3, 4]),
-    await publishView(seeder, 'update', [...numbers(1, 10), ...zeros, ...numbers(101, 6)]),
-    await publishView(seeder, 'snapshot', [...numbers(201, 4), ...numbers(5, 16), ...zeros], 'project:a'),
+    await publishRawImage(seeder, 'debian', [...numbers(1, 12), ...zeros, ...numbers(13, 8), 3, 4]),
+    await publishRawImage(seeder, 'update', [...numbers(1, 10), ...zeros, ...numbers(101, 6)]),
+    await publishRawImage(seeder, 'snapshot', [...numbers(201, 4), ...numbers(5, 16), ...zeros], 'project:a'),
   ];
 }
 
@@ -59,12 +59,12 @@ export interface RawFileHost {
   readonly cache: DiskCache;
   readonly directory: string;
   /** Completes the file, and gives it this name in `_base`. Returns its path. `onFetch` is called before each fetch. */
-  place(view: View, name: string, onFetch?: () => void): Promise<string>;
-  /** From now on, chunks of the view arrive in its file. */
-  begin(view: View): Promise<void>;
-  /** Downloads these chunks of the view, as a lazy file or an unshelve does. */
-  read(view: View, chunks: readonly number[]): Promise<Buffer>;
-  open(view: View): ImageFile;
+  place(rawImage: RawImage, name: string, onFetch?: () => void): Promise<string>;
+  /** From now on, chunks of the raw image arrive in its file. */
+  begin(rawImage: RawImage): Promise<void>;
+  /** Downloads these chunks of the raw image, as a lazy file or an unshelve does. */
+  read(rawImage: RawImage, chunks: readonly number[]): Promise<Buffer>;
+  open(rawImage: RawImage): ImageFile;
 }
 
 export async function openRawFileHost(
@@ -81,22 +81,22 @@ export async function openRawFileHost(
   return {
     cache,
     directory,
-    async place(view, name, onFetch) {
+    async place(rawImage, name, onFetch) {
       const fetch: typeof deps.swarm.fetch = (wants, options) => {
         onFetch?.();
         return deps.swarm.fetch(wants, options);
       };
-      const path = await downloadBaseFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { directory });
+      const path = await downloadBaseFile({ ...deps, swarm: { ...deps.swarm, fetch } }, rawImage, { directory });
       await rename(path, join(base, name));
       return join(base, name);
     },
-    open: (view) => openImageFile(deps, view),
-    async begin(view) {
-      await using file = openImageFile(deps, view, { cacheFile: { directory } });
+    open: (rawImage) => openImageFile(deps, rawImage),
+    async begin(rawImage) {
+      await using file = openImageFile(deps, rawImage, { cacheFile: { directory } });
       await file.describe();
     },
-    async read(view, chunks) {
-      await using file = openImageFile(deps, view);
+    async read(rawImage, chunks) {
+      await using file = openImageFile(deps, rawImage);
       await file.describe();
       return await collect(file.read(chunks.map((chunk) => ({ from: chunk * CHUNK, to: (chunk + 1) * CHUNK }))));
     },

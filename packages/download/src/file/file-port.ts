@@ -9,7 +9,7 @@ import type { OriginPass } from './origin-pass.ts';
 import type { ChunkCounts } from './run-fetch.ts';
 
 /**
- * An image, or its guest view, as a file that is filled on demand. Laws:
+ * An image, or its raw image, as a file that is filled on demand. Laws:
  * - A read returns bytes of the signed manifest, or fails. It gets a verified chunk when the cache announces it: within
  *   20 ms if the read is urgent, and otherwise within 500 ms.
  * - Chunks come from other packs of this host, then from other hosts, then from the origin if the file has one.

@@ -62,7 +62,7 @@ async function awaitSeeder(
   key: ImageKey,
   options: SignatureWait,
 ): Promise<Ending | undefined> {
-  const { signal, stallMs, awaitsView = false } = options;
+  const { signal, stallMs, awaitsRawImage = false } = options;
   const ended = new AbortController();
   const isStoreSilent = watchStore(clock, options, ended);
   let progress = firstProgress(clock.now());
@@ -74,7 +74,7 @@ async function awaitSeeder(
       let reason = `it has made no progress for ${formatDuration(stallMs)}`;
       try {
         const answer = await askSeeder(seeder, { kind, key }, { signal });
-        if (answer.state === 'signed' && awaitsView && kind !== 'follow') {
+        if (answer.state === 'signed' && awaitsRawImage && kind !== 'follow') {
           kind = 'follow';
           progress = { ...progress, movedAtMs: clock.now() };
           continue;

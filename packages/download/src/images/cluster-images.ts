@@ -1,4 +1,4 @@
-import { authorityOf, imageKeyOf, imageLocator, possibleViewKey, signTombstone } from '@quarry/content';
+import { authorityOf, imageKeyOf, imageLocator, possibleRawImageKey, signTombstone } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { SwarmError } from '@quarry/network/messages';
 import { moveToFront, unlessAborted } from '@quarry/runtime';
@@ -91,8 +91,8 @@ export function createClusterImages(deps: ClusterImagesDeps): ClusterImages {
     },
     async publishTombstone(image, options) {
       closing.signal.throwIfAborted();
-      // The tracker relays a tombstone by its locator, and a host may have only the guest view.
-      for (const key of [image, possibleViewKey(image) ?? []].flat()) {
+      // The tracker relays a tombstone by its locator, and a host may have only the raw image.
+      for (const key of [image, possibleRawImageKey(image) ?? []].flat()) {
         const { signed } = await signTombstone(key, Math.floor(clock.wallMs()), deps.signer, options);
         channel.send({ tombstones: [{ locator: imageLocator(key), signed }] });
         tombstones.receive(key, signed);

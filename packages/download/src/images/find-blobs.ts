@@ -1,4 +1,4 @@
-import { decodeManifest, decodePackDescriptor, isGuestView, limits } from '@quarry/content';
+import { decodeManifest, decodePackDescriptor, isRawImage, limits } from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
 import type { ImageRecord, Manifest, PackDescriptor, PackId, PeerId, Swarm } from '@quarry/content';
 import { createSingleFlight, shuffled } from '@quarry/runtime';
@@ -88,7 +88,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
 export function manifestBlob(record: ImageRecord, topic: string, requester: PeerId): Blob<Manifest> {
   const { secret } = record;
   // A chunk has at least 16 KiB, and needs less than 128 bytes of the manifest.
-  const imageBytes = isGuestView(record.ref) ? Infinity : record.imageBytes;
+  const imageBytes = isRawImage(record.ref) ? Infinity : record.imageBytes;
   return {
     name: 'manifest',
     cached: cachedName(record),

@@ -74,11 +74,11 @@ export interface ClusterImages extends SeederCalls, Pick<Swarm, 'findRecords' | 
   /** Reads the catalog, announces its images and serves them. The tracker's client may start before or after it. */
   start(handlers: ImageHandlers): Promise<void>;
   /**
-   * The public records of the seeders, or of a few other hosts if there is none. Latest first. No guest views.
+   * The public records of the seeders, or of a few other hosts if there is none. Latest first. No raw images.
    */
   listRecords(options?: AbortOptions): Promise<readonly ImageRecord[]>;
   /**
-   * Signs a tombstone for the image and one for its guest view. They are valid for a day. All hosts that have one of
+   * Signs a tombstone for the image and one for its raw image. They are valid for a day. All hosts that have one of
    * the two call `onTombstoned`, including this one. Only the tombstones of a seeder count.
    */
   publishTombstone(key: ImageKey, options?: { readonly isPurge: boolean }): Promise<void>;

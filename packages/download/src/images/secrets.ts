@@ -3,7 +3,7 @@
  * lets the host's caller download the image, or if the host proves that it knows all its chunks already.
  */
 import { asImage, deriveImageSecret, imageLocator, limits } from '@quarry/content';
-import { possibleViewKey } from '@quarry/content';
+import { possibleRawImageKey } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, ManifestId, PeerId } from '@quarry/content';
 import { createExpiringMap, createSemaphore, createSingleFlight } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -66,7 +66,7 @@ export function createSecrets(
   for (const map of [known, callers, ofContents]) closing.addEventListener('abort', map.clear);
 
   const findInRecords = (image: ImageKey): Uint8Array | undefined =>
-    [image, possibleViewKey(image) ?? []]
+    [image, possibleRawImageKey(image) ?? []]
       .flat()
       .flatMap((key) => byTopic.get(imageLocator(key)) ?? [])
       .find((record) => record.secret && context.isTrusted(record))?.secret;

@@ -7,7 +7,7 @@ import {
   imageLocator,
   isImageProof,
   makeImageProof,
-  possibleViewKey,
+  possibleRawImageKey,
 } from '@quarry/content';
 import type { ImageRef, PeerId } from '@quarry/content';
 import { createRequestLimit, SwarmError } from '@quarry/network/messages';
@@ -171,8 +171,8 @@ export function serveSeederCalls(
 
   const provesSignedContent = async ({ key, proof }: SignRequest, peer: PeerId): Promise<boolean> => {
     if (!proof) return false;
-    // A host may have only the guest view.
-    for (const form of [key, possibleViewKey(key) ?? []].flat()) {
+    // A host may have only the raw image.
+    for (const form of [key, possibleRawImageKey(key) ?? []].flat()) {
       const signed = local.byTopic.get(imageLocator(form))?.find(context.isTrusted);
       const ofContent = signed && (await secrets.ofContent(signed));
       if (ofContent && isImageProof(proof, ofContent, peer, network.peerId)) return true;

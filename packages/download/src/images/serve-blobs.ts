@@ -1,5 +1,5 @@
 import { checkPackProof, encodeManifest, encodePackDescriptor } from '@quarry/content';
-import { isGuestView, isImageProof } from '@quarry/content';
+import { isRawImage, isImageProof } from '@quarry/content';
 import type { ImageRecord, PackId, PeerId } from '@quarry/content';
 import { createRequestLimit } from '@quarry/network/messages';
 import { createExpiringMap, createSingleFlight, createTokenBucket, unlessAborted } from '@quarry/runtime';
@@ -118,7 +118,7 @@ function createImageServer(context: ImagesContext, { byTopic }: LocalImages) {
       for (const topic of [...byTopic.keys()].filter((other) => other > after).sort()) {
         if (page.length >= MAX_LISTED) break;
         page.push(
-          ...signed((byTopic.get(topic) ?? []).filter(({ ref }) => !isGuestView(ref) && topicOfRef(ref) === topic)),
+          ...signed((byTopic.get(topic) ?? []).filter(({ ref }) => !isRawImage(ref) && topicOfRef(ref) === topic)),
         );
       }
       return page;

@@ -15,7 +15,7 @@ export const MAX_REASON_LENGTH = 500;
 export interface SignRequest {
   /**
    * `await`: a download waits for the image. `offer`: the host has cut the image, and sends its own record.
-   * `follow`: a peer asks whether the seeder is still signing the image or making its guest view.
+   * `follow`: a peer asks whether the seeder is still signing the image or making its raw image.
    * `deleted`: the host has seen the image deleted. `leave`: the host stops waiting, and reads the origin itself.
    * `refill`: like `await`, but the host also needs the chunks that no peer has.
    * `adopt`: another seeder has signed the image.
@@ -23,7 +23,7 @@ export interface SignRequest {
    */
   readonly kind: 'await' | 'offer' | 'follow' | 'deleted' | 'leave' | 'refill' | 'adopt' | 'copy';
   readonly key: ImageKey;
-  /** The host's record of the image or of its guest view. With `follow`, it only selects the content of the proof. */
+  /** The host's record of the image or of its raw image. With `follow`, it only selects the content of the proof. */
   readonly offer?: ImageRecord | undefined;
   /** Proves that the host knows the chunks of its offer. `askSeeder` adds it. */
   readonly proof?: Uint8Array | undefined;
@@ -34,7 +34,7 @@ export interface SignRequest {
 export interface SignAnswer {
   /** `working`: the image is queued or being read. `gone`: Glance has no image with this key. */
   readonly state: 'signed' | 'working' | 'refused' | 'gone';
-  /** For operators, with `refused` and `gone`. With `signed` after `follow`: why the image has no guest view. */
+  /** For operators, with `refused` and `gone`. With `signed` after `follow`: why the image has no raw image. */
   readonly reason: string;
   /** The `SeederObstacle` behind the reason. It is a text, so that a later version can add others. */
   readonly obstacle?: string | undefined;

@@ -1,4 +1,4 @@
-import { fixed64k, isGuestView } from '@quarry/content';
+import { fixed64k, isRawImage } from '@quarry/content';
 import type { Domain, ImageCatalog, ImageRecord, ImageRef, Manifest, Origin, OriginImage } from '@quarry/content';
 import type { PackCache, Swarm } from '@quarry/content';
 import { errorCode, messageOf, type Clock, type Logger, type Random } from '@quarry/runtime';
@@ -98,7 +98,7 @@ async function findManifestOf(
 }
 
 export function fits(record: ImageRecord, manifest: Manifest): boolean {
-  if (isGuestView(record.ref))
+  if (isRawImage(record.ref))
     return record.domain === manifest.domain && manifest.cutter.name === fixed64k.name && !manifest.hash;
   const sameHash =
     record.hash === undefined || manifest.hash === undefined || record.hash.value === manifest.hash.value;

@@ -30,7 +30,7 @@ export async function fillFromBase(
     else deps.logger.warn('a lazy file needs another source for some chunks', details);
   };
   if (copy !== undefined) await takeFromCopy(deps, file, copy, options).catch(logFailure);
-  if (base) await takeFromView(deps, file, base, options).catch(logFailure);
+  if (base) await takeFromRawImage(deps, file, base, options).catch(logFailure);
 }
 
 async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, { range, signal }: FillOptions) {
@@ -38,7 +38,7 @@ async function takeFromCopy(deps: ImageFileDeps, file: ImageFile, path: string, 
   await fillFromBytes(deps, file, { copy, ranges: findAbsentRanges(deps.cache, file.manifest, [range]) }, { signal });
 }
 
-async function takeFromView(deps: ImageFileDeps, file: ImageFile, base: BaseImage, options: FillOptions) {
+async function takeFromRawImage(deps: ImageFileDeps, file: ImageFile, base: BaseImage, options: FillOptions) {
   const { range, isUrgent, signal } = options;
   const common = base.ranges
     .filter(({ from, to }) => from < range.to && to > range.from)

@@ -4,7 +4,7 @@ import type { ImageRecord, ImageRef } from '@quarry/content';
 import type { ImageFileDeps, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { Abortable, AbortOptions, FileNames } from '@quarry/runtime';
-import type { GuestView } from './lazy-port.ts';
+import type { RawImage } from './lazy-port.ts';
 
 export interface LazyFilesDeps extends ImageFileDeps {
   readonly trust: Trust;
@@ -26,22 +26,27 @@ export interface LazyFilesHost {
 }
 
 export interface LazyImages {
-  /** Asks the seeders to keep the chunks of a view, also after its image is deleted. A restart ends the request. */
-  keep(view: GuestView): KeptView;
   /**
-   * Has a seeder sign the image of an untrusted record, and finds its view. Undefined if this host does not get one.
+   * Asks the seeders to keep the chunks of a raw image, also after its image is deleted. A restart ends the request.
+   */
+  keep(rawImage: RawImage): KeptRawImage;
+  /**
+   * Has a seeder sign the image of an untrusted record, and finds its raw image. Undefined if this host does not get
+   * one.
    * @throws SwarmError SWARM_NOT_SIGNED
    */
-  findSigned(record: ImageRecord, options: Abortable): Promise<GuestView | undefined>;
+  findSigned(record: ImageRecord, options: Abortable): Promise<RawImage | undefined>;
   /** Whether a seeder has announced the deletion of the image. */
   hasTombstone(record: ImageRecord): boolean;
-  /** Deletes the view of a deleted image on this host. */
-  forget(view: GuestView): Promise<unknown>;
+  /** Deletes the raw image of a deleted image on this host. */
+  forget(rawImage: RawImage): Promise<unknown>;
   nameOf(image: ImageRef): string;
 }
 
-export interface KeptView {
-  /** Resolves to true as soon as a seeder keeps the whole view. False: all have said no, or do not answer in time. */
+export interface KeptRawImage {
+  /**
+   * Resolves to true as soon as a seeder keeps the whole raw image. False: all have said no, or do not answer in time.
+   */
   isKept(options?: AbortOptions): Promise<boolean>;
   release(): void;
 }

@@ -14,12 +14,12 @@ import { codesOf, createSemaphore, errorCode, exists, messageOf, syncDirectory }
 import type { Abortable } from '@quarry/runtime';
 import { lazyHeadPath, lazyInfoPath, lazyPacksPath, lazyRawPath } from '../protocol/lazy-protocol.ts';
 import type { LazyFileInfo } from '../protocol/lazy-protocol.ts';
-import { confirmView } from './confirm-view.ts';
+import { confirmRawImage } from './confirm-raw-image.ts';
 import { fillFromBase } from './fill-from-base.ts';
 import { findHoles } from './find-holes.ts';
 import type { LazyFilesDeps } from './lazy-deps.ts';
 import { restorePacks, savePacks } from './lazy-packs.ts';
-import type { GuestView, IdleOptions, LinkService } from './lazy-port.ts';
+import type { RawImage, IdleOptions, LinkService } from './lazy-port.ts';
 import { LAZY_PIN_PREFIX, lazyId, shortDigest } from './lazy-state.ts';
 import type { LazyState, LazyStates } from './lazy-state.ts';
 import { createSeederPins, type SeederPins } from './seeder-pins.ts';
@@ -60,7 +60,7 @@ export class LazyFile {
   readonly #saving = createSemaphore(1);
   readonly #name: string;
   #seederPins: SeederPins;
-  /** Whether a seeder of this cluster has signed the content. See `confirm-view.ts`. */
+  /** Whether a seeder of this cluster has signed the content. See `confirm-raw-image.ts`. */
   #isConfirmed: boolean;
   /** Owners that are being dropped, as in `LazyState.owners`. A new hard link for them would never be removed. */
   readonly #done = new Map<string, number>();
@@ -84,9 +84,9 @@ export class LazyFile {
   constructor(deps: LazyFileDeps, state: LazyState) {
     this.#deps = deps;
     this.state = state;
-    this.#name = state.view.manifest.id;
-    this.#seederPins = createSeederPins(deps, state.view);
-    this.#isConfirmed = isTrusted(deps.trust, state.view.record);
+    this.#name = state.rawImage.manifest.id;
+    this.#seederPins = createSeederPins(deps, state.rawImage);
+    this.#isConfirmed = isTrusted(deps.trust, state.rawImage.record);
     this.#wasListed = state.owners.size > 0;
   }
 
@@ -123,7 +123,7 @@ export class LazyFile {
 
   /** Resolves to whether the chunks outlast a deletion of the image. Afterwards the owner survives a crash. */
   async add({ label, timeoutMs, idle }: NewOwner, options: Abortable): Promise<boolean> {
-    const { view, directory, owners } = this.state;
+    const { rawImage, directory, owners } = this.state;
     const others = this.state.idleOwners.filter((other) => other !== label);
     const idleOwners = idle ? [...others, label] : others;
     const { copy, base } = idle ?? this.state;
@@ -135,7 +135,7 @@ export class LazyFile {
     using _announcing = { [Symbol.dispose]: () => void (this.#isAnnouncing = false) };
     // The state comes first, so that a crash leaves no pin and no file that the next start does not know.
     await this.#save({ owners: new Map(owners).set(label, this.#deps.clock.wallMs()), idleOwners, copy, base });
-    const info: LazyFileInfo = { bytes: view.manifest.imageBytes, timeoutMs, holes: findHoles(view.manifest) };
+    const info: LazyFileInfo = { bytes: rawImage.manifest.imageBytes, timeoutMs, holes: findHoles(rawImage.manifest) };
     const writing = this.#deps.fileNames.replace(
       lazyInfoPath(directory, this.#name),
       Buffer.from(JSON.stringify(info)),
@@ -148,10 +148,10 @@ export class LazyFile {
 
   /** See `OpenOptions.headBytes`. */
   async saveHead(headBytes: number, options: Abortable): Promise<void> {
-    const { view, directory } = this.state;
+    const { rawImage, directory } = this.state;
     const path = lazyHeadPath(directory, this.#name);
     if ((await exists(path)) || this.isComplete) return;
-    const head = await this.read({ from: 0, to: Math.min(headBytes, view.manifest.imageBytes) }, options);
+    const head = await this.read({ from: 0, to: Math.min(headBytes, rawImage.manifest.imageBytes) }, options);
     const [format] = findFormats(Buffer.from(head));
     // `quarry files` would answer with an I/O error.
     if (format !== undefined) throw new Error(`its disk looks like an image of the format ${format}`);
@@ -204,7 +204,10 @@ export class LazyFile {
       } catch (error) {
         signal.throwIfAborted();
         if (this.problem === undefined)
-          logger.warn('cannot finish a lazy file. Quarry keeps trying', { image: this.state.view.record.ref, error });
+          logger.warn('cannot finish a lazy file. Quarry keeps trying', {
+            image: this.state.rawImage.record.ref,
+            error,
+          });
         this.problem = messageOf(error);
         await this.#repair(codesOf(error), { signal }).catch((cause: unknown) =>
           logger.warn('cannot repair a lazy file', { error: cause }),
@@ -218,7 +221,7 @@ export class LazyFile {
 
   async #round(options: Abortable): Promise<void> {
     const { clock, logger, fileNames } = this.#deps;
-    const { view, directory, isAbandoned = false } = this.state;
+    const { rawImage, directory, isAbandoned = false } = this.state;
     if (await this.#dropUnannounced(options)) return;
     const raw = lazyRawPath(directory, this.#name);
     const wasComplete = this.isComplete;
@@ -231,7 +234,7 @@ export class LazyFile {
       await fileNames.rename(await this.#open().link(options), raw);
       await syncDirectory(directory);
       this.isComplete = true;
-      logger.info('a lazy file is complete', { image: view.record.ref, directory });
+      logger.info('a lazy file is complete', { image: rawImage.record.ref, directory });
     }
     this.#download?.end({ result: 'ok' });
     this.#download = undefined;
@@ -278,9 +281,9 @@ export class LazyFile {
   }
 
   async #confirm(options: Abortable): Promise<void> {
-    await this.#save(await confirmView(this.#deps, this.state, options));
+    await this.#save(await confirmRawImage(this.#deps, this.state, options));
     this.#seederPins.release();
-    this.#seederPins = createSeederPins(this.#deps, this.state.view);
+    this.#seederPins = createSeederPins(this.#deps, this.state.rawImage);
     this.#isConfirmed = true;
   }
 
@@ -309,12 +312,12 @@ export class LazyFile {
   /** A running guest keeps its handle. So the file stays, and is filled from what the owner fetches instead. */
   async #abandonIfDead(options: Abortable): Promise<void> {
     const { clock, images } = this.#deps;
-    const { view, directory, owners } = this.state;
+    const { rawImage, directory, owners } = this.state;
     const linkService = this.#deps.linkServiceOf(directory);
     this.#noSourceSinceMs ??= clock.now();
     if (!linkService?.abandonLink || this.isComplete || clock.now() - this.#noSourceSinceMs < ABANDON_MS) return;
     if (!this.state.isAbandoned) await this.#save({ isAbandoned: true });
-    const isReplaceable = !images.hasTombstone(view.record);
+    const isReplaceable = !images.hasTombstone(rawImage.record);
     for (const [label, openedAtMs] of owners) {
       const link = { name: this.#name, directory, label, isReplaceable };
       const { path, isUsed } = await linkService.abandonLink(link, options);
@@ -342,40 +345,42 @@ export class LazyFile {
   }
 
   #open(): ImageFile {
-    const { view, directory } = this.state;
+    const { rawImage, directory } = this.state;
     this.#stop.signal.throwIfAborted();
-    if (this.isIdle) return (this.#idleFile ??= openImageFile(this.#deps, view, { isListed: false }));
+    if (this.isIdle) return (this.#idleFile ??= openImageFile(this.#deps, rawImage, { isListed: false }));
     // After a restart, a missing record shows that the image was deleted. So the file must not write it again.
-    this.#imageFile ??= openImageFile(this.#deps, view, { cacheFile: { directory }, isListed: !this.#wasListed });
+    this.#imageFile ??= openImageFile(this.#deps, rawImage, { cacheFile: { directory }, isListed: !this.#wasListed });
     return this.#imageFile;
   }
 
   /** Keeps the chunks here and on the seeders, and makes them arrive in the file. Can be repeated. */
   async #begin(options: Abortable, owner?: IdleOptions): Promise<void> {
-    const { view, base } = this.state;
+    const { rawImage, base } = this.state;
     this.#seederPins.request({ ...owner, base });
     await this.#pinHere(options);
-    await using idle = this.isIdle ? openImageFile(this.#deps, view, { isListed: !this.#wasListed }) : undefined;
+    await using idle = this.isIdle ? openImageFile(this.#deps, rawImage, { isListed: !this.#wasListed }) : undefined;
     const descriptorOf = await (idle ?? this.#open()).describe(undefined, options);
     if (!idle) await this.#saving.run(() => savePacks(this.#deps, this.state, descriptorOf));
     this.#wasListed = true;
     this.#hasBegun = true;
   }
 
-  /** A seeder that has lost the view requests its manifest and descriptors from this host. So the cache needs both. */
+  /**
+   * A seeder that has lost the raw image requests its manifest and descriptors from this host. So the cache needs both.
+   */
   async #pinHere(options: Abortable): Promise<void> {
     const { cache, images } = this.#deps;
-    const { view, base } = this.state;
+    const { rawImage, base } = this.state;
     const isCacheNew = this.#wasListed && !(await cache.pins()).has(this.#pinReason());
-    await cache.pin(new Set([...view.manifest.packs, ...(base?.manifest.packs ?? [])]), this.#pinReason());
+    await cache.pin(new Set([...rawImage.manifest.packs, ...(base?.manifest.packs ?? [])]), this.#pinReason());
     await restorePacks(this.#deps, this.state, options);
     if (!isCacheNew && this.#noSourceSinceMs === undefined) return;
     if (!isCacheNew) await this.#noteDeletion();
-    if (!images.hasTombstone(view.record)) await listImage(this.#deps, view, options);
+    if (!images.hasTombstone(rawImage.record)) await listImage(this.#deps, rawImage, options);
   }
 
   async #fill({ signal }: Abortable): Promise<void> {
-    const { record, manifest } = this.state.view;
+    const { record, manifest } = this.state.rawImage;
     const image = asImage(record).ref;
     this.#download ??= this.#deps.downloads.begin({ image, via: 'lazy', totalBytes: dataBytesOf(manifest) });
     if (this.#idleFile) this.#download.follow(this.#idleFile);
@@ -389,15 +394,15 @@ export class LazyFile {
   }
 
   async #copyTo(path: string, options: Abortable): Promise<void> {
-    const { view, directory } = this.state;
-    await using file = openImageFile(this.#deps, view, { cacheFile: { directory }, isListed: false });
+    const { rawImage, directory } = this.state;
+    await using file = openImageFile(this.#deps, rawImage, { cacheFile: { directory }, isListed: false });
     await this.#deps.fileNames.rename(await file.link(options), path);
   }
 
   /** Ends what `#begin` has begun. */
   async #release(): Promise<void> {
     const { cache, images } = this.#deps;
-    const { view, base } = this.state;
+    const { rawImage, base } = this.state;
     const files = [this.#imageFile, this.#idleFile];
     this.#imageFile = undefined;
     this.#idleFile = undefined;
@@ -405,7 +410,7 @@ export class LazyFile {
     await this.#noteDeletion();
     await cache.unpin(this.#pinReason());
     this.#seederPins.release();
-    const deleted = this.state.isDeleted ? [view] : [];
+    const deleted = this.state.isDeleted ? [rawImage] : [];
     if (base && (await this.#isDeleted(base))) deleted.push(base);
     for (const image of deleted) {
       // The pin has kept the chunks from the deletion. `forget` finds them by the record.
@@ -416,11 +421,11 @@ export class LazyFile {
 
   async #noteDeletion(): Promise<void> {
     if (this.state.isDeleted || !this.#wasListed) return;
-    if (await this.#isDeleted(this.state.view)) await this.#save({ isDeleted: true });
+    if (await this.#isDeleted(this.state.rawImage)) await this.#save({ isDeleted: true });
   }
 
   /** Each kind of deletion removes the record. */
-  async #isDeleted({ record }: GuestView): Promise<boolean> {
+  async #isDeleted({ record }: RawImage): Promise<boolean> {
     const records = await this.#deps.catalog.findRecords(record.ref);
     return this.#deps.images.hasTombstone(record) || records.length === 0;
   }

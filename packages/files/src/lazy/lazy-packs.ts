@@ -15,7 +15,7 @@ const LENGTH_BYTES = 4;
 /** Writes the file unless it exists. Only logs a failure, because the download does not need the file. */
 export async function savePacks(
   { fileNames, logger }: Pick<LazyFilesDeps, 'fileNames' | 'logger'>,
-  { directory, view: { manifest } }: LazyState,
+  { directory, rawImage: { manifest } }: LazyState,
   descriptorOf: (pack: PackId) => PackDescriptor,
 ): Promise<void> {
   const path = lazyPacksPath(directory, manifest.id);
@@ -34,7 +34,7 @@ export async function savePacks(
 /** Adds the packs that the cache has lost. Only logs a failure, because other hosts usually have the descriptors. */
 export async function restorePacks(
   { cache, logger }: Pick<LazyFilesDeps, 'cache' | 'logger'>,
-  { directory, view: { manifest } }: LazyState,
+  { directory, rawImage: { manifest } }: LazyState,
   { signal }: Abortable,
 ): Promise<void> {
   if (manifest.packs.every((pack) => cache.present(pack))) return;

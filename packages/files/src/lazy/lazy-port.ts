@@ -3,8 +3,8 @@ import type { ImageRange } from '@quarry/image';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
 import type { LazyReaders } from '../protocol/reader-report.ts';
 
-/** A guest view that a seeder has signed. */
-export interface GuestView {
+/** A raw image that a seeder has signed. */
+export interface RawImage {
   readonly record: ImageRecord;
   readonly manifest: Manifest;
 }
@@ -25,8 +25,8 @@ interface OpenOptions extends LazyOwner, AbortOptions {
   readonly idle?: IdleOptions | undefined;
 }
 
-/** The guest view of the image from which the instance of a snapshot was created. The catalog must have it. */
-export interface BaseImage extends GuestView {
+/** The raw image of the image from which the instance of a snapshot was created. The catalog must have it. */
+export interface BaseImage extends RawImage {
   /** Whole chunks in ascending order, in which it has the same bytes as the snapshot. Their packs may differ. */
   readonly ranges: readonly ImageRange[];
 }
@@ -34,7 +34,9 @@ export interface BaseImage extends GuestView {
 export interface IdleOptions {
   /** The caller brings these ranges into the cache before it makes its link. So no seeder has to keep them. */
   readonly arriving?: readonly ImageRange[] | undefined;
-  /** This host or a seeder pins the base image. So no seeder has to keep the view's own chunks for those ranges. */
+  /**
+   * This host or a seeder pins the base image. So no seeder has to keep the raw image's own chunks for those ranges.
+   */
   readonly base?: BaseImage | undefined;
   /** The path of a raw file that has some chunks at their offsets. It saves traffic, and may disappear at any time. */
   readonly copy?: string | undefined;
@@ -106,7 +108,7 @@ export interface LinkService {
 
 /**
  * Files that can be read before their chunks are on this host. Laws:
- * - A read of an incomplete file returns verified bytes of the view, or nothing.
+ * - A read of an incomplete file returns verified bytes of the raw image, or nothing.
  * - `open` succeeds only if each chunk is pinned on this host or on a seeder.
  * - A file becomes complete by itself, also after a restart and after its image was deleted. If all its owners
  *   are idle, it only stays able to do that.
@@ -117,7 +119,7 @@ export interface LazyFiles {
    * Resolves when the file can be read, and will survive a crash. `timeoutMs` goes into `NAME.json`. Idempotent.
    * @throws LazyError; the errors of `ImageFile.describe`
    */
-  open(view: GuestView, options: OpenOptions): Promise<{ name: string }>;
+  open(rawImage: RawImage, options: OpenOptions): Promise<{ name: string }>;
   /** Registers the link service of a directory. */
   onComplete(directory: string, linkService: LinkService): void;
   /** The files that are being filled, or have not replaced their links yet. */

@@ -9,10 +9,10 @@ import { errorCode, type FileNames } from '@quarry/runtime';
 import { fromJson, tryJson } from '@quarry/runtime/schema';
 import * as v from 'valibot';
 import { lazyStatePath } from '../protocol/lazy-protocol.ts';
-import type { BaseImage, GuestView } from './lazy-port.ts';
+import type { BaseImage, RawImage } from './lazy-port.ts';
 
 export interface LazyState {
-  readonly view: GuestView;
+  readonly rawImage: RawImage;
   readonly directory: string;
   /** For each label, when it was last opened, in Unix milliseconds. */
   readonly owners: ReadonlyMap<string, number>;
@@ -30,7 +30,7 @@ export interface LazyState {
 
 export const shortDigest = (text: string): string => digestHex(digestOf(Buffer.from(text))).slice(0, 16);
 
-/** One view can have a lazy file in several directories. */
+/** One raw image can have a lazy file in several directories. */
 export const lazyId = (name: string, directory: string): string => `${name}-${shortDigest(directory)}`;
 
 /** The reason of a lazy file's pin in the cache is this prefix and its id. */
@@ -45,7 +45,7 @@ export interface LazyStates {
 }
 
 export function createLazyStates(fileNames: FileNames): LazyStates {
-  const pathOf = ({ view, directory }: LazyState): string => lazyStatePath(directory, view.manifest.id);
+  const pathOf = ({ rawImage, directory }: LazyState): string => lazyStatePath(directory, rawImage.manifest.id);
   const read = async (directory: string, name: string): Promise<LazyState> => {
     const path = lazyStatePath(directory, name);
     const text = await readFile(path, 'utf8');
@@ -63,11 +63,11 @@ export function createLazyStates(fileNames: FileNames): LazyStates {
       return (await Promise.all(reads)).filter((state) => state !== undefined);
     },
     async save(state) {
-      const { view, base, owners, directory: _directory, ...rest } = state;
+      const { rawImage, base, owners, directory: _directory, ...rest } = state;
       const text = JSON.stringify({
         ...rest,
-        ...encodeView(view),
-        base: base && { ...base, ...encodeView(base) },
+        ...encodeRawImage(rawImage),
+        base: base && { ...base, ...encodeRawImage(base) },
         owners: [...owners],
       });
       await fileNames.replace(pathOf(state), Buffer.from(text));
@@ -92,12 +92,12 @@ async function listStates(directory: string): Promise<string[]> {
 }
 
 const rangeSchema = v.object({ from: v.number(), to: v.number() });
-const viewSchema = v.object({ record: v.string(), manifest: v.string() });
-type SavedView = v.InferOutput<typeof viewSchema>;
+const rawImageSchema = v.object({ record: v.string(), manifest: v.string() });
+type SavedRawImage = v.InferOutput<typeof rawImageSchema>;
 
 const fileSchema = v.object({
-  ...viewSchema.entries,
-  base: v.optional(v.object({ ...viewSchema.entries, ranges: v.array(rangeSchema) })),
+  ...rawImageSchema.entries,
+  base: v.optional(v.object({ ...rawImageSchema.entries, ranges: v.array(rangeSchema) })),
   owners: v.nullish(v.array(v.tuple([v.string(), v.number()])), []),
   idleOwners: v.optional(v.array(v.string()), []),
   copy: v.optional(v.string()),
@@ -109,20 +109,20 @@ function parse(text: string): Omit<LazyState, 'directory'> {
   const { record, manifest, base, owners, ...rest } = fromJson(fileSchema)(text);
   return {
     ...rest,
-    view: decodeView({ record, manifest }),
-    base: base && { ...base, ...decodeView(base) },
+    rawImage: decodeRawImage({ record, manifest }),
+    base: base && { ...base, ...decodeRawImage(base) },
     owners: new Map(owners),
   };
 }
 
-function encodeView({ record, manifest }: GuestView): SavedView {
+function encodeRawImage({ record, manifest }: RawImage): SavedRawImage {
   return {
     record: Buffer.from(encodeImageRecord(record)).toString('base64'),
     manifest: Buffer.from(encodeManifest(manifest)).toString('base64'),
   };
 }
 
-function decodeView(saved: SavedView): GuestView {
+function decodeRawImage(saved: SavedRawImage): RawImage {
   const record = decodeImageRecord(Buffer.from(saved.record, 'base64'));
   return { record, manifest: decodeManifest(Buffer.from(saved.manifest, 'base64'), record.manifest) };
 }

@@ -4,7 +4,7 @@
  *   lazy-file        reads and fills an `ImageFile`, and gives the complete file to its owners
  *   lazy-state       is what survives a restart
  */
-import { imageOfGuestView } from '@quarry/content';
+import { imageOfRawImage } from '@quarry/content';
 import { createKeyedSemaphore, createSemaphore, exists, formatBytes, messageOf } from '@quarry/runtime';
 import { unlessAborted, within, type Abortable, type AbortOptions, type Lifecycle } from '@quarry/runtime';
 import { lazyRawPath } from '../protocol/lazy-protocol.ts';
@@ -13,7 +13,7 @@ import type { LazyFilesDeps, LazyFilesHost } from './lazy-deps.ts';
 import { LazyError } from './lazy-error.ts';
 import { LazyFile } from './lazy-file.ts';
 import type { LazyFileDeps } from './lazy-file.ts';
-import type { GuestView, LazyFiles, LazyFileSummary, LinkService } from './lazy-port.ts';
+import type { RawImage, LazyFiles, LazyFileSummary, LinkService } from './lazy-port.ts';
 import { isHere, progressOf } from './lazy-progress.ts';
 import { serveLazyReads, type LazySource } from './lazy-socket.ts';
 import { createLazyStates, LAZY_PIN_PREFIX, lazyId } from './lazy-state.ts';
@@ -35,7 +35,7 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
   const files = new Map<string, LazyFile>();
   const linkServices = new Map<string, LinkService>();
   const exclusively = createKeyedSemaphore(1);
-  const idOf = ({ state }: LazyFile): string => lazyId(state.view.manifest.id, state.directory);
+  const idOf = ({ state }: LazyFile): string => lazyId(state.rawImage.manifest.id, state.directory);
   const incomplete = (): LazyFile[] => [...files.values()].filter(({ isComplete, isIdle }) => !isComplete && !isIdle);
   const drop = async (file: LazyFile, label: string): Promise<void> => {
     if ((await file.drop(label)) > 0) return;
@@ -86,24 +86,24 @@ export async function openLazyFiles(deps: LazyFilesDeps, lifecycle: Lifecycle): 
       removeStalePins().catch((error: unknown) => logger.debug('cannot check the pins of lazy files', { error }));
     },
     countIncomplete: () => incomplete().length,
-    async open(view, { directory, label, timeoutMs, headBytes, signal, idle }) {
-      const name = view.manifest.id;
+    async open(rawImage, { directory, label, timeoutMs, headBytes, signal, idle }) {
+      const name = rawImage.manifest.id;
       const id = lazyId(name, directory);
       const options = { signal: signal ? AbortSignal.any([signal, lifecycle.signal]) : lifecycle.signal };
       const add = async (): Promise<void> => {
         const known = files.get(id);
-        if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, view);
+        if (known?.state.isAbandoned && !known.isComplete) checkIsHere(deps, rawImage);
         if (!known) await checkNoEarlierFile(directory, name);
         const isKnown = known?.state.owners.has(label) === true;
         if (!isKnown) checkLimits(host, files.size + Number(!known), known?.state.owners.size ?? 0);
         const file =
-          known ?? new LazyFile(fileDeps, { view, directory, owners: new Map(), idleOwners: [], isDeleted: false });
+          known ?? new LazyFile(fileDeps, { rawImage, directory, owners: new Map(), idleOwners: [], isDeleted: false });
         files.set(id, file);
         try {
           if (file.isIdle && !idle) await checkRoom(deps, directory, [...incomplete(), file]);
           await listen();
           const isKept = await file.add({ label, timeoutMs, idle }, options);
-          if (!isKept) checkIsHere(deps, view);
+          if (!isKept) checkIsHere(deps, rawImage);
           if (headBytes) await file.saveHead(headBytes, options);
         } catch (error) {
           if (!isKnown) await drop(file, label).catch(() => {}); // the first error says more
@@ -153,9 +153,9 @@ function createListener(
   let close: (() => Promise<void>) | undefined;
   lifecycle.onClose('the socket of lazy files', () => changing.run(async () => await close?.()));
   const find = (name: string): LazySource | undefined => {
-    const file = files.values().find(({ state, isComplete }) => state.view.manifest.id === name && !isComplete);
+    const file = files.values().find(({ state, isComplete }) => state.rawImage.manifest.id === name && !isComplete);
     if (!file) onUnknown(name);
-    return file && { sizeBytes: file.state.view.manifest.imageBytes, read: file.read };
+    return file && { sizeBytes: file.state.rawImage.manifest.imageBytes, read: file.read };
   };
   return () => changing.run(async () => void (close ??= await serveLazyReads(host, find)), lifecycle);
 }
@@ -180,7 +180,7 @@ async function checkRoom({ cache, host }: LazyFilesDeps, directory: string, file
     const message = `cannot use the directory of lazy files: ${messageOf(cause)}`;
     throw new LazyError('LAZY_DIRECTORY_UNUSABLE', message, { cause, details: { directory } });
   });
-  const progress = files.map(({ state }) => progressOf(cache, state.view.manifest));
+  const progress = files.map(({ state }) => progressOf(cache, state.rawImage.manifest));
   const neededBytes = progress.reduce((sum, { doneBytes, totalBytes }) => sum + totalBytes - doneBytes, 0);
   if (neededBytes <= freeBytes) return;
   const message = `lazy files need ${formatBytes(neededBytes)} in ${directory}, but only ${formatBytes(freeBytes)} may be used. Free some space, or lower cache.minFree`;
@@ -188,7 +188,7 @@ async function checkRoom({ cache, host }: LazyFilesDeps, directory: string, file
 }
 
 /** Without a seeder's reference, a deletion of the image could take the missing chunks from all hosts. */
-function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: GuestView): void {
+function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: RawImage): void {
   if (isHere(cache, manifest)) return;
   const message = `no seeder keeps ${record.ref} for this host, so a lazy file might never become complete`;
   throw new LazyError('LAZY_NO_PEERS', message, { details: { image: record.ref }, canRetry: true });
@@ -196,12 +196,12 @@ function checkIsHere({ cache }: LazyFilesDeps, { record, manifest }: GuestView):
 
 async function describe(
   { cache, images, clock }: LazyFilesDeps,
-  { state: { view, directory, owners }, problem, isForged }: LazyFile,
+  { state: { rawImage, directory, owners }, problem, isForged }: LazyFile,
   linkService: LinkService | undefined,
   options: AbortOptions,
 ): Promise<LazyFileSummary> {
-  const file = view.manifest.id;
-  const image = imageOfGuestView(view.record.ref) ?? view.record.ref;
+  const file = rawImage.manifest.id;
+  const image = imageOfRawImage(rawImage.record.ref) ?? rawImage.record.ref;
   const find = async (label: string, requesting: Abortable): Promise<readonly string[]> =>
     (await linkService?.findInstances?.({ name: file, directory, label }, requesting)) ?? [];
   const findInTime = (label: string) =>
@@ -209,7 +209,7 @@ async function describe(
       unlessAborted(find(label, requesting), requesting),
     ).catch(() => []); // the list of lazy files is useful without the instances
   const instances = [...new Set((await Promise.all([...owners.keys()].map(findInTime))).flat())];
-  const progress = progressOf(cache, view.manifest);
+  const progress = progressOf(cache, rawImage.manifest);
   const trouble = { problem: problem ?? null, ...(isForged && { isForged }) };
   return { file, image, name: images.nameOf(image), directory, ...progress, instances, ...trouble };
 }

@@ -1,25 +1,25 @@
 /** A lazy file may outlive its image in Glance. So a seeder must pin each chunk of it that this host lacks. */
 import type { PackCache } from '@quarry/content';
 import { chunksInImage, findAbsentRanges, selectRanges } from '@quarry/image';
-import type { KeptView, LazyImages } from './lazy-deps.ts';
-import type { GuestView, IdleOptions } from './lazy-port.ts';
+import type { KeptRawImage, LazyImages } from './lazy-deps.ts';
+import type { RawImage, IdleOptions } from './lazy-port.ts';
 
 /** The pins of one lazy file on the seeders. */
 export interface SeederPins {
   /** Requests the pin that the file needs now, unless it was requested before. Undefined: the file needs none. */
-  request(owner: IdleOptions): KeptView | undefined;
+  request(owner: IdleOptions): KeptRawImage | undefined;
   /** Ends all pins. */
   release(): void;
 }
 
 export function createSeederPins(
   { cache, images }: { readonly cache: Pick<PackCache, 'present'>; readonly images: Pick<LazyImages, 'keep'> },
-  view: GuestView,
+  rawImage: RawImage,
 ): SeederPins {
-  const pins = new Map<string, KeptView>();
+  const pins = new Map<string, KeptRawImage>();
   return {
     request(owner) {
-      const chosen = chooseView(cache, view, owner);
+      const chosen = chooseRawImage(cache, rawImage, owner);
       if (!chosen) return undefined;
       const pin = pins.get(chosen.manifest.id) ?? images.keep(chosen);
       pins.set(chosen.manifest.id, pin);
@@ -33,21 +33,21 @@ export function createSeederPins(
 }
 
 /**
- * The view that has all chunks that stay absent. The base image comes first: a seeder may have evicted the changes of a
- * snapshot, or would have to copy them out of Glance's file.
+ * The raw image that has all chunks that stay absent. The base image comes first: a seeder may have evicted the changes
+ * of a snapshot, or would have to copy them out of Glance's file.
  */
-function chooseView(
+function chooseRawImage(
   cache: Pick<PackCache, 'present'>,
-  view: GuestView,
+  rawImage: RawImage,
   { base, arriving = [] }: IdleOptions,
-): GuestView | undefined {
-  const absent = findAbsentRanges(cache, view.manifest);
-  const isArriving = chunksInImage(view.manifest, arriving);
-  const lacking = selectRanges(view.manifest, (pack, chunk) => !isArriving(pack, chunk), absent);
+): RawImage | undefined {
+  const absent = findAbsentRanges(cache, rawImage.manifest);
+  const isArriving = chunksInImage(rawImage.manifest, arriving);
+  const lacking = selectRanges(rawImage.manifest, (pack, chunk) => !isArriving(pack, chunk), absent);
   if (lacking.length === 0) return undefined;
-  if (!base) return view;
-  const isInBase = chunksInImage(view.manifest, base.ranges);
-  const outsideBase = selectRanges(view.manifest, (pack, chunk) => !isInBase(pack, chunk), lacking);
-  if (outsideBase.length > 0) return view;
+  if (!base) return rawImage;
+  const isInBase = chunksInImage(rawImage.manifest, base.ranges);
+  const outsideBase = selectRanges(rawImage.manifest, (pack, chunk) => !isInBase(pack, chunk), lacking);
+  if (outsideBase.length > 0) return rawImage;
   return findAbsentRanges(cache, base.manifest, base.ranges).length > 0 ? base : undefined;
 }

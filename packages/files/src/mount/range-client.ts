@@ -8,7 +8,7 @@ import type { LazyRange } from '../protocol/lazy-protocol.ts';
 /** An `import` of node:http would also load Node's own undici and http2, which take 3 MB. */
 const http = process.getBuiltinModule('node:http');
 
-/** The size of a chunk of a guest view. The daemon needs the whole chunk for a read of any part of it. */
+/** The size of a chunk of a raw image. The daemon needs the whole chunk for a read of any part of it. */
 const BLOCK_BYTES = 65_536;
 const MAX_CACHED_BLOCKS = 128;
 /** For each file, so that the waiting reads of one file do not hold up the others. */

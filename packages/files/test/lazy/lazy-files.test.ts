@@ -9,22 +9,27 @@ import { propertyRuns } from '../../../../test/setup/property-runs.ts';
 import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { IdleOptions } from '../../src/lazy/lazy-port.ts';
-import { CHUNK, numbers, publishView } from './sample-view.ts';
-import type { View } from './sample-view.ts';
+import { CHUNK, numbers, publishRawImage } from './sample-raw-image.ts';
+import type { SampleRawImage } from './sample-raw-image.ts';
 import { createLazyHost } from './lazy-host.ts';
 import type { LazyHost } from './lazy-host.ts';
 
 const seeder = createTestNode();
 /** Has zeros, and chunks that occur twice. */
-let view: View;
+let rawImage: SampleRawImage;
 /** Chunk `i` of the image is chunk `i` of its only pack. */
-let plain: View;
+let plain: SampleRawImage;
 beforeAll(async () => {
-  view = await publishView(seeder, 'disk', [...numbers(1, 20), 0, 0, 0, 3, 4, ...numbers(21, 6), 0], 'project:a');
-  plain = await publishView(seeder, 'plain', numbers(100, 80));
+  rawImage = await publishRawImage(
+    seeder,
+    'disk',
+    [...numbers(1, 20), 0, 0, 0, 3, 4, ...numbers(21, 6), 0],
+    'project:a',
+  );
+  plain = await publishRawImage(seeder, 'plain', numbers(100, 80));
 });
 
-const open = async ({ daemon, directory }: LazyHost, opened: View, label = 'base'): Promise<string> =>
+const open = async ({ daemon, directory }: LazyHost, opened: SampleRawImage, label = 'base'): Promise<string> =>
   (await daemon.files.open(opened, { directory, label, timeoutMs: 1000 })).name;
 const until = (check: () => Promise<void>): Promise<void> => vi.waitFor(check, { timeout: 100_000, interval: 5 });
 const statesOf = async ({ directory }: LazyHost): Promise<string[]> =>
@@ -38,7 +43,7 @@ async function expectNothingKept({ daemon, directory, world }: LazyHost): Promis
 
 test.for([false, true])('after a crash before NAME.json, an owner stays only if it has a link: %s', async (hasLink) => {
   await using host = await createLazyHost(seeder);
-  const name = await open(host, view);
+  const name = await open(host, rawImage);
   host.world.hasLink = hasLink;
   await host.restart({ whileStopped: () => rm(join(host.directory, `${name}.json`)) });
   if (hasLink) {
@@ -50,8 +55,8 @@ test.for([false, true])('after a crash before NAME.json, an owner stays only if 
   await expectNothingKept(host);
 });
 
-test('each read has the bytes of the view, and each owner gets the file, whatever happens in between', async () => {
-  const read = fc.record({ offset: fc.nat(view.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
+test('each read has the bytes of the raw image, and each owner gets the file, whatever happens in between', async () => {
+  const read = fc.record({ offset: fc.nat(rawImage.bytes.length - 1), length: fc.integer({ min: 1, max: 5 * CHUNK }) });
   const trouble = fc.constantFrom(
     'restart',
     'wipe',
@@ -66,16 +71,16 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
   const check = fc.asyncProperty(steps, async (all) => {
     await using host = await createLazyHost(seeder);
     const { world } = host;
-    const name = await open(host, view, 'one');
-    await open(host, view, 'two');
+    const name = await open(host, rawImage, 'one');
+    await open(host, rawImage, 'two');
     for (const [step, { offset, length }] of all) {
       if (step === 'restart') await host.restart();
       else if (step === 'wipe') await host.restart({ isWiped: true });
-      else if (step === 'delete') await removeImage(host.daemon, view.record.ref);
+      else if (step === 'delete') await removeImage(host.daemon, rawImage.record.ref);
       else if (step === 'evict') await host.daemon.cache.evict(0);
       else if (step === 'seeder') world.isSeederAway = true;
       else world[step] = !world[step];
-      const wanted = view.bytes.subarray(offset, offset + length);
+      const wanted = rawImage.bytes.subarray(offset, offset + length);
       // As `quarry files` does, after the daemon has released the file.
       const readRaw = async () =>
         (await readFile(join(host.directory, `${name}.raw`))).subarray(offset, offset + length);
@@ -85,7 +90,8 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
     }
     Object.assign(world, { mayFill: true, isCacheFailing: false, isPlacerAway: false });
     await untilGone(host);
-    for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
+    for (const label of ['one', 'two'])
+      expect((await readFile(join(host.root, label))).equals(rawImage.bytes)).toBe(true);
     await expectNothingKept(host);
   });
   await fc.assert(check, { numRuns: Number(process.env.QUARRY_LAZY_RUNS ?? propertyRuns(4)) });
@@ -93,48 +99,48 @@ test('each read has the bytes of the view, and each owner gets the file, whateve
 
 test('zeros and chunks that were read need no source, also after a deletion, an eviction and a restart', async () => {
   await using host = await createLazyHost(seeder);
-  const name = await open(host, view);
+  const name = await open(host, rawImage);
   await host.read(name, 0, CHUNK);
   const listed = { doneBytes: CHUNK, totalBytes: 28 * CHUNK, instances: ['instance of base'] };
   await until(async () => expect(await host.daemon.files.list()).toMatchObject([listed]));
   host.world.isSeederAway = true;
-  await removeImage(host.daemon, view.record.ref);
+  await removeImage(host.daemon, rawImage.record.ref);
   await host.daemon.cache.evict(0);
   await host.restart();
-  expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
+  expect(await host.read(name, 7, 100)).toEqual(rawImage.bytes.subarray(7, 107));
   expect(await host.read(name, 21 * CHUNK, 100)).toEqual(Buffer.alloc(100));
-  await expect(host.read(name, view.bytes.length, 2)).rejects.toThrow('416');
+  await expect(host.read(name, rawImage.bytes.length, 2)).rejects.toThrow('416');
   const [state = ''] = await statesOf(host);
   expect((await stat(join(host.directory, state))).mode & 0o77).toBe(0);
   await until(async () => expect(host.world.isFilling).toBe(true));
-  expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
+  expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 
   Object.assign(host.world, { isSeederAway: false, mayFill: true });
   await untilGone(host);
-  expect(await host.daemon.catalog.findRecords(view.record.ref)).toEqual([]);
+  expect(await host.daemon.catalog.findRecords(rawImage.record.ref)).toEqual([]);
 });
 
 test.for([false, true])('an idle file is filled only if its link is used: %s', async (isLinkUsed) => {
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, freeBytes: 0 });
-  const { name } = await host.daemon.files.open(view, {
+  const { name } = await host.daemon.files.open(rawImage, {
     directory,
     label: 'base',
     timeoutMs: 1000,
     idle: {},
   });
-  expect(await host.read(name, 7, 100)).toEqual(view.bytes.subarray(7, 107));
+  expect(await host.read(name, 7, 100)).toEqual(rawImage.bytes.subarray(7, 107));
   await host.restart();
   world.linkChecks = 0;
   await until(async () => expect(world.linkChecks).toBeGreaterThan(2));
   expect([world.fetches, world.references, await host.daemon.files.list()]).toEqual([[], 1, []]);
 
   world.isLinkUsed = isLinkUsed;
-  await removeImage(host.daemon, view.record.ref);
+  await removeImage(host.daemon, rawImage.record.ref);
   await untilGone(host);
   await expectNothingKept(host);
-  if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  if (isLinkUsed) expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
   else expect([world.fetches, host.daemon.cache.usage().presentBytes]).toEqual([[], 0]);
 });
 
@@ -143,12 +149,12 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   const { world, directory } = host;
   Object.assign(world, { mayFill: true, isKept: false });
   const options = { directory, label: 'base', timeoutMs: 1000 };
-  await expect(host.daemon.files.open(view, { ...options, idle: {} })).rejects.toThrow('no seeder');
-  const { name } = await host.daemon.files.open(view, {
+  await expect(host.daemon.files.open(rawImage, { ...options, idle: {} })).rejects.toThrow('no seeder');
+  const { name } = await host.daemon.files.open(rawImage, {
     ...options,
-    idle: { arriving: [{ from: 0, to: view.bytes.length }] },
+    idle: { arriving: [{ from: 0, to: rawImage.bytes.length }] },
   });
-  for (let at = 0; at < view.bytes.length; at += CHUNK) await host.read(name, at, CHUNK);
+  for (let at = 0; at < rawImage.bytes.length; at += CHUNK) await host.read(name, at, CHUNK);
   expect(world.references).toBe(0);
   await host.restart();
   world.linkChecks = 0;
@@ -156,13 +162,13 @@ test('an idle file whose owner brings the chunks needs no seeder, also if it is 
   expect(world.references).toBe(0);
 
   Object.assign(world, { isSeederAway: true, isLinkUsed: true });
-  await removeImage(host.daemon, view.record.ref);
+  await removeImage(host.daemon, rawImage.record.ref);
   await untilGone(host);
-  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
 });
 
 test('a snapshot that the seeder has evicted is lazy only if its changes arrive, and its base image is kept', async () => {
-  const snapshot = await publishView(seeder, 'snapshot', [...numbers(100, 78), 501, 502], 'project:a');
+  const snapshot = await publishRawImage(seeder, 'snapshot', [...numbers(100, 78), 501, 502], 'project:a');
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   const openIdle = (idle: IdleOptions | undefined) =>
@@ -198,8 +204,8 @@ test.for([false, true])(
   'a snapshot is filled from a deleted base image with other packs. The host has it: %s',
   async (isHere) => {
     const source = createTestNode();
-    const { bytes, ...original } = await publishView(source, 'original', numbers(1, 6), 'project:b');
-    const snapshot = await publishView(source, 'snapshot', numbers(1, 6), 'project:a');
+    const { bytes, ...original } = await publishRawImage(source, 'original', numbers(1, 6), 'project:b');
+    const snapshot = await publishRawImage(source, 'snapshot', numbers(1, 6), 'project:a');
     for (const pack of snapshot.manifest.packs) await source.cache.dropChunks(pack, fullChunkSet(6));
     await using host = await createLazyHost(source);
     const { world, directory } = host;
@@ -227,10 +233,10 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
   const { world, directory } = host;
   world.mayFill = true;
   const copy = join(host.root, 'original');
-  const changedBytes = isDamaged ? view.bytes.length : CHUNK;
-  await writeFile(copy, Buffer.from(view.bytes).fill(7, 0, changedBytes));
+  const changedBytes = isDamaged ? rawImage.bytes.length : CHUNK;
+  await writeFile(copy, Buffer.from(rawImage.bytes).fill(7, 0, changedBytes));
   const idle = { copy };
-  const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, idle });
+  const { name } = await host.daemon.files.open(rawImage, { directory, label: 'base', timeoutMs: 1000, idle });
   await host.read(name, 0, CHUNK);
   await host.restart();
   world.linkChecks = 0;
@@ -238,20 +244,20 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
   await until(async () => expect(world.references, 'Nova may delete the copy').toBe(1));
 
   Object.assign(world, { isSeederAway: !isDamaged, isLinkUsed: true });
-  await removeImage(host.daemon, view.record.ref);
+  await removeImage(host.daemon, rawImage.record.ref);
   await untilGone(host);
-  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
 });
 
 test('any read of an idle file is served from its local copy, although no other host has the chunks', async () => {
   await using host = await createLazyHost(seeder);
   const copy = join(host.root, 'original');
-  await writeFile(copy, view.bytes);
+  await writeFile(copy, rawImage.bytes);
   const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
-  const { name } = await host.daemon.files.open(view, owner);
+  const { name } = await host.daemon.files.open(rawImage, owner);
   host.world.isSourceLost = true;
-  for (let offset = 1; offset + 3 * CHUNK < view.bytes.length; offset += 3 * CHUNK + 77) {
-    const wanted = view.bytes.subarray(offset, offset + 2 * CHUNK);
+  for (let offset = 1; offset + 3 * CHUNK < rawImage.bytes.length; offset += 3 * CHUNK + 77) {
+    const wanted = rawImage.bytes.subarray(offset, offset + 2 * CHUNK);
     expect(Buffer.from(await host.read(name, offset, wanted.length)).equals(wanted)).toBe(true);
   }
 });
@@ -261,17 +267,19 @@ test.for(['missing', 'short', 'damaged'])(
   async (fault) => {
     await using host = await createLazyHost(seeder);
     const copy = join(host.root, 'original');
-    if (fault !== 'missing') await writeFile(copy, Buffer.alloc(fault === 'short' ? 1 : view.bytes.length, 7));
+    if (fault !== 'missing') await writeFile(copy, Buffer.alloc(fault === 'short' ? 1 : rawImage.bytes.length, 7));
     const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
-    const { name } = await host.daemon.files.open(view, owner);
-    expect(Buffer.from(await host.read(name, 1, 2 * CHUNK)).equals(view.bytes.subarray(1, 1 + 2 * CHUNK))).toBe(true);
+    const { name } = await host.daemon.files.open(rawImage, owner);
+    expect(Buffer.from(await host.read(name, 1, 2 * CHUNK)).equals(rawImage.bytes.subarray(1, 1 + 2 * CHUNK))).toBe(
+      true,
+    );
   },
 );
 
 test('a read that still waits when its file is released fails, so that its server turns to the complete file', async () => {
   await using host = await createLazyHost(seeder);
   const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: {} };
-  const { name } = await host.daemon.files.open(view, owner);
+  const { name } = await host.daemon.files.open(rawImage, owner);
   host.world.isSeederAway = true;
   const refused = expect(host.read(name, 0, 1)).rejects.toThrow('503');
   await until(async () => expect(host.world.reported.size).toBe(1));
@@ -281,16 +289,17 @@ test('a read that still waits when its file is released fails, so that its serve
 
 test('each owner gets a copy if the complete file cannot get a second name', async () => {
   await using host = await createLazyHost(seeder);
-  for (const label of ['one', 'two']) await open(host, view, label);
+  for (const label of ['one', 'two']) await open(host, rawImage, label);
   Object.assign(host.world, { refusesLinks: true, mayFill: true });
   await untilGone(host);
-  for (const label of ['one', 'two']) expect((await readFile(join(host.root, label))).equals(view.bytes)).toBe(true);
+  for (const label of ['one', 'two'])
+    expect((await readFile(join(host.root, label))).equals(rawImage.bytes)).toBe(true);
   await expectNothingKept(host);
 });
 
 test('a damaged state is set aside, and the other files become complete', async () => {
   await using host = await createLazyHost(seeder);
-  const state = `${await open(host, view, 'one')}.state`;
+  const state = `${await open(host, rawImage, 'one')}.state`;
   await open(host, plain, 'two');
   await host.restart({ whileStopped: () => writeFile(join(host.directory, state), '{') });
   host.world.mayFill = true;
@@ -325,7 +334,7 @@ test.each([
   Object.assign(host.world, change);
   const onChange = vi.fn();
   host.daemon.catalog.onChange(onChange);
-  await expect(open(host, view)).rejects.toMatchObject({ code });
+  await expect(open(host, rawImage)).rejects.toMatchObject({ code });
   expect(onChange.mock.calls.filter(([, records]) => records.length === 0)).toEqual([]);
   await expectNothingKept(host);
   await host.restart();
@@ -335,10 +344,10 @@ test.each([
 test('a complete file that an earlier guest still reads goes to no new owner, because it may be damaged', async () => {
   await using host = await createLazyHost(seeder);
   host.world.mayFill = true;
-  const name = await open(host, view);
+  const name = await open(host, rawImage);
   await untilGone(host);
   await writeFile(join(host.root, 'base'), 'damage', { flag: 'r+' });
-  await expect(open(host, view)).rejects.toMatchObject({ code: 'LAZY_FILE_EXISTS' });
+  await expect(open(host, rawImage)).rejects.toMatchObject({ code: 'LAZY_FILE_EXISTS' });
   await expectNothingKept(host);
   expect(await readdir(host.directory)).toContain(`${name}.raw`);
 });
@@ -346,26 +355,26 @@ test('a complete file that an earlier guest still reads goes to no new owner, be
 test('a file is read and filled if its disk is mounted after the start of the daemon', async () => {
   await using host = await createLazyHost(seeder);
   const { directory } = host;
-  const name = await open(host, view);
+  const name = await open(host, rawImage);
   await host.restart({ whileStopped: () => rename(directory, `${directory}.away`) });
   await rename(`${directory}.away`, directory);
-  await until(async () => expect(await host.read(name, 7, 200)).toEqual(view.bytes.subarray(7, 207)));
+  await until(async () => expect(await host.read(name, 7, 200)).toEqual(rawImage.bytes.subarray(7, 207)));
   host.world.mayFill = true;
   await untilGone(host);
-  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
   await expectNothingKept(host);
 });
 
 test.for(['the download', 'a read'])('the seeders get a report when %s finds no source', async (waiter) => {
   await using host = await createLazyHost(seeder);
   const { world } = host;
-  const name = await open(host, view);
+  const name = await open(host, rawImage);
   await host.read(name, 0, 1);
   expect([...world.reported]).toEqual([]);
   world.isSeederAway = true;
   world.mayFill = waiter === 'the download';
   const reading = waiter === 'a read' && host.read(name, 25 * CHUNK, 1);
-  await until(async () => expect([...world.reported]).toEqual([view.manifest.id]));
+  await until(async () => expect([...world.reported]).toEqual([rawImage.manifest.id]));
   world.isSeederAway = false;
   await reading;
 });
@@ -373,13 +382,18 @@ test.for(['the download', 'a read'])('the seeders get a report when %s finds no 
 test('a file is read and filled after the host has lost its cache', async () => {
   await using host = await createLazyHost(seeder);
   const { directory } = host;
-  const { name } = await host.daemon.files.open(view, { directory, label: 'base', timeoutMs: 1000, headBytes: 100 });
+  const { name } = await host.daemon.files.open(rawImage, {
+    directory,
+    label: 'base',
+    timeoutMs: 1000,
+    headBytes: 100,
+  });
   await host.restart({ isWiped: true });
-  expect(await readFile(join(directory, `${name}.head`))).toEqual(view.bytes.subarray(0, 100));
-  expect(await host.read(name, 7, 200)).toEqual(view.bytes.subarray(7, 207));
+  expect(await readFile(join(directory, `${name}.head`))).toEqual(rawImage.bytes.subarray(0, 100));
+  expect(await host.read(name, 7, 200)).toEqual(rawImage.bytes.subarray(7, 207));
   host.world.mayFill = true;
   await untilGone(host);
-  expect((await readFile(join(host.root, 'base'))).equals(view.bytes)).toBe(true);
+  expect((await readFile(join(host.root, 'base'))).equals(rawImage.bytes)).toBe(true);
   await expectNothingKept(host);
 });
 
@@ -389,18 +403,19 @@ test.for(['Nova fetches it', 'the source returns', 'no disk names it'])(
     await using host = await createLazyHost(seeder);
     const { world } = host;
     Object.assign(world, { isSourceLost: true, isLinkUsed: true, mayFill: true });
-    const name = await open(host, view);
+    const name = await open(host, rawImage);
     await until(async () => expect(world.abandonedAtMs).toBeDefined());
     expect(world.abandonedAtMs).toBeGreaterThanOrEqual(15 * 60_000);
     await host.restart();
-    await expect(open(host, view)).rejects.toMatchObject({ code: 'LAZY_NO_PEERS' });
+    await expect(open(host, rawImage)).rejects.toMatchObject({ code: 'LAZY_NO_PEERS' });
 
-    if (end === 'Nova fetches it') await writeFile(join(host.root, 'fetched-again'), view.bytes);
+    if (end === 'Nova fetches it') await writeFile(join(host.root, 'fetched-again'), rawImage.bytes);
     world.isSourceLost = end !== 'the source returns';
     world.isLinkUsed = end !== 'no disk names it';
     await untilGone(host);
     await expectNothingKept(host);
-    if (world.isLinkUsed) expect((await readFile(join(host.directory, `${name}.raw`))).equals(view.bytes)).toBe(true);
+    if (world.isLinkUsed)
+      expect((await readFile(join(host.directory, `${name}.raw`))).equals(rawImage.bytes)).toBe(true);
   },
 );
 

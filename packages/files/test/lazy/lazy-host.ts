@@ -12,7 +12,7 @@ import { connect } from '../../../image/test/support/fetch-node.ts';
 import { createTestNode } from '../../../image/test/support/test-node.ts';
 import type { TestNode } from '../../../image/test/support/test-node.ts';
 import { createDownloadTable } from '@quarry/download/records';
-import type { GuestView } from '../../src/lazy/lazy-port.ts';
+import type { RawImage } from '../../src/lazy/lazy-port.ts';
 import { openLazyFiles } from '../../src/lazy/open-lazy-files.ts';
 import { listenAt } from './listen-at.ts';
 import { readLazy } from './read-lazy.ts';
@@ -27,8 +27,8 @@ export async function createLazyHost(seeder: TestNode) {
   const world = {
     /** The seeder that the host trusts after its next start. */
     seeder,
-    /** The view that this seeder has signed for the image of an earlier one. */
-    signed: undefined as GuestView | undefined,
+    /** The raw image that this seeder has signed for the image of an earlier one. */
+    signed: undefined as RawImage | undefined,
     mayFill: false,
     isSeederAway: false,
     /** No host has the chunks. Each fetch then gives up after five minutes of the clock. */

@@ -5,7 +5,7 @@ import { test, vi } from 'vitest';
 import { createRangeClient } from '../../src/mount/range-client.ts';
 import { serveLazyReads } from '../../src/lazy/lazy-socket.ts';
 import { listenAt } from './listen-at.ts';
-import { CHUNK, numbers } from './sample-view.ts';
+import { CHUNK, numbers } from './sample-raw-image.ts';
 
 const { signal } = new AbortController();
 

@@ -33,7 +33,7 @@ export async function cutImage(
   const skipped = [...(source.skipped ?? [])];
   const begin = (head: Uint8Array): Cutter => {
     // If the size is unknown, assume whole sectors, as in a disk image.
-    cutter = source.viewOf ? fixed64k : chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
+    cutter = source.rawImageOf ? fixed64k : chooseCutter(head, source.imageBytes ?? limits.maxImageBytes);
     return createCutter(cutter);
   };
   const blockPool = pool.openPool();

@@ -1,8 +1,8 @@
 import {
   createManifestBuilder,
-  guestViewRef,
+  rawImageRef,
   publicDomain,
-  refuseViewName,
+  refuseRawImageName,
   saltSeed,
   signImageRecord,
 } from '@quarry/content';
@@ -118,8 +118,8 @@ export async function ingestImage(
       {
         ref: source.ref,
         domain: source.domain,
-        imageBytes: source.viewOf?.imageBytes ?? imageBytes,
-        hash: source.viewOf?.hash ?? hash,
+        imageBytes: source.rawImageOf?.imageBytes ?? imageBytes,
+        hash: source.rawImageOf?.hash ?? hash,
         manifest: manifest.id,
         publishedAtMs: await nextPublishTime(catalog, source.ref, clock),
       },
@@ -162,15 +162,15 @@ export async function ingestImage(
 /**
  * The packs that this host has for the same image, such as the copy of a snapshot on a seeder. Using them again keeps
  * their other holders as sources. The hash must be equal, because a name can have belonged to another image. A
- * guest view uses the packs of its image, because the same key opens both.
+ * raw image uses the packs of its image, because the same key opens both.
  */
 async function findEarlierPacks(
   catalog: ImageCatalog,
   source: ImageSource,
   abortOptions: AbortOptions,
 ): Promise<Set<PackId>> {
-  const { domain, viewOf } = source;
-  const [ref, expectedHash] = viewOf ? [viewOf.ref, viewOf.hash] : [source.ref, source.expectedHash];
+  const { domain, rawImageOf } = source;
+  const [ref, expectedHash] = rawImageOf ? [rawImageOf.ref, rawImageOf.hash] : [source.ref, source.expectedHash];
   const packs = new Set<PackId>();
   for (const record of expectedHash ? await catalog.findRecords(ref, abortOptions) : []) {
     if (record.domain !== domain || record.hash?.value !== expectedHash?.value) continue;
@@ -215,11 +215,13 @@ async function discardNew({ cache, catalog, logger }: IngestDeps, packs: readonl
   }
 }
 
-function checkHashes({ ref, expectedHash, hash, statedHash, viewOf }: ImageSource, signer: Signer): void {
+function checkHashes({ ref, expectedHash, hash, statedHash, rawImageOf }: ImageSource, signer: Signer): void {
   if (statedHash && signer.authority && !hash) throw new TypeError(`the cluster key must not sign ${ref} unchecked`);
-  if (!viewOf) refuseViewName(ref);
-  if (viewOf && (ref !== guestViewRef(viewOf.ref) || expectedHash || hash))
-    throw new TypeError(`the raw image of ${viewOf.ref} has the reference ${guestViewRef(viewOf.ref)} and no hash`);
+  if (!rawImageOf) refuseRawImageName(ref);
+  if (rawImageOf && (ref !== rawImageRef(rawImageOf.ref) || expectedHash || hash))
+    throw new TypeError(
+      `the raw image of ${rawImageOf.ref} has the reference ${rawImageRef(rawImageOf.ref)} and no hash`,
+    );
   if (expectedHash && hash && expectedHash.algorithm !== hash) {
     throw new TypeError(`the expected hash is ${expectedHash.algorithm}, so ${hash} cannot be calculated as well`);
   }

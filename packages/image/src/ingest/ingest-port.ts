@@ -24,10 +24,10 @@ export interface ImageSource {
    */
   readonly statedHash?: ((imageBytes: number) => Promise<ImageHash>) | undefined;
   /**
-   * The bytes are the raw form of this image, and are published as its guest view. `ref` must be `guestViewRef` of the
+   * The bytes are the raw form of this image, and are published as its raw image. `ref` must be `rawImageRef` of the
    * image, and no hash may be asked for.
    */
-  readonly viewOf?: ImageKey | undefined;
+  readonly rawImageOf?: ImageKey | undefined;
 }
 
 export interface IngestReport {

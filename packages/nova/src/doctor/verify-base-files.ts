@@ -16,15 +16,15 @@ import {
   listBaseFiles,
   ownDirectoryIn,
 } from '../placer/instance-files.ts';
-import { compareDisks, digestsOfView } from '../prepare/compare-disks.ts';
+import { compareDisks, digestsOfRawImage } from '../prepare/compare-disks.ts';
 import { digestFile } from '../prepare/digest-file.ts';
 import type { BaseFileVerdict } from './base-file-findings.ts';
 
 /** The forms of an image that a seeder of this cluster has signed. */
 export interface SignedForms {
   readonly key: ImageKey;
-  /** Undefined if the seeder has made no guest view. */
-  readonly view: FoundManifest | undefined;
+  /** Undefined if the seeder has made no raw image. */
+  readonly rawImage: FoundManifest | undefined;
 }
 
 interface VerifyDeps extends Pick<ImageFileDeps, 'cache' | 'swarm' | 'clock' | 'random'> {
@@ -75,28 +75,28 @@ export async function verifyBaseFiles(
 /** Rejects with the reason if the file cannot be compared. */
 async function isRight(deps: VerifyDeps, base: string, image: ImageRef, options: VerifyOptions): Promise<boolean> {
   const { signal, onProgress } = options;
-  const { key, view } = await deps.findSigned(image, { signal });
+  const { key, rawImage } = await deps.findSigned(image, { signal });
   const lazyName = await lazyNameAt(base);
   const path = lazyName === undefined ? base : lazyRawPath(ownDirectoryIn(dirname(base)), lazyName);
   if (lazyName !== undefined && !(await exists(path))) {
     // Each read of an incomplete file is compared with the manifest that the file is named after.
-    if (lazyName === view?.manifest.id) return true;
+    if (lazyName === rawImage?.manifest.id) return true;
     throw new Error('it is a lazy file that is not complete yet');
   }
   if (!(await stat(path)).isFile()) throw new Error('it is not a regular file');
   await using file = await open(path);
   const { size } = await file.stat();
   const reading = { signal, onPosition: (doneBytes: number) => onProgress({ image, doneBytes, totalBytes: size }) };
-  if (size === view?.manifest.imageBytes && (await isView(deps, file, view, reading))) return true;
+  if (size === rawImage?.manifest.imageBytes && (await isRawImage(deps, file, rawImage, reading))) return true;
   // Nova keeps Glance's file as it is for a kernel, and with `force_raw_images = false`.
   if (size === key.imageBytes) return await hasHash(file, key, reading);
-  if (view) return false;
+  if (rawImage) return false;
   throw new Error('Nova has converted it, and no seeder has made a raw image to compare it with');
 }
 
-async function isView(deps: VerifyDeps, file: FileHandle, { manifest }: FoundManifest, options: ReadOptions) {
+async function isRawImage(deps: VerifyDeps, file: FileHandle, { manifest }: FoundManifest, options: ReadOptions) {
   const descriptors = await getDescriptors(deps, manifest, { searchMs: SEARCH_MS, signal: options.signal });
-  const signed = digestsOfView(manifest, (pack) => descriptors.get(pack) as PackDescriptor);
+  const signed = digestsOfRawImage(manifest, (pack) => descriptors.get(pack) as PackDescriptor);
   const { data, zeroed } = compareDisks(await digestFile(deps.compute, file, options), signed);
   return data.length + zeroed.length === 0;
 }

@@ -25,8 +25,10 @@ export interface Differences {
 
 const { digestBytes } = limits;
 
-/** The digests of a guest view. They share the memory of its descriptors. @throws Error unless each chunk is a cluster */
-export function digestsOfView(
+/**
+ * The digests of a raw image. They share the memory of its descriptors. @throws Error unless each chunk is a cluster
+ */
+export function digestsOfRawImage(
   { packs, extents }: Manifest,
   descriptorOf: (pack: PackId) => PackDescriptor,
 ): DiskDigests {

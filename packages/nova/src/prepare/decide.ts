@@ -33,7 +33,7 @@ export function findObstacle(image: GlanceImage, instance: NovaInstance | undefi
 /** Formats of disks. Nova has its own rules for kernels, ramdisks and CDs. It refuses a VHD. */
 const DISK_FORMATS: readonly unknown[] = ['qcow2', 'raw', 'vmdk', 'vdi', 'vhdx'];
 
-/** Why Nova must read this image itself, as a clause. Undefined: its guest view can be its base file. */
+/** Why Nova must read this image itself, as a clause. Undefined: its raw image can be its base file. */
 export function findFormatObstacle({ diskFormat, isSigned }: GlanceImage): string | undefined {
   if (!DISK_FORMATS.includes(diskFormat)) return `its format is ${diskFormat ?? 'unknown'}`;
   return isSigned ? 'it has a signature, which Nova may verify' : undefined;

@@ -14,8 +14,8 @@ import { findBase } from './find-changes.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface EarlyFetch {
-  readonly view: FoundManifest;
-  /** The digests of `view`. */
+  readonly rawImage: FoundManifest;
+  /** The digests of `rawImage`. */
   readonly digests: DiskDigests;
   readonly original: GlanceImage;
   /** The base file of `original`. */
@@ -34,7 +34,7 @@ export async function fetchEarly(
   early: EarlyFetch,
   { follow, signal }: Abortable & Pick<RunningDownload, 'follow'>,
 ): Promise<boolean> {
-  const { view, isWhole } = early;
+  const { rawImage, isWhole } = early;
   let hasRoom = true;
   try {
     const ranges = await guessMissingChanges(deps, early, { signal });
@@ -44,17 +44,17 @@ export async function fetchEarly(
     const cacheFile = reservation ? undefined : { directory: novaLazyDirectory(deps.settings.instancesPath) };
     const fetch: Swarm['fetch'] = async (wants, options = {}) =>
       (await fetchFromHosts(deps, wants, options)) ?? Promise.reject(new Error('no host has all chunks'));
-    await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, view, { cacheFile }));
+    await using file = follow(openImageFile({ ...deps, swarm: { ...deps.swarm, fetch } }, rawImage, { cacheFile }));
     await file.fill(ranges, { signal });
   } catch (error) {
-    if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: view.record.ref, error });
+    if (!signal.aborted) deps.logger.debug('cannot fetch beside the pass', { image: rawImage.record.ref, error });
   }
   return hasRoom;
 }
 
 /** Expects the signed bytes of the base image in its file. Without those, only the holes of the file are known. */
 async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, options: Abortable): Promise<ImageRange[]> {
-  const { manifest } = early.view;
+  const { manifest } = early.rawImage;
   const absent = findAbsentRanges(deps.cache, manifest);
   if (absent.length === 0) return [];
   const base = await findBase(deps, early.original, early.digests, options);

@@ -1,11 +1,11 @@
 /** Divides the clusters of a snapshot by the place from which its disk and its base file get them. */
 import type { Manifest } from '@quarry/content';
-import { findGuestView, openImageFile } from '@quarry/download';
+import { findRawImage, openImageFile } from '@quarry/download';
 import type { BaseImage } from '@quarry/files';
 import type { GlanceImage } from '@quarry/gateway';
 import { chunksInImage, findAbsentRanges, selectRanges, type ImageRange } from '@quarry/image';
 import type { Abortable } from '@quarry/runtime';
-import { compareDisks, digestsOfView, rangesOf, type Differences, type DiskDigests } from './compare-disks.ts';
+import { compareDisks, digestsOfRawImage, rangesOf, type Differences, type DiskDigests } from './compare-disks.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 
 export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
@@ -13,7 +13,7 @@ export interface Changes extends Pick<Differences, 'data' | 'zeroed'> {
   readonly changed: readonly ImageRange[];
   /** The data that the disk takes from its backing file. The base file of the snapshot needs these ranges too. */
   readonly unchanged: readonly ImageRange[];
-  /** Undefined if the base image has no view, or if the cache has all unchanged ranges. */
+  /** Undefined if the base image has no raw image, or if the cache has all unchanged ranges. */
   readonly base: BaseImage | undefined;
   /** The unchanged ranges that neither the cache nor `base` has. */
   readonly outsideBase: readonly ImageRange[];
@@ -49,8 +49,8 @@ export async function findChanges(
 }
 
 /**
- * Compares the snapshot with the signed view, because Nova may have made the backing file, and it may be damaged.
- * Undefined if this host cannot get that view.
+ * Compares the snapshot with the signed raw image, because Nova may have made the backing file, and it may be damaged.
+ * Undefined if this host cannot get that raw image.
  */
 export async function findBase(
   deps: PreparerDeps,
@@ -59,12 +59,12 @@ export async function findBase(
   { signal }: Abortable,
 ): Promise<BaseImage | undefined> {
   try {
-    const view = await findGuestView(deps, original, { searchMs: 0, signal });
-    if (!view) return undefined;
-    const { manifest } = view;
-    await using file = openImageFile(deps, view);
-    const { shared } = compareDisks(snapshot, digestsOfView(manifest, await file.describe(undefined, { signal })));
-    return { ...view, ranges: rangesOf(shared, manifest.imageBytes) };
+    const rawImage = await findRawImage(deps, original, { searchMs: 0, signal });
+    if (!rawImage) return undefined;
+    const { manifest } = rawImage;
+    await using file = openImageFile(deps, rawImage);
+    const { shared } = compareDisks(snapshot, digestsOfRawImage(manifest, await file.describe(undefined, { signal })));
+    return { ...rawImage, ranges: rangesOf(shared, manifest.imageBytes) };
   } catch (error) {
     signal.throwIfAborted();
     deps.logger.info('cannot get the digests of a base image, so its file in _base is copied', {

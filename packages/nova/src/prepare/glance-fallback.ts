@@ -1,6 +1,6 @@
 /**
- * Glance as the last source of a guest view. The view of an uncompressed image has the chunks of Glance's file in another
- * order. So this host fills that file, and finds the chunks in its cache afterwards.
+ * Glance as the last source of a raw image. The raw image of an uncompressed image has the chunks of Glance's file in
+ * another order. So this host fills that file, and finds the chunks in its cache afterwards.
  */
 import { chunksOf, fixed64k, NO_BYTES } from '@quarry/content';
 import type { BytesBySource, FetchProgress, Manifest, OriginImage, PackWant, Swarm } from '@quarry/content';
@@ -32,7 +32,7 @@ export interface GlanceFile {
  * - A fetch rejects with IMAGE_CHUNKS_ABSENT or IMAGE_NO_SPACE before it reads Glance, if the read could not help.
  * - A seeder is asked for the chunks only if the image is shared, or if Glance's file cannot help.
  * - A store that keeps failing ends the fetch.
- * - `progress` has only the bytes from Glance. The file of the guest view counts those from hosts.
+ * - `progress` has only the bytes from Glance. The file of the raw image counts those from hosts.
  */
 export interface GlanceFallback extends AsyncDisposable, ProgressSource {
   readonly swarm: PreparerDeps['swarm'];
@@ -101,12 +101,12 @@ async function fillWithoutHosts(...args: Parameters<typeof fillFile>): Promise<v
   }
 }
 
-/** Has a seeder get the image again, and make its guest view. Resolves to false if none does. */
+/** Has a seeder get the image again, and make its raw image. Resolves to false if none does. */
 async function fillFromSeeder(
   ...[deps, file, wants, { onCounts, signal }]: Parameters<typeof fillFile>
 ): Promise<boolean> {
   const { ref, imageBytes, hash } = file.image;
-  const wait = { stallMs: STEPS_PER_STALL * deps.planMs, needsChunks: true, awaitsView: true, signal };
+  const wait = { stallMs: STEPS_PER_STALL * deps.planMs, needsChunks: true, awaitsRawImage: true, signal };
   try {
     await deps.swarm.awaitSignature({ ref, imageBytes, hash }, wait);
   } catch (error) {

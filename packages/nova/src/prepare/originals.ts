@@ -5,9 +5,9 @@ import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
 import type { GlanceImage } from '@quarry/gateway';
 import { createSingleFlight, exists, type Abortable } from '@quarry/runtime';
 import { statBase, type BaseDigests } from './base-digests.ts';
-import { digestsOfView, type DiskDigests } from './compare-disks.ts';
+import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { findFormatObstacle } from './decide.ts';
-import { awaitView } from './plan-disk.ts';
+import { awaitRawImage } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { provideBaseFile } from './provide-base-file.ts';
 
@@ -104,7 +104,7 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   const startedAtMs = clock.now();
   const obstacle = findFormatObstacle(image);
   if (obstacle !== undefined) throw new Error(`Nova must download its base image, because ${obstacle}`);
-  const wanted = { image, view: await viewOf(deps, image, options), lazyObstacle: options.lazyObstacle };
+  const wanted = { image, rawImage: await rawImageOf(deps, image, options), lazyObstacle: options.lazyObstacle };
   let isAdded = false;
   const provided = await provideBaseFile(
     deps,
@@ -129,18 +129,18 @@ async function describeLazyFile(
   // The link leads to this file as soon as it exists.
   const complete = lazyRawPath(novaLazyDirectory(deps.settings.instancesPath), name);
   if (await exists(complete)) return { ...(await describeFile(deps, complete)), path: undefined };
-  const view = await viewOf(deps, image, options);
-  const { manifest } = view;
+  const rawImage = await rawImageOf(deps, image, options);
+  const { manifest } = rawImage;
   if (manifest.id !== name) throw new Error('the lazy file of its base image has another manifest');
-  await using file = openImageFile(deps, view);
-  const digests = digestsOfView(manifest, await file.describe(undefined, options));
+  await using file = openImageFile(deps, rawImage);
+  const digests = digestsOfRawImage(manifest, await file.describe(undefined, options));
   return { path: undefined, rawBytes: manifest.imageBytes, content: { digests } };
 }
 
-async function viewOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {
-  // A seeder would read the image from the store to make its view.
+async function rawImageOf(deps: PreparerDeps, image: GlanceImage, options: FileOptions): Promise<FoundManifest> {
+  // A seeder would read the image from the store to make its raw image.
   if (image.diskFormat === 'raw') checkSize(image.imageBytes, options);
-  const view = await awaitView(deps, image, options);
-  checkSize(view.manifest.imageBytes, options);
-  return view;
+  const rawImage = await awaitRawImage(deps, image, options);
+  checkSize(rawImage.manifest.imageBytes, options);
+  return rawImage;
 }

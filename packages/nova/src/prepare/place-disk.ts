@@ -7,7 +7,7 @@ import { codesOf, type Abortable, type FileRange } from '@quarry/runtime';
 import type { BaseFile, NewDisk } from '../placer/placer.ts';
 import { asErrorOfBaseImage } from '../slow/causes.ts';
 import { openBase, type BaseDigests } from './base-digests.ts';
-import { digestsOfView, type DiskDigests } from './compare-disks.ts';
+import { digestsOfRawImage, type DiskDigests } from './compare-disks.ts';
 import { fetchEarly } from './fetch-early.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { freeingSpace } from './free-space.ts';
@@ -39,7 +39,7 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
  * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
-  return freeingSpace(deps.cache, unshelve.view.manifest, () => fetchAndPlace(deps, unshelve, place, options));
+  return freeingSpace(deps.cache, unshelve.rawImage.manifest, () => fetchAndPlace(deps, unshelve, place, options));
 }
 
 async function fetchAndPlace(
@@ -50,15 +50,15 @@ async function fetchAndPlace(
 ): Promise<number> {
   // So a chunk that is copied from the base file is not hashed again.
   const deps = { ...services, compute: { ...services.compute, digestRanges: services.baseDigests.digestRanges } };
-  const { image, view, origin } = unshelve;
+  const { image, rawImage, origin } = unshelve;
   const beganMs = deps.clock.now();
-  await using snapshot = openImageFile(deps, view);
+  await using snapshot = openImageFile(deps, rawImage);
   const backing = await provideBacking(deps, unshelve, { signal });
   const original = backing && unshelve.original;
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
-    const { manifest } = view;
-    const digests = digestsOfView(manifest, await snapshot.describe(undefined, { signal }));
+    const { manifest } = rawImage;
+    const digests = digestsOfRawImage(manifest, await snapshot.describe(undefined, { signal }));
     const { below, lazyObstacle } = await readBacking(deps, { ...unshelve, digests, backing }, { download, signal });
     const changes = await findChanges(deps, { manifest, digests }, original, below, { signal });
     const { unchanged, base } = changes;
@@ -85,11 +85,11 @@ async function fetchAndPlace(
  */
 async function provideBacking(
   { originals, hasSeeder, logger }: DiskDeps,
-  { image, view, original, lazyObstacle, onNoBase }: Unshelve,
+  { image, rawImage, original, lazyObstacle, onNoBase }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
   if (!original) return undefined;
-  const below = { snapshot: image.ref, maxBytes: view.manifest.imageBytes, lazyObstacle, signal };
+  const below = { snapshot: image.ref, maxBytes: rawImage.manifest.imageBytes, lazyObstacle, signal };
   try {
     return await originals.provide(original, below);
   } catch (error) {
@@ -107,12 +107,12 @@ async function readBacking(
   unshelve: Unshelve & { readonly digests: DiskDigests; readonly backing: BackingFile | undefined },
   { download, signal }: Running,
 ): Promise<Pick<Unshelve, 'lazyObstacle'> & { readonly below: DiskDigests }> {
-  const { view, digests, original, backing, lazyObstacle } = unshelve;
+  const { rawImage, digests, original, backing, lazyObstacle } = unshelve;
   if (!backing || !original) return { below: [], lazyObstacle };
   if ('digests' in backing.content) return { below: backing.content.digests, lazyObstacle };
   const path = backing.content.unread;
   const passed = new AbortController();
-  const early = { view, digests, original, path, isWhole: lazyObstacle !== undefined };
+  const early = { rawImage, digests, original, path, isWhole: lazyObstacle !== undefined };
   const fetching = fetchEarly(deps, early, { ...download, signal: AbortSignal.any([signal, passed.signal]) });
   const reading = deps.baseDigests.read(path, { signal }).finally(() => passed.abort());
   await Promise.allSettled([reading, fetching]);
@@ -131,10 +131,10 @@ async function placeChanges(
   place: Place,
   { download, signal }: Running,
 ): Promise<void> {
-  const { image, view, instance, original, changes, copy } = unshelve;
+  const { image, rawImage, instance, original, changes, copy } = unshelve;
   const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
-  const { manifest } = view;
-  await using snapshot = download.follow(openImageFile(deps, view));
+  const { manifest } = rawImage;
+  await using snapshot = download.follow(openImageFile(deps, rawImage));
   const neededBytes = bytesInRanges(findAbsentRanges(deps.cache, manifest, changed)) + bytesInRanges(outsideBase);
   using reservation = unshelve.lazyObstacle === undefined ? await deps.room.reserveInCache(neededBytes) : undefined;
   const lazyObstacle = reservation ? undefined : (unshelve.lazyObstacle ?? NO_ROOM);
@@ -148,7 +148,7 @@ async function placeChanges(
   const disk = { instance, original: original?.ref, data, zeroed };
   const prefill = (whole: ImageFile): Promise<void> =>
     takeFromCopy(deps, whole, { copy, ranges: unchanged }, { signal });
-  const wanted = { image, view, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
+  const wanted = { image, rawImage, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };
   async function* readChanges(): AsyncGenerator<readonly FileRange[], void, undefined> {
     for await (const { ranges } of snapshot.readFiles(changed, { signal })) yield ranges;
   }

@@ -1,5 +1,5 @@
 import type { ImageRef, SignatureReport, SignatureWait } from '@quarry/content';
-import { findGuestView, findManifest, findViewWhenSigned, type FoundManifest } from '@quarry/download';
+import { findRawImage, findManifest, findRawImageWhenSigned, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, PreparedDisks } from '@quarry/gateway';
 import type { Abortable } from '@quarry/runtime';
 import { tokensIn } from '../nova-api.ts';
@@ -10,7 +10,7 @@ import { downloadOf, findObstacle, isStale } from './decide.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { searchInTime, STEPS_PER_STALL, type TimedStep } from './run-preparation.ts';
 
-const NO_VIEW = 'no seeder has made its raw image';
+const NO_RAW_IMAGE = 'no seeder has made its raw image';
 const NO_ACCESS =
   'a seeder has signed it, but has not let this host read it. The seeder must check the token of Nova with Glance first';
 
@@ -19,8 +19,8 @@ export type Requester = Omit<Parameters<PreparedDisks['plan']>[1], 'signal'>;
 
 export interface DiskPlan {
   readonly image: GlanceImage;
-  /** The guest view of the snapshot, as a seeder has signed it. */
-  readonly view: FoundManifest;
+  /** The raw image of the snapshot, as a seeder has signed it. */
+  readonly rawImage: FoundManifest;
   readonly instance: string;
   /** The image that the snapshot names as its original. Undefined unless Glance lets the caller read it. */
   readonly original: GlanceImage | undefined;
@@ -69,32 +69,32 @@ export async function planDisk(
   const details = await step(async (options) => await deps.nova?.show(instance, caller, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
-  const view = await awaitView(deps, image, { client, signal });
-  if (view.manifest.imageBytes > maxDiskBytesOf(details))
+  const rawImage = await awaitRawImage(deps, image, { client, signal });
+  if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
     throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
   // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
   const original = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
-  return { image, view, instance, original };
+  return { image, rawImage, instance, original };
 }
 
 /**
- * Finds the guest view of an image. If there is none, it waits while a seeder works towards it.
- * @throws ObstacleError if the seeder has signed the image, and this host gets no view; as `Swarm.awaitSignature`
+ * Finds the raw image of an image. If there is none, it waits while a seeder works towards it.
+ * @throws ObstacleError if the seeder has signed the image, and this host gets no raw image; as `Swarm.awaitSignature`
  */
-export async function awaitView(
+export async function awaitRawImage(
   deps: PreparerDeps,
   image: GlanceImage,
   { client, signal }: Abortable & Pick<SignatureWait, 'client'>,
 ): Promise<FoundManifest> {
-  const found = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, signal }));
+  const found = await searchInTime(deps, () => findRawImage(deps, image, { searchMs: 0, signal }));
   if (found) return found;
   const wait = { client, stallMs: STEPS_PER_STALL * deps.planMs, limitBytesPerSecond: deps.originLimit?.(), signal };
   let report: SignatureReport | undefined;
-  const view = await findViewWhenSigned(deps, image, { ...wait, onSigned: (signed) => void (report = signed) });
-  if (view) return view;
-  if (report?.reason) throw new ObstacleError(slowBySeeder(report.obstacle, `${NO_VIEW}: ${report.reason}`));
+  const rawImage = await findRawImageWhenSigned(deps, image, { ...wait, onSigned: (signed) => void (report = signed) });
+  if (rawImage) return rawImage;
+  if (report?.reason) throw new ObstacleError(slowBySeeder(report.obstacle, `${NO_RAW_IMAGE}: ${report.reason}`));
   const file = await findManifest(deps, image, { searchMs: 0, signal });
   throw new ObstacleError(
-    file ? slowBySeeder(undefined, NO_VIEW) : slowBecause('seeder-settings', NO_ACCESS, 'if-repeated'),
+    file ? slowBySeeder(undefined, NO_RAW_IMAGE) : slowBecause('seeder-settings', NO_ACCESS, 'if-repeated'),
   );
 }

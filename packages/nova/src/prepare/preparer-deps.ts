@@ -23,8 +23,8 @@ export type PreparerDeps = ImageFileDeps &
     /** Undefined: no disks are prepared. */
     readonly nova: NovaApi | undefined;
     readonly lazyFiles: Pick<LazyFiles, 'open'>;
-    /** Whether an operator has brought the image to this host, but not this guest view of it. */
-    readonly isBroughtWithoutView: (image: ImageRef, view: Manifest) => Promise<boolean>;
+    /** Whether an operator has brought the image to this host, but not this raw image of it. */
+    readonly isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => Promise<boolean>;
     readonly observer: PreparerObserver;
     readonly settings: PreparerSettings;
     /** The limit on reads from Glance in bytes per second. Default: none. */

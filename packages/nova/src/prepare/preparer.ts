@@ -1,6 +1,6 @@
 import { join, resolve } from 'node:path';
 import type { ImageRef } from '@quarry/content';
-import { findGuestView, type FoundManifest } from '@quarry/download';
+import { findRawImage, type FoundManifest } from '@quarry/download';
 import type { GlanceImage, Preparation, PreparedDisks } from '@quarry/gateway';
 import { setRecent, within, type Abortable } from '@quarry/runtime';
 import { tokensIn, type Tokens } from '../nova-api.ts';
@@ -26,7 +26,7 @@ import { runPreparation, searchInTime, type RunOptions, type TimedStep } from '.
 interface Plan {
   readonly image: GlanceImage;
   readonly request: string;
-  readonly view: FoundManifest;
+  readonly rawImage: FoundManifest;
   readonly lazyObstacle: string | undefined;
   /** Undefined: Nova gets only the base file. */
   readonly disk?: DiskPlan;
@@ -88,7 +88,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
   const clients = new Map<ImageRef, Client>();
 
   async function run(plan: Plan, options: RunOptions): Promise<boolean> {
-    const { image, request, view, lazyObstacle, disk, tokens } = plan;
+    const { image, request, rawImage, lazyObstacle, disk, tokens } = plan;
     const client = clients.get(image.ref);
     if (client?.request !== request || client.isRunning) return false;
     clients.set(image.ref, { ...client, isRunning: true });
@@ -107,7 +107,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
           const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle, onNoBase }, place, placing);
           return observer.preparedDisk(image, { fetchedBytes, durationMs: clock.now() - startedAtMs });
         }
-        const provided = await provideBaseFile(timed, { image, origin, view, lazyObstacle }, place, placing);
+        const provided = await provideBaseFile(timed, { image, origin, rawImage, lazyObstacle }, place, placing);
         observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
       },
       onFailed(error, isCut) {
@@ -165,7 +165,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
         const disk = await planDisk({ ...traced, planMs }, image, onHost, { step, signal });
         trace.hasDisk = true;
         const tokens = tokensIn(requester.caller.headers);
-        return asPreparation({ disk, tokens, view: disk.view, lazyObstacle: outlook.lazyObstacle });
+        return asPreparation({ disk, tokens, rawImage: disk.rawImage, lazyObstacle: outlook.lazyObstacle });
       }
     } catch (error) {
       trace.error ??= error;
@@ -209,13 +209,13 @@ async function lookAtDisks(
 async function planBase(deps: PreparerDeps, image: GlanceImage, outlook: BaseOutlook, options: Abortable) {
   const obstacle = outlook.mayBeKernel ? 'Nova may use it as a kernel or a ramdisk' : findBaseObstacle(image);
   if (obstacle !== undefined) throw new Error(obstacle);
-  const view = await searchInTime(deps, () => findGuestView(deps, image, { searchMs: 0, ...options }));
-  if (!view) throw new Error('no seeder has made its raw image');
-  if (await deps.isBroughtWithoutView(image.ref, view.manifest))
+  const rawImage = await searchInTime(deps, () => findRawImage(deps, image, { searchMs: 0, ...options }));
+  if (!rawImage) throw new Error('no seeder has made its raw image');
+  if (await deps.isBroughtWithoutRawImage(image.ref, rawImage.manifest))
     throw new Error('the image is prefetched or pinned here, and its raw image is not');
   // If this is an unshelve, Nova's rebase reads the whole file at once.
   const lazyObstacle = outlook.isInstanceHere ? 'it is the snapshot of an instance on this host' : outlook.lazyObstacle;
-  return { view, lazyObstacle };
+  return { rawImage, lazyObstacle };
 }
 
 function findHostObstacle({ settings }: PreparerDeps, outlook: BaseOutlook): Error | undefined {

@@ -22,7 +22,7 @@ export interface WantedFile extends Pick<WholeFileOptions, 'prefill'> {
   readonly image: GlanceImage;
   /** See `GlanceFile.origin`. Not for a part of a `download`, whose caller chooses the sources. */
   readonly origin?: GlanceOrigin | undefined;
-  readonly view: FoundManifest;
+  readonly rawImage: FoundManifest;
   /** Why the file cannot be lazy. */
   readonly lazyObstacle: string | undefined;
   /** Set if no guest is expected to read the file. */
@@ -47,8 +47,8 @@ export async function provideBaseFile(
   place: (file: BaseFile) => Promise<unknown>,
   { signal }: Abortable,
 ): Promise<ProvidedFile> {
-  const { image, origin, view, idle } = wanted;
-  const file = { image: image.ref, rawBytes: view.manifest.imageBytes };
+  const { image, origin, rawImage, idle } = wanted;
+  const file = { image: image.ref, rawBytes: rawImage.manifest.imageBytes };
   if (deps.settings.isLazy || idle) {
     const isPlaced = await placeLazyFile(deps, wanted, (name) => place({ ...file, name, isLazy: true }), { signal });
     if (isPlaced) return { isLazy: true, fetchedBytes: 0 };
@@ -59,7 +59,7 @@ export async function provideBaseFile(
     return { isLazy: false, fetchedBytes: receivedOf(bytes().bytesBySource) };
   };
   if (wanted.download) return await provideWhole(wanted.download);
-  const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(view.manifest), signal } as const;
+  const start = { image: image.ref, via: 'base', totalBytes: dataBytesOf(rawImage.manifest), signal } as const;
   return await deps.downloads.run(start, async (download) => {
     // Many hosts want a public image at once. They wait for a seeder, so that the store sends it only once.
     // The base image of an unshelve has no origin. It does not wait for a seeder that is away.
@@ -72,12 +72,12 @@ export async function provideBaseFile(
 
 async function placeWholeFile(
   deps: PreparerDeps,
-  { view, prefill }: WantedFile,
+  { rawImage, prefill }: WantedFile,
   place: (name: string) => Promise<unknown>,
   options: Abortable & Pick<WholeFileOptions, 'follow'>,
 ): Promise<void> {
   const directory = novaLazyDirectory(deps.settings.instancesPath);
-  const path = await downloadBaseFile(deps, view, { ...options, directory, prefill });
+  const path = await downloadBaseFile(deps, rawImage, { ...options, directory, prefill });
   try {
     await place(basename(path));
   } catch (error) {
@@ -89,7 +89,7 @@ async function placeWholeFile(
 /** Resolves to false, and logs why, if the file must be whole. */
 async function placeLazyFile(
   { lazyFiles, logger, settings }: PreparerDeps,
-  { image: { ref: image }, view, lazyObstacle, idle }: WantedFile,
+  { image: { ref: image }, rawImage, lazyObstacle, idle }: WantedFile,
   place: (name: string) => Promise<unknown>,
   { signal }: Abortable,
 ): Promise<boolean> {
@@ -101,7 +101,7 @@ async function placeLazyFile(
   if (lazyObstacle !== undefined) return decline(lazyObstacle);
   const owner = { directory: novaLazyDirectory(settings.instancesPath), label: image };
   const opened = await lazyFiles
-    .open(view, { ...owner, timeoutMs: settings.readTimeoutMs, headBytes: HEAD_BYTES, idle, signal })
+    .open(rawImage, { ...owner, timeoutMs: settings.readTimeoutMs, headBytes: HEAD_BYTES, idle, signal })
     .catch(decline);
   if (!opened) return false;
   try {

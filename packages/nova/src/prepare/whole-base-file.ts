@@ -12,25 +12,25 @@ export interface WholeFileOptions extends AbortOptions {
 }
 
 /**
- * Downloads a guest view into a file in `directory`. Resolves as `ImageFile.link`. If the disk becomes full, the new
+ * Downloads a raw image into a file in `directory`. Resolves as `ImageFile.link`. If the disk becomes full, the new
  * chunks are deleted: Nova needs the space for its own download.
  * @throws as `ImageFile.link`
  */
 export async function downloadBaseFile(
   deps: ImageFileDeps,
-  view: FoundManifest,
+  rawImage: FoundManifest,
   { directory, follow, prefill, signal }: WholeFileOptions,
 ): Promise<string> {
   try {
-    return await freeingSpace(deps.cache, view.manifest, async () => {
-      await using file = openImageFile(deps, view, { cacheFile: { directory } });
+    return await freeingSpace(deps.cache, rawImage.manifest, async () => {
+      await using file = openImageFile(deps, rawImage, { cacheFile: { directory } });
       follow?.(file);
       await prefill?.(file);
       return await file.link({ signal });
     });
   } catch (error) {
     if (!isNoSpace(error)) throw error;
-    const message = `there is no space for ${view.record.ref} in ${directory}. Free some space`;
+    const message = `there is no space for ${rawImage.record.ref} in ${directory}. Free some space`;
     throw new ImageError('IMAGE_NO_SPACE', message, { cause: error, canRetry: true });
   }
 }

@@ -78,7 +78,7 @@ const BY_SEEDER: ReadonlyMap<unknown, Kind> = new Map<unknown, Kind>([
   ['account', ['seeder-account', 'at-once']],
   ['forbidden', ['seeder-account', 'if-repeated']],
   ['origin', ['seeder-settings']],
-  ['no-views', ['seeder-settings', 'at-once']],
+  ['no-raw-images', ['seeder-settings', 'at-once']],
   // Only a download that succeeds can warn. Glance has the snapshot then, so the seeder has asked another Glance.
   ['unknown-image', ['seeder-settings', 'at-once']],
   ['image', ['snapshot']],

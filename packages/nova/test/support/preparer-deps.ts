@@ -23,7 +23,7 @@ export function preparerDepsOf(
     nova: undefined,
     hasSeeder: () => true,
     room: { reserveInCache: async () => ({ [Symbol.dispose]() {} }), fitsOnDisk: async () => true },
-    isBroughtWithoutView: async () => false,
+    isBroughtWithoutRawImage: async () => false,
     observer: { placedBase() {}, preparedDisk() {}, declined() {} },
     planMs: 100_000,
   };

@@ -1,4 +1,4 @@
-/** Pins the guest view of each incomplete lazy file on the seeders, and renews these pins. */
+/** Pins the raw image of each incomplete lazy file on the seeders, and renews these pins. */
 import { publicDomain, type ImageRecord, type PeerId } from '@quarry/content';
 import { createKeyedSemaphore, errorCode, unlessAborted } from '@quarry/runtime';
 import type { Abortable, AbortOptions } from '@quarry/runtime';
@@ -17,14 +17,16 @@ export interface LazyPinsDeps extends FollowDeps {
 }
 
 export interface LazyPin {
-  /** Resolves to true as soon as a seeder keeps the whole view. False: all have refused, or do not answer in time. */
+  /**
+   * Resolves to true as soon as a seeder keeps the whole raw image. False: all have refused, or do not answer in time.
+   */
   isKept(options?: AbortOptions): Promise<boolean>;
   /** This host needs no more chunks. Has no effect while the daemon stops. */
   release(): void;
 }
 
-/** The pins of one view. All its lazy files share them. */
-interface PinnedView {
+/** The pins of one raw image. All its lazy files share them. */
+interface PinnedRawImage {
   readonly pin: WantedPin;
   readonly released: AbortController;
   readonly firstAnswer: PromiseWithResolvers<void>;
@@ -40,66 +42,67 @@ const MAX_REMOVAL_PAUSE_MS = 600_000;
 /** A failed request is no answer for this long. A seeder refuses a host until the tracker has announced that host. */
 const FIRST_ANSWER_MS = 1500;
 
-/** Returns the function that pins a view. Call it again after each start of the daemon. */
+/** Returns the function that pins a raw image. Call it again after each start of the daemon. */
 export function createLazyPins(deps: LazyPinsDeps, closing: Abortable): (record: ImageRecord) => LazyPin {
-  const views = new Map<string, PinnedView>();
-  /** A removal must not overtake a later request for the same view. */
+  const rawImages = new Map<string, PinnedRawImage>();
+  /** A removal must not overtake a later request for the same raw image. */
   const inOrder = createKeyedSemaphore(1);
 
-  const follow = async (key: string, view: PinnedView): Promise<void> => {
-    const signal = AbortSignal.any([closing.signal, view.released.signal]);
-    await inOrder(key, () => renewUntilReleased(deps, view, { signal }));
-    view.firstAnswer.resolve();
-    const remove = [nameOfPin(view.pin)];
+  const follow = async (key: string, rawImage: PinnedRawImage): Promise<void> => {
+    const signal = AbortSignal.any([closing.signal, rawImage.released.signal]);
+    await inOrder(key, () => renewUntilReleased(deps, rawImage, { signal }));
+    rawImage.firstAnswer.resolve();
+    const remove = [nameOfPin(rawImage.pin)];
     for (let pauseMs = MIN_PAUSE_MS; pauseMs < MAX_REMOVAL_PAUSE_MS && !closing.signal.aborted; pauseMs *= 2) {
-      if (views.has(key)) return;
+      if (rawImages.has(key)) return;
       const removal = async (): Promise<boolean> =>
-        views.has(key) || (await requestFromSeeders(deps, (seeder) => deps.requestPins(seeder, { remove }, closing)));
+        rawImages.has(key) ||
+        (await requestFromSeeders(deps, (seeder) => deps.requestPins(seeder, { remove }, closing)));
       if (await inOrder(key, removal)) return;
       await sleepUnlessAborted(deps.clock, pauseMs, closing);
     }
   };
-  const begin = (key: string, record: ImageRecord): PinnedView => {
-    const view: PinnedView = {
+  const begin = (key: string, record: ImageRecord): PinnedRawImage => {
+    const rawImage: PinnedRawImage = {
       pin: { owner: 'lazy', record, lifeMs: MAX_MEMBER_LIFE_MS },
       released: new AbortController(),
       firstAnswer: Promise.withResolvers(),
       keepingSeeders: new Set(),
       users: 0,
     };
-    views.set(key, view);
-    follow(key, view).catch((error: unknown) => deps.logger.error('cannot pin a raw image', { error }));
-    return view;
+    rawImages.set(key, rawImage);
+    follow(key, rawImage).catch((error: unknown) => deps.logger.error('cannot pin a raw image', { error }));
+    return rawImage;
   };
 
   return (record) => {
     const key = `${record.manifest} ${record.ref}`;
-    const view = views.get(key) ?? begin(key, record);
-    view.users += 1;
+    const rawImage = rawImages.get(key) ?? begin(key, record);
+    rawImage.users += 1;
     let isReleased = false;
     return {
       async isKept(options = {}) {
-        await unlessAborted(view.firstAnswer.promise, options);
-        return view.keepingSeeders.size > 0;
+        await unlessAborted(rawImage.firstAnswer.promise, options);
+        return rawImage.keepingSeeders.size > 0;
       },
       release() {
         if (isReleased) return;
         isReleased = true;
-        view.users -= 1;
-        if (view.users > 0) return;
-        views.delete(key);
-        view.released.abort(new Error('the lazy file is complete'));
+        rawImage.users -= 1;
+        if (rawImage.users > 0) return;
+        rawImages.delete(key);
+        rawImage.released.abort(new Error('the lazy file is complete'));
       },
     };
   };
 }
 
-async function renewUntilReleased(deps: LazyPinsDeps, view: PinnedView, { signal }: Abortable): Promise<void> {
+async function renewUntilReleased(deps: LazyPinsDeps, rawImage: PinnedRawImage, { signal }: Abortable): Promise<void> {
   const { clock } = deps;
-  const { pin, keepingSeeders, firstAnswer } = view;
+  const { pin, keepingSeeders, firstAnswer } = rawImage;
   const answerByMs = clock.now() + FIRST_ANSWER_MS;
-  // A report can make a seeder read a private image from the store again. If no seeder has ever kept the view, the file
-  // does not become lazy, and this host reads the store itself.
+  // A report can make a seeder read a private image from the store again. If no seeder has ever kept the raw image, the
+  // file does not become lazy, and this host reads the store itself.
   let mayReport = pin.record.domain === publicDomain;
   // The request is not aborted by a release, because the removal could then overtake it.
   const renew = async (seeder: PeerId): Promise<void> => {
@@ -112,7 +115,7 @@ async function renewUntilReleased(deps: LazyPinsDeps, view: PinnedView, { signal
   for (let pauseMs = MIN_PAUSE_MS; !signal.aborted; ) {
     const isAnswered = await requestFromSeeders(deps, renew);
     const isKept = deps.seeders().some((seeder) => keepingSeeders.has(seeder));
-    // A seeder with another manifest of the view can keep this one only after it has copied the chunks.
+    // A seeder with another manifest of the raw image can keep this one only after it has copied the chunks.
     if (!isKept && mayReport && !signal.aborted) deps.reportNoSource(pin.record);
     if (isAnswered || clock.now() >= answerByMs) firstAnswer.resolve();
     const isDone = isAnswered && isKept;

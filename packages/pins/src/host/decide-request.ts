@@ -1,5 +1,5 @@
 /** Decides whether a host accepts the request for a new pin. Pure. `decide-space.ts` decides about its size later. */
-import { isGuestView } from '@quarry/content';
+import { isRawImage } from '@quarry/content';
 import type { ImageRecord } from '@quarry/content';
 import { ownerRules } from '../pin.ts';
 import type { WantedPin } from '../pin.ts';
@@ -23,10 +23,10 @@ export function findObstacle({ owner, record }: WantedPin, from: Requester, host
   if (requester === 'trusted' && !from.isTrusted)
     return 'only a seeder can request such a pin. Run the command on a seeder';
   if (host.pinCount >= maxPins) return `this host takes at most ${maxPins} such pins`;
-  // The seeder has this view already, so the signature and the state of the image do not matter.
+  // The seeder has this raw image already, so the signature and the state of the image do not matter.
   if (owner === 'lazy') return undefined;
   if (host.isDraining) return 'this host takes no new images';
-  if (isGuestView(record.ref)) return 'only a lazy file pins a raw image';
+  if (isRawImage(record.ref)) return 'only a lazy file pins a raw image';
   if (!host.isSigned(record)) return 'no seeder of this cluster has signed the image';
   if (host.hasTombstone(record)) return 'the image was deleted';
   return undefined;

@@ -1,7 +1,7 @@
 /** Brings the chunks that a shelved snapshot shares with public images to the host of its copy. */
 import { intersect, receivedOf } from '@quarry/content';
 import type { ImageRef, PackId, PackWant } from '@quarry/content';
-import { fillFromCopy, findPublicView, openImageFile, type ManifestDeps } from '@quarry/download';
+import { fillFromCopy, findPublicRawImage, openImageFile, type ManifestDeps } from '@quarry/download';
 import type { Abortable } from '@quarry/runtime';
 import { missingChunksOf, segmentsOf, totalBytesOf, wholeSegmentsOf, type PinNeeds } from './decide-space.ts';
 import type { FillDeps, FillPolicy } from './fill-work.ts';
@@ -84,10 +84,10 @@ async function takeFromBaseFile(deps: BaseDeps, { baseImage }: WantedBase, packs
   await using copy = baseImage && (await deps.openBaseFile(baseImage));
   if (!copy || !baseImage) return;
   try {
-    const view = await findPublicView(deps, baseImage, options);
-    if (!view) return;
-    await using file = openImageFile(deps, view);
-    await fillFromCopy(deps, file, { fd: copy.fd, ranges: rangesInPacks(view.manifest, packs) }, options);
+    const rawImage = await findPublicRawImage(deps, baseImage, options);
+    if (!rawImage) return;
+    await using file = openImageFile(deps, rawImage);
+    await fillFromCopy(deps, file, { fd: copy.fd, ranges: rangesInPacks(rawImage.manifest, packs) }, options);
   } catch (error) {
     options.signal.throwIfAborted();
     deps.logger.info('cannot use a base file of Nova, so its chunks come from other hosts', {

@@ -1,8 +1,8 @@
 /**
- * The work of a seeder for the lazy file of a host: it keeps the guest view, also after the image is deleted. The
+ * The work of a seeder for the lazy file of a host: it keeps the raw image, also after the image is deleted. The
  * record goes with the image, so only hosts that have the manifest already can still read the chunks.
  */
-import { countChunks, isGuestView, isOfImage, limits } from '@quarry/content';
+import { countChunks, isRawImage, isOfImage, limits } from '@quarry/content';
 import type { ImageCatalog, PackId, PackCache } from '@quarry/content';
 import type { FoundManifest, Trust } from '@quarry/download';
 import { isAllPresent, rangeOf, removeUnnamedPacks } from '@quarry/image';
@@ -26,24 +26,24 @@ export function createLazyWork(deps: LazyDeps): PinWork {
   return {
     async complete(job) {
       // A host may also join after the deletion, because it can have a new identity.
-      const packs = findSameView(job.savedPins(), job.pin)?.packs ?? (await findWholeView(deps, job));
+      const packs = findSameRawImage(job.savedPins(), job.pin)?.packs ?? (await findWholeRawImage(deps, job));
       const bytes = bytesOf(cache, packs);
       job.showProgress(() => ({ wantedBytes: bytes, presentBytes: Math.min(bytes, bytesOf(cache, packs)) }));
       if (!job.record) return undefined;
       await job.save(packs);
       if (packs.some((pack) => !cache.present(pack))) throw refusal('the image was deleted');
       // The cache may have evicted chunks until the pin was saved, and their packs stay known.
-      if (await findListed(deps, job.pin)) await findWholeView(deps, job);
+      if (await findListed(deps, job.pin)) await findWholeRawImage(deps, job);
       return undefined;
     },
     async cleanUp({ pin, packs }, others) {
-      if (packs.length === 0 || findSameView(others(), pin) || deps.hasLostRecords()) return;
+      if (packs.length === 0 || findSameRawImage(others(), pin) || deps.hasLostRecords()) return;
       if (!(await findListed(deps, pin))) await removeUnnamedPacks(deps);
     },
   };
 }
 
-function findSameView(saved: Iterable<SavedPin>, { image, manifest }: Pin): SavedPin | undefined {
+function findSameRawImage(saved: Iterable<SavedPin>, { image, manifest }: Pin): SavedPin | undefined {
   for (const other of saved) {
     const { pin } = other;
     if (pin.owner === 'lazy' && pin.manifest === manifest && pin.image === image) return other;
@@ -51,14 +51,14 @@ function findSameView(saved: Iterable<SavedPin>, { image, manifest }: Pin): Save
   return undefined;
 }
 
-/** Only a host that has read the view knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
-async function findWholeView(
+/** Only a host that has read the raw image knows its key and the id of its manifest. @throws PinError PIN_REFUSED */
+async function findWholeRawImage(
   { cache, catalog, trust, restored }: LazyDeps,
   { pin, record }: PinJob,
 ): Promise<readonly PackId[]> {
   const found =
     (await findListed({ catalog, trust }, pin)) ?? restored().find(({ manifest }) => manifest.id === pin.manifest);
-  const isProven = found && record && isGuestView(record.ref) && isOfImage(found.record)(record);
+  const isProven = found && record && isRawImage(record.ref) && isOfImage(found.record)(record);
   if (isProven && isAllPresent(cache, found.manifest, rangeOf(found.manifest.imageBytes))) return found.manifest.packs;
   throw refusal('this seeder does not have the whole raw image');
 }

@@ -1,5 +1,5 @@
 /** The work of the pins of an operator. They keep what this host has of an image, and fetch nothing. */
-import { possibleViewRef } from '@quarry/content';
+import { possibleRawImageRef } from '@quarry/content';
 import type { ImageCatalog, ImageRef, Manifest, PackDescriptor, PackId, PackCache } from '@quarry/content';
 import { dataBytesOf } from '@quarry/image';
 import { refusal } from '../pin-error.ts';
@@ -36,10 +36,10 @@ export function createLocalWork({ cache, catalog }: LocalDeps): PinWork {
   };
 }
 
-/** The latest manifests that this host has of an image and of its guest view, in this order. */
+/** The latest manifests that this host has of an image and of its raw image, in this order. */
 export async function findLocalManifests(catalog: LocalDeps['catalog'], image: ImageRef): Promise<readonly Manifest[]> {
   const manifests: Manifest[] = [];
-  for (const ref of [image, possibleViewRef(image) ?? []].flat()) {
+  for (const ref of [image, possibleRawImageRef(image) ?? []].flat()) {
     const [record] = await catalog.findRecords(ref);
     const manifest = record && (await catalog.findManifest(record.manifest));
     if (manifest) manifests.push(manifest);

@@ -1,6 +1,6 @@
 /**
  * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder: Glance's
- * file and its guest view, each with its record and its chunks. The public chunks belong to base images. All copies on a
+ * file and its raw image, each with its record and its chunks. The public chunks belong to base images. All copies on a
  * host share them, and they stay when Glance deletes the base image.
  */
 import { imageKeyOf } from '@quarry/content';
@@ -15,20 +15,20 @@ import { fillBase, type BaseDeps, type BasePolicy } from './fill-base.ts';
 import { fetchMissing, MAX_DESCRIBED, sliceRanges, type FillPolicy } from './fill-work.ts';
 import { keyOfPin, type SavedPin } from './pin-table.ts';
 import type { PinJob, PinWork } from './pin-work.ts';
-import { createViewSearch, type ViewSearch, type ViewSearchDeps } from './view-search.ts';
+import { createRawImageSearch, type RawImageSearch, type RawImageSearchDeps } from './raw-image-search.ts';
 
-export type SnapshotDeps = BaseDeps & ViewSearchDeps;
+export type SnapshotDeps = BaseDeps & RawImageSearchDeps;
 
 /** The speed at which a host copies shelved snapshots. That is an eighth of a link of 1 Gbit/s. */
 const SLOW_BYTES_PER_SECOND = 16 * 2 ** 20;
 /** A slow copy fetches about one segment at a time. */
 const SLICE_BYTES = 16 * 2 ** 20;
-/** Maximum time for which a pin stays `filling` while a seeder makes its view. The second copy waits meanwhile. */
-const VIEW_WAIT_MS = 30_000;
+/** Maximum time for which a pin stays `filling` while a seeder makes its raw image. The second copy waits meanwhile. */
+const RAW_IMAGE_WAIT_MS = 30_000;
 
 /**
  * Laws:
- * - The private chunks of the file alone spare the store. So a pin that cannot get the view or the base image
+ * - The private chunks of the file alone spare the store. So a pin that cannot get the raw image or the base image
  *   is complete with a remark, and tries again later.
  * - The records and the chunks of a complete pin survive a power failure.
  */
@@ -36,7 +36,7 @@ export class SnapshotWork implements PinWork {
   readonly #deps: SnapshotDeps;
   readonly #policy: FillPolicy;
   readonly #basePolicy: BasePolicy;
-  readonly #findView: ViewSearch;
+  readonly #findRawImage: RawImageSearch;
   readonly #describing = createSemaphore(MAX_DESCRIBED);
   /** Keeps the descriptors of public packs in a full cache. By the key of the pin, then by the manifest's id. */
   readonly #references = new Map<string, Map<string, PackReference>>();
@@ -47,7 +47,7 @@ export class SnapshotWork implements PinWork {
     this.#policy = createSlowPolicy(pace);
     // The pin of a new snapshot must not wait behind the long copy of another one.
     this.#basePolicy = { downloading: createSemaphore(1), pace };
-    this.#findView = createViewSearch(deps);
+    this.#findRawImage = createRawImageSearch(deps);
   }
 
   async complete(job: PinJob): Promise<string | undefined> {
@@ -61,8 +61,10 @@ export class SnapshotWork implements PinWork {
       if (remark === undefined) job.repeatLater();
       remark ??= `this copy lacks ${lack}: ${messageOf(error)}`;
     };
-    const view = await this.#copyView(job, file).catch(noteLack('the raw image, so a fast unshelve needs a seeder'));
-    await this.#copyBase(job, view ? [file, view] : [file]).catch(noteLack('blocks of its base image'));
+    const rawImage = await this.#copyRawImage(job, file).catch(
+      noteLack('the raw image, so a fast unshelve needs a seeder'),
+    );
+    await this.#copyBase(job, rawImage ? [file, rawImage] : [file]).catch(noteLack('blocks of its base image'));
     await this.#deps.cache.sync();
     return remark;
   }
@@ -73,28 +75,28 @@ export class SnapshotWork implements PinWork {
     this.#references.delete(key);
   }
 
-  /** Rejects with the reason why this host cannot have the whole view now. */
-  async #copyView(job: PinJob, file: NeededImage): Promise<NeededImage> {
+  /** Rejects with the reason why this host cannot have the whole raw image now. */
+  async #copyRawImage(job: PinJob, file: NeededImage): Promise<NeededImage> {
     const { signal } = job;
-    const waitMs = job.isComplete ? Infinity : VIEW_WAIT_MS;
-    const found = await this.#findView(file.found.record, { waitMs, signal });
-    const view = await this.#describe(async () => found, { signal });
-    await this.#pin(job, view, [file]);
+    const waitMs = job.isComplete ? Infinity : RAW_IMAGE_WAIT_MS;
+    const found = await this.#findRawImage(file.found.record, { waitMs, signal });
+    const rawImage = await this.#describe(async () => found, { signal });
+    await this.#pin(job, rawImage, [file]);
 
-    // The seeder may have evicted the view. A wait for a source would delay all other copies of this host.
+    // The seeder may have evicted the raw image. A wait for a source would delay all other copies of this host.
     const lost = new AbortController();
     const reportNoSource = (): void => lost.abort(new Error('no host or seeder has its chunks'));
     const impatient = { ...this.#deps, swarm: { ...this.#deps.swarm, reportNoSource } };
     try {
-      await fetchMissing(impatient, view, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
+      await fetchMissing(impatient, rawImage, this.#policy, { signal: AbortSignal.any([signal, lost.signal]) });
     } finally {
-      if (lost.signal.aborted) await this.#requestView(file, { signal });
+      if (lost.signal.aborted) await this.#requestRawImage(file, { signal });
     }
-    return view;
+    return rawImage;
   }
 
   /** The seeder takes the file from this host, and converts it again. */
-  async #requestView({ found: { record } }: NeededImage, options: Abortable): Promise<void> {
+  async #requestRawImage({ found: { record } }: NeededImage, options: Abortable): Promise<void> {
     const { swarm } = this.#deps;
     const key = imageKeyOf(record);
     const [seeder] = swarm.seedersFor(record.ref);
@@ -134,7 +136,7 @@ export class SnapshotWork implements PinWork {
     await job.reserve(needs);
     job.showProgress(() => progressOf(needs, (pack) => cache.present(pack)));
     await listImage(this.#deps, added.found, { isDurable: true, signal });
-    // An earlier attempt may have pinned the view, which must stay while this attempt checks the file.
+    // An earlier attempt may have pinned the raw image, which must stay while this attempt checks the file.
     await job.save([...new Set([...job.savedPacks(), ...needs.chunks.keys()])]);
 
     const key = keyOfPin(job.pin);

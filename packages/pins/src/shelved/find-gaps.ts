@@ -50,7 +50,7 @@ export async function findGaps(
     // The tracker does not report parts of segments, and a copy may have only such parts of a retired base image.
     const isReady = lacking?.every(isPublic) === true && (lacking.length === 0 || deps.hasWholeCopy(snapshot.ref));
     const missing = file && partOf(file, onlyInStore);
-    // Without its guest view, a snapshot still arrives as Glance's file.
+    // Without its raw image, a snapshot still arrives as Glance's file.
     const isSpared = missing?.size === 0 || (needs !== undefined && partOf(needs, onlyInStore).size === 0);
     // Most stores cannot send parts of a file, so one missing chunk costs the whole file.
     return { snapshot, isReady, storeBytes: isReady || isSpared ? 0 : snapshot.imageBytes };

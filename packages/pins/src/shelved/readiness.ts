@@ -1,5 +1,5 @@
 /** Finds out what a mass unshelve would read from the store now. */
-import { possibleViewRef, publicDomain } from '@quarry/content';
+import { possibleRawImageRef, publicDomain } from '@quarry/content';
 import type { ImageRef, UsedChunks } from '@quarry/content';
 import { counted, formatBytes, isTimeout, unlessAborted, within } from '@quarry/runtime';
 import type { Abortable, Clock, Logger } from '@quarry/runtime';
@@ -21,13 +21,13 @@ export interface Readiness {
   readonly unaskedReads: UnaskedReads;
 }
 
-/** What a host reads in an unshelve: the file in Glance, or its guest view if the host prepares disks. */
-export type SnapshotForm = 'file' | 'view';
+/** What a host reads in an unshelve: the file in Glance, or its raw image if the host prepares disks. */
+export type SnapshotForm = 'file' | 'rawImage';
 
 export interface ReadinessDeps extends SnapshotCache, GapDeps {
   /** The forms that these hosts read. It asks each of them. */
   readonly requestForms: (options: Abortable) => Promise<ReadonlySet<SnapshotForm>>;
-  readonly isMakingView: (image: ImageRef) => boolean;
+  readonly isMakingRawImage: (image: ImageRef) => boolean;
   /** Unix time at which this seeder has last listed its origin. Undefined: never, or that list has failed. */
   readonly listedAtMs: () => number | undefined;
   /** The shelved snapshots that this seeder knows, signed or not. */
@@ -44,10 +44,10 @@ export interface ReadinessDeps extends SnapshotCache, GapDeps {
 
 interface KnownSnapshot {
   readonly snapshot: GlanceSnapshot;
-  /** Each is undefined if this seeder lacks its signed manifest. Without a view, all hosts read the file. */
+  /** Each is undefined if this seeder lacks its signed manifest. Without a raw image, all hosts read the file. */
   readonly file: UsedChunks | undefined;
-  readonly view: UsedChunks | undefined;
-  readonly isMakingView: boolean;
+  readonly rawImage: UsedChunks | undefined;
+  readonly isMakingRawImage: boolean;
 }
 
 /** Maximum time for which a caller waits for a new count. It gets the last one then. */
@@ -115,18 +115,18 @@ export function createReadiness(deps: ReadinessDeps, closing: Abortable): () => 
   };
 }
 
-/** The view of an uncompressed snapshot has the packs of its file. That of a compressed one has other packs. */
-function dependsOnForm({ file, view, isMakingView }: KnownSnapshot): boolean {
+/** The raw image of an uncompressed snapshot has the packs of its file. That of a compressed one has other packs. */
+function dependsOnForm({ file, rawImage, isMakingRawImage }: KnownSnapshot): boolean {
   if (!file) return false;
-  return view ? view.chunks.keys().some((pack) => !file.chunks.has(pack)) : isMakingView;
+  return rawImage ? rawImage.chunks.keys().some((pack) => !file.chunks.has(pack)) : isMakingRawImage;
 }
 
 /** The chunks that an unshelve on any of the hosts reads. Undefined: this seeder does not know them yet. */
 function needsIn(forms: ReadonlySet<SnapshotForm>, snapshot: KnownSnapshot): UsedChunks | undefined {
-  const { file, view } = snapshot;
-  if (!file || !forms.has('view') || !dependsOnForm(snapshot)) return file;
-  if (!view || !forms.has('file')) return view;
-  return unionOf([{ needs: file }, { needs: view }]);
+  const { file, rawImage } = snapshot;
+  if (!file || !forms.has('rawImage') || !dependsOnForm(snapshot)) return file;
+  if (!rawImage || !forms.has('file')) return rawImage;
+  return unionOf([{ needs: file }, { needs: rawImage }]);
 }
 
 /** A copy has all blocks of a private base image, but Nova still wants that image as the backing file of the disk. */
@@ -136,7 +136,7 @@ async function findAbsentBases(deps: ReadinessDeps, snapshots: readonly GlanceSn
   for (const ref of new Set(recent.flatMap(({ baseImage }) => baseImage ?? []))) {
     const base = deps.describe(ref);
     if (!base || base.domain === publicDomain) continue;
-    const forms = [ref, possibleViewRef(ref) ?? []].flat();
+    const forms = [ref, possibleRawImageRef(ref) ?? []].flat();
     // The record from the time when the image was public no longer counts.
     const isSigned = (await findSigned(deps, ref)).some(({ domain }) => domain !== publicDomain);
     const onHosts = isSigned ? await Promise.all(forms.map((form) => isOnHosts(deps, form, options))) : [];
@@ -176,12 +176,12 @@ async function* readGroups(
   for (const snapshot of snapshots) {
     const { ref } = snapshot;
     signal.throwIfAborted();
-    const viewRef = possibleViewRef(ref);
-    const isMakingView = deps.isMakingView(ref);
+    const rawImageRef = possibleRawImageRef(ref);
+    const isMakingRawImage = deps.isMakingRawImage(ref);
     const file = await readNeeds(deps, ref);
-    const view = file && viewRef && (await readNeeds(deps, viewRef));
-    group.push({ snapshot, isMakingView, file, view });
-    packs += (file?.chunks.size ?? 0) + (view?.chunks.size ?? 0);
+    const rawImage = file && rawImageRef && (await readNeeds(deps, rawImageRef));
+    group.push({ snapshot, isMakingRawImage, file, rawImage });
+    packs += (file?.chunks.size ?? 0) + (rawImage?.chunks.size ?? 0);
     if (packs < GROUP_PACKS) continue;
     yield group;
     group = [];

@@ -80,7 +80,7 @@ export class ShelvedCopies {
     this.#startedAtMs = deps.clock.now();
     this.#table = createSnapshotTable(deps);
     this.#fromStore = new StoreCopies(deps, this.#table, async (delivered, options) => {
-      this.#table.retain((image) => image !== delivered); // its guest view may be new
+      this.#table.retain((image) => image !== delivered); // its raw image may be new
       await this.#tryRound({ ...options, isUrgent: true });
     });
     const isKnown = (image: ImageRef): boolean => (deps.describe(image) ?? this.#offers.get(image)) !== undefined;

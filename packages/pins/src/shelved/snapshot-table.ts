@@ -1,5 +1,5 @@
 /** Remembers the record and the size of each snapshot. A round must not read thousands of manifests. */
-import { countChunks, possibleViewRef } from '@quarry/content';
+import { countChunks, possibleRawImageRef } from '@quarry/content';
 import type { ImageRecord, ImageRef, PackId, UsedChunks } from '@quarry/content';
 import { packSizesOf, sumOf, totalBytesOf, unionOf } from '../host/decide-space.ts';
 import type { PinStatus } from '../pin.ts';
@@ -48,7 +48,7 @@ export function createSnapshotTable(
   const find: SnapshotTable['find'] = async (image, pins) => {
     const isPinned = ({ manifest }: ImageRecord): boolean => pins.some((pin) => pin.manifest === manifest);
     const known = rows.get(image);
-    // A copy grows when its guest view is signed.
+    // A copy grows when its raw image is signed.
     const reportedBytes = Math.max(0, ...pins.map(({ wantedBytes }) => wantedBytes));
     if (known?.reportedBytes === reportedBytes && (pins.length === 0 || isPinned(known.record))) return known;
     const records = await findSigned(deps, image);
@@ -95,17 +95,17 @@ function closestTo(imageBytes: number, rows: readonly Row[]): Row | undefined {
 async function readSize(deps: SnapshotCache, image: ImageRef): Promise<Pick<Row, 'size' | 'privatePacks'> | undefined> {
   const file = await readNeeds(deps, image);
   if (!file) return undefined;
-  const viewRef = possibleViewRef(image);
-  const view = (viewRef && (await readNeeds(deps, viewRef))) ?? file;
+  const rawImageRef = possibleRawImageRef(image);
+  const rawImage = (rawImageRef && (await readNeeds(deps, rawImageRef))) ?? file;
   const isPrivate = (pack: PackId): boolean => deps.cache.access(pack)?.kind === 'secret';
   const select = ({ chunks, meanChunkBytes }: UsedChunks, which: (pack: PackId) => boolean): UsedChunks => ({
     chunks: new Map(chunks.entries().filter(([pack]) => which(pack))),
     meanChunkBytes,
   });
-  const both = unionOf([{ needs: file }, { needs: view }]);
+  const both = unionOf([{ needs: file }, { needs: rawImage }]);
   const own = select(both, isPrivate);
   // Snapshots share only the raw form of a compressed base image.
-  const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : view, (pack) => !isPrivate(pack)));
+  const basePacks = packSizesOf(select(own.chunks.size > 0 ? both : rawImage, (pack) => !isPrivate(pack)));
   const size = { bytes: totalBytesOf(own), basePacks, baseBytes: sumOf(basePacks.values()) };
   return { size, privatePacks: [...own.chunks.keys()] };
 }

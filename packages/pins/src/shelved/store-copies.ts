@@ -16,7 +16,7 @@ export interface StoreCopiesDeps extends SeederReadsDeps {
   readonly hosts: () => readonly CopyHost[];
   /** The shelved snapshots that this seeder knows, signed or not. */
   readonly snapshots: () => readonly GlanceSnapshot[];
-  readonly isMakingView: (image: ImageRef) => boolean;
+  readonly isMakingRawImage: (image: ImageRef) => boolean;
   readonly wantedCopies: () => number;
   readonly recentMs: number;
   /** See `decideReads`. */
@@ -126,12 +126,12 @@ export class StoreCopies {
 
   /** The result says why no copy of a snapshot may begin at the store now. */
   #createObstacleCheck({ hosts, hasSeenHosts }: ClusterFacts) {
-    const { hostList, isMakingView, wantedCopies, clock } = this.#deps;
+    const { hostList, isMakingRawImage, wantedCopies, clock } = this.#deps;
     const hasSeveralGroups = hostList.allGroups().size > 1;
     const groupsWithHosts = new Set(hosts.flatMap(({ isAvailable, group }) => (isAvailable ? group : [])));
     return ({ ref, stage, seeded, shelvedOn }: GlanceSnapshot, group: string | undefined): Unready | undefined => {
       const isNew = seeded !== undefined && clock.wallMs() - seeded.atMs < PIN_WITHIN_MS;
-      const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingView(ref));
+      const mayGetPin = ref !== this.reads.current && (stage === 'queued' || isNew || isMakingRawImage(ref));
       if (mayGetPin) return this.reads.findRefusal(ref) ?? COPYING;
       if (wantedCopies() < 2) return { reason: 'copies-off' };
       if (!hasSeenHosts) return { reason: 'hosts-away' };

@@ -8,7 +8,7 @@ import { manifestParts } from './manifest-parts.ts';
 import type { AdoptDeps } from './signing-port.ts';
 import { createSlack, unlessNoSource, withinSlack, type PacedOptions, type Slack } from './slack.ts';
 
-/** An image or a guest view as its record must describe it. */
+/** An image or a raw image as its record must describe it. */
 export type WantedImage = Pick<ImageRecord, 'ref' | 'imageBytes' | 'hash' | 'domain'>;
 
 /** Maximum number of manifests of one image that are tried. */
@@ -118,16 +118,16 @@ export async function signManifest(
   await keepShared(cache, manifest);
 }
 
-/** Takes over a guest view that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */
-export async function adoptView(
+/** Takes over a raw image that a seeder has signed. Undefined if the cluster lacks it, or chunks that are needed. */
+export async function adoptRawImage(
   deps: AdoptDeps,
-  view: ImageKey & { readonly domain: Domain },
+  rawImage: ImageKey & { readonly domain: Domain },
   { signal, needsChunks }: Abortable & { readonly needsChunks: boolean },
 ): Promise<Manifest | undefined> {
-  const slack = createSlack(view.domain);
-  for await (const manifest of signedManifests(deps, view, { signal })) {
-    if (needsChunks && !(await takeFromHosts(deps, view, manifest, { signal, slack, onBytes() {} }))) continue;
-    await signManifest(deps, view, manifest, { signal });
+  const slack = createSlack(rawImage.domain);
+  for await (const manifest of signedManifests(deps, rawImage, { signal })) {
+    if (needsChunks && !(await takeFromHosts(deps, rawImage, manifest, { signal, slack, onBytes() {} }))) continue;
+    await signManifest(deps, rawImage, manifest, { signal });
     return manifest;
   }
   return undefined;

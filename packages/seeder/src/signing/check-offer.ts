@@ -8,7 +8,7 @@ import {
   countChunks,
   decodeManifest,
   encodeManifest,
-  isGuestView,
+  isRawImage,
   isOfImage,
   limits,
   publicDomain,
@@ -29,7 +29,7 @@ function badOffer(reason: string): SeederError {
 }
 
 /**
- * `image` is what the origin states. The guest view of a raw image has the bytes of that image, so it is an offer too.
+ * `image` is what the origin states. The raw image of a raw image has the bytes of that image, so it is an offer too.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; the signal's reason
  */
 export async function requestOffered(
@@ -43,7 +43,7 @@ export async function requestOffered(
   const sent = await swarm.requestManifest(peer, record, { signal });
   signal.throwIfAborted();
   if (!sent) throw new SeederError('SEEDER_LATE_OFFER', 'the host did not send its manifest');
-  const manifest = isGuestView(record.ref) ? decodeManifest(encodeManifest({ ...sent, hash: image.hash })) : sent;
+  const manifest = isRawImage(record.ref) ? decodeManifest(encodeManifest({ ...sent, hash: image.hash })) : sent;
   if (!isOfKey(manifest, image)) throw badOffer('its manifest is that of another image');
   return manifest;
 }

@@ -85,7 +85,7 @@ export function readThrough(cache: PackCache, readAbsent: ReadChunks): CachedIma
   };
 }
 
-/** See `ViewMakerDeps.withHosts`. */
+/** See `RawImageMakerDeps.withHosts`. */
 export function withHosts(
   deps: Pick<AdoptDeps, 'cache' | 'swarm' | 'clock'>,
   domain: Domain,

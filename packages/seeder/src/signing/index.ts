@@ -1,5 +1,5 @@
 /** Gives each image one manifest, and signs it. Start at `sign-image.ts`. */
-export { adoptView } from './adopt-manifest.ts';
+export { adoptRawImage } from './adopt-manifest.ts';
 export { withHosts } from './host-reads.ts';
 export { openRestorer, type Restorer } from './restore-manifest.ts';
 export { createSeeding } from './seed-sources.ts';

@@ -35,7 +35,7 @@ interface SeedProgress {
   readonly totalBytes: number;
 }
 
-interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'viewMaker'> {
+interface SeedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'metrics' | 'logger' | 'clock' | 'rawImageMaker'> {
   readonly signing: Signing;
   readonly labels: { note(ref: ImageRef, image: OriginImage): void };
 }
@@ -84,7 +84,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, image);
-    if (!(await catalog.findRecords(image.ref)).length) await deps.viewMaker?.giveWay(image.imageBytes, image);
+    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.giveWay(image.imageBytes, image);
     const begunMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,

@@ -1,4 +1,4 @@
-import { publicDomain, refuseViewName } from '@quarry/content';
+import { publicDomain, refuseRawImageName } from '@quarry/content';
 import type { ImageRef, Manifest } from '@quarry/content';
 import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
@@ -13,7 +13,7 @@ import { createSlack } from './slack.ts';
 const MAX_REMEMBERED = 1024;
 
 export function createSigning(deps: SigningDeps): Signing {
-  const { cache, viewMaker, metrics } = deps;
+  const { cache, rawImageMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
   const running = new Map<ImageRef, SignProgress>();
   const lastStoreBytes = new Map<ImageRef, number>();
@@ -24,7 +24,7 @@ export function createSigning(deps: SigningDeps): Signing {
     lastStoreBytes,
     async signImage(origin, image, { signal = new AbortController().signal, ...options }) {
       const { ref, imageBytes, domain = publicDomain } = image;
-      refuseViewName(ref);
+      refuseRawImageName(ref);
       const progress = { leftBytes: imageBytes, storeBytes: 0, askedStoreAtMs: undefined, isQueued: false };
       const job: Job = {
         ...options,
@@ -50,7 +50,7 @@ export function createSigning(deps: SigningDeps): Signing {
       return signed;
     },
     retain(ref, manifest, image) {
-      const references = [cache.reference(manifest.packs), viewMaker?.keep(ref, manifest, image)];
+      const references = [cache.reference(manifest.packs), rawImageMaker?.keep(ref, manifest, image)];
       return {
         release() {
           for (const reference of references.splice(0)) reference?.release();
@@ -67,7 +67,7 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
     if (signed) return signed;
   }
   job.progress.isQueued = true;
-  await deps.viewMaker?.awaitOriginal(job.image, job);
+  await deps.rawImageMaker?.awaitOriginal(job.image, job);
   job.progress.isQueued = false;
   let lateError: unknown;
   for (const offer of job.offers ?? []) {

@@ -4,7 +4,7 @@ import type { SeederCalls, Trust } from '@quarry/download';
 import type { Downloads } from '@quarry/download/records';
 import type { Compute, IngestDeps } from '@quarry/image';
 import type { Abortable, AbortOptions, Random } from '@quarry/runtime';
-import type { ViewMaker } from '../views/view-port.ts';
+import type { RawImageMaker } from '../raw-images/raw-image-port.ts';
 import type { Slack } from './slack.ts';
 
 /**
@@ -20,7 +20,7 @@ import type { Slack } from './slack.ts';
 export interface Signing {
   /** @throws SeederError SEEDER_WITHDRAWN, SEEDER_NO_ROOM, SEEDER_NOT_NEEDED; as `ingestImage` and the origin */
   signImage(origin: Origin, image: OriginImage, options: SignOptions): Promise<SignedImage>;
-  /** Keeps a signed image and its guest view from eviction. A missing view is made only with `image`. */
+  /** Keeps a signed image and its raw image from eviction. A missing raw image is made only with `image`. */
   retain(ref: ImageRef, manifest: Manifest, image: OriginImage | undefined): PackReference;
   /** Bytes that were read, received or hashed since the start. Hosts wait while this number grows. */
   workedBytes(): number;
@@ -37,7 +37,7 @@ export interface SignProgress {
   storeBytes: number;
   /** Since when the origin owes the next bytes, by `Clock.now`. Undefined: the seeder does not wait for it. */
   askedStoreAtMs: number | undefined;
-  /** Whether it waits for the origin's limit or for a guest view. */
+  /** Whether it waits for the origin's limit or for a raw image. */
   isQueued: boolean;
 }
 
@@ -123,7 +123,7 @@ export interface AdoptDeps extends IngestDeps {
 
 export interface SigningDeps extends AdoptDeps {
   readonly originReads: RunningOriginReads;
-  readonly viewMaker?: ViewMaker | undefined;
+  readonly rawImageMaker?: RawImageMaker | undefined;
   readonly metrics: IngestMetrics;
 }
 

@@ -2,7 +2,7 @@
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRef, OriginImage } from '@quarry/content';
 import { createExpiringMap, type Abortable } from '@quarry/runtime';
-import type { ViewMaker } from '../views/view-port.ts';
+import type { RawImageMaker } from '../raw-images/raw-image-port.ts';
 import { wasReadUnasked, type WatchedImage } from '../watch-state.ts';
 import type { SeedQueue } from './seed-queue.ts';
 import type { ShowDeps, Verdict } from './show-image.ts';
@@ -10,7 +10,7 @@ import type { ShowDeps, Verdict } from './show-image.ts';
 interface CopyRequestsDeps extends Pick<ShowDeps, 'table' | 'seedService' | 'clock'> {
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
-  readonly viewMaker?: Pick<ViewMaker, 'isMaking'> | undefined;
+  readonly rawImageMaker?: Pick<RawImageMaker, 'isMaking'> | undefined;
 }
 
 const WORKING: Verdict = { state: 'working', reason: '' };
@@ -22,7 +22,7 @@ const ATTEMPTS = { keepMs: 600_000, maxWeight: 4096 };
  * - The store sends an image at most once for these requests, unless a read breaks off.
  */
 export function createCopyRequests(deps: CopyRequestsDeps, { signal }: Abortable): (key: ImageKey) => Promise<Verdict> {
-  const { table, queue, seedService, listed, viewMaker, clock } = deps;
+  const { table, queue, seedService, listed, rawImageMaker, clock } = deps;
   /** True while the requester does not know how its attempt has ended. */
   const attempts = createExpiringMap<ImageRef, boolean>(clock, ATTEMPTS);
   signal.addEventListener('abort', attempts.clear);
@@ -31,7 +31,7 @@ export function createCopyRequests(deps: CopyRequestsDeps, { signal }: Abortable
     const { ref } = key;
     if (table.find(ref)?.stage === 'seeded' && (await seedService.keep(ref, listed.get(ref), 'copy'))) {
       attempts.set(ref, false);
-      return viewMaker?.isMaking(ref) ? WORKING : { state: 'signed', reason: '' };
+      return rawImageMaker?.isMaking(ref) ? WORKING : { state: 'signed', reason: '' };
     }
     const image = table.find(ref);
     if (!image || !isOfImage(key)(image)) return WORKING; // Glance is asked again after a few seconds

@@ -2,19 +2,19 @@
  * A private image that the seeder has read for a host stays in the cache until a host has it. Otherwise it would
  * leave the store twice.
  */
-import { possibleViewRef } from '@quarry/content';
+import { possibleRawImageRef } from '@quarry/content';
 import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
 import { within, type Abortable } from '@quarry/runtime';
 import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 
-export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'viewMaker'> {
+export interface DeliveriesDeps extends Pick<SigningDeps, 'clock' | 'logger' | 'rawImageMaker'> {
   readonly signing: Signing;
-  /** Whether compute hosts have all private chunks of this signed image or guest view. */
+  /** Whether compute hosts have all private chunks of this signed image or raw image. */
   readonly isOnHosts: (ref: ImageRef, options: Abortable) => Promise<boolean>;
 }
 
 export interface Deliveries {
-  /** Keeps the image and its guest view from eviction. A download needs one of the two, and a copy needs both. */
+  /** Keeps the image and its raw image from eviction. A download needs one of the two, and a copy needs both. */
   begin(image: OriginImage, manifest: Manifest, options: { readonly isCopy: boolean }): void;
   end(ref: ImageRef): void;
   /** Asks the tracker which images have arrived, and lets these go. Never rejects. */
@@ -28,7 +28,7 @@ export interface Deliveries {
 const LONGEST = { ms: 600_000, bytesPerSecond: 2 ** 20 };
 const TRACKER_TIMEOUT_MS = 5000;
 
-export function createDeliveries({ signing, viewMaker, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
+export function createDeliveries({ signing, rawImageMaker, isOnHosts, clock, logger }: DeliveriesDeps): Deliveries {
   const running = new Map<ImageRef, PackReference & { readonly imageBytes: number; readonly isCopy: boolean }>();
   const end = (ref: ImageRef): void => {
     running.get(ref)?.release();
@@ -36,8 +36,8 @@ export function createDeliveries({ signing, viewMaker, isOnHosts, clock, logger 
   };
   const endFinished = async (options: Abortable): Promise<void> => {
     for (const [ref, { isCopy }] of running) {
-      const view = viewMaker && !viewMaker.findObstacle(ref) ? possibleViewRef(ref) : undefined;
-      const arrived = await Promise.all([ref, view ?? []].flat().map((form) => isOnHosts(form, options)));
+      const rawImage = rawImageMaker && !rawImageMaker.findObstacle(ref) ? possibleRawImageRef(ref) : undefined;
+      const arrived = await Promise.all([ref, rawImage ?? []].flat().map((form) => isOnHosts(form, options)));
       if (isCopy ? !arrived.includes(false) : arrived.includes(true)) end(ref);
     }
   };

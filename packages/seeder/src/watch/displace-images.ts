@@ -11,7 +11,7 @@ interface DisplaceDeps {
 const REASON = 'the cache is full, and the raw image of a public image needs the room. Raise cache.maxBytes';
 
 /**
- * Frees `missingBytes` for a guest view of the operator: first from data that nothing keeps, then from community
+ * Frees `missingBytes` for a raw image of the operator: first from data that nothing keeps, then from community
  * images. Does nothing if both free too little.
  */
 export async function displaceImages({ cache, table, seedService }: DisplaceDeps, missingBytes: number): Promise<void> {

@@ -6,7 +6,7 @@ import type { Reservation, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface RoomDeps extends Pick<SigningDeps, 'cache' | 'viewMaker'> {
+export interface RoomDeps extends Pick<SigningDeps, 'cache' | 'rawImageMaker'> {
   /** Bytes that the cache can take without evicting anything. Negative if it is too large. */
   readonly freeBytes: () => Promise<number>;
 }
@@ -58,14 +58,14 @@ async function makeRoom(
   if (sparedPart === 0 && neededBytes <= (await deps.freeBytes())) return;
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   await deliveries.endFinished();
-  const viewBytes = isKept ? ((await deps.viewMaker?.giveWay(neededBytes, image)) ?? 0) : 0;
+  const rawImageBytes = isKept ? ((await deps.rawImageMaker?.giveWay(neededBytes, image)) ?? 0) : 0;
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   const { missingBytes } = await measure(deps, neededBytes, sparedPart);
   // No user may keep an image of the operator out. A host then reads the rest of its image from the store.
   if (isKept && !image.isOfUser && missingBytes <= deliveries.bytes()) deliveries.endAll();
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   const message = 'the cache is too full or too small for it. Raise cache.maxBytes, or free disk space';
-  throw new SeederError('SEEDER_NO_ROOM', message, { details: { missingBytes: missingBytes - viewBytes } });
+  throw new SeederError('SEEDER_NO_ROOM', message, { details: { missingBytes: missingBytes - rawImageBytes } });
 }
 
 async function evictFor(deps: RoomDeps, neededBytes: number, sparedPart: number): Promise<boolean> {

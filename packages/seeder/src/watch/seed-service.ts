@@ -124,7 +124,7 @@ export function createSeedService(deps: SeedServiceDeps): SeedService {
 /** What must stay of a private image that was just signed in this way. */
 function needAfter(way: SignedImage['way'], demand: Demand): Need {
   if (demand === 'kept' || (demand === 'awaited' && way === 'cut')) return 'chunks';
-  return way === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'view';
+  return way === 'adopted' && demand !== 'awaited' ? 'descriptors' : 'rawImage';
 }
 
 async function isDeleted(

@@ -9,26 +9,26 @@ import type { Signing, SigningDeps } from '../signing/signing-port.ts';
 import { isPrivate } from '../watch-state.ts';
 import type { Deliveries } from './deliveries.ts';
 
-export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'viewMaker'> {
+export interface ServedDeps extends Pick<SigningDeps, 'cache' | 'catalog' | 'signer' | 'rawImageMaker'> {
   readonly signing: Signing;
 }
 
 /**
  * The parts of a private image that the seeder must have. Each includes those before it.
  * - `record`: nothing else is checked, because that is cheap enough for each list.
- * - `descriptors`: also the manifest. A missing guest view is adopted, or made from the cache.
- * - `view`: a missing guest view is also made from the chunks of hosts.
+ * - `descriptors`: also the manifest. A missing raw image is adopted, or made from the cache.
+ * - `rawImage`: a missing raw image is also made from the chunks of hosts.
  * - `chunks`: they stay for a delivery.
- * - `copy`: they stay until hosts have both the file and its guest view.
+ * - `copy`: they stay until hosts have both the file and its raw image.
  */
-export type Need = 'record' | 'descriptors' | 'view' | 'chunks' | 'copy';
+export type Need = 'record' | 'descriptors' | 'rawImage' | 'chunks' | 'copy';
 
 export interface ServedImages {
   ownRecord(ref: ImageRef): Promise<ImageRecord | undefined>;
   /** Serves an image that this seeder has just signed. */
   add(image: OriginImage, manifest: Manifest, need: Need): Promise<void>;
   /**
-   * Serves an image that this seeder has signed before. Resolves to false if a needed part is lost. A missing guest view
+   * Serves an image that this seeder has signed before. Resolves to false if a needed part is lost. A missing raw image
    * is made only with `listed`. Default need: `record`.
    */
   readonly keep: (ref: ImageRef, listed?: OriginImage, need?: Need) => Promise<boolean>;
@@ -53,7 +53,7 @@ function needsChunks(need: Need): boolean {
 }
 
 export function createServedImages(deps: ServedDeps, deliveries: Deliveries): ServedImages {
-  const { cache, catalog, signer, signing, viewMaker } = deps;
+  const { cache, catalog, signer, signing, rawImageMaker } = deps;
   const ofPublic = new Map<ImageRef, ServedPublic>();
   const ofPrivate = new Map<ImageRef, Served>();
 
@@ -80,7 +80,7 @@ export function createServedImages(deps: ServedDeps, deliveries: Deliveries): Se
   const addPrivate = async (ref: ImageRef, manifest: ManifestId, image: OriginImage | undefined, need: Need) => {
     remove(ref);
     ofPrivate.set(ref, { manifest, isDescribed: !!image });
-    if (image) await viewMaker?.make(image, { mayFetch: need === 'view' || needsChunks(need) });
+    if (image) await rawImageMaker?.make(image, { mayFetch: need === 'rawImage' || needsChunks(need) });
   };
   const add = async (ref: ImageRef, manifest: Manifest, image: OriginImage | undefined, need: Need): Promise<void> => {
     if (!isPrivate(manifest)) return addPublic(ref, manifest, image);

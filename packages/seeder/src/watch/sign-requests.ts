@@ -10,7 +10,7 @@ import { createExpiringMap, type Abortable } from '@quarry/runtime';
 import { followsBase } from '../fair-share.ts';
 import { AWAITED_ATTEMPTS } from '../image-stage.ts';
 import type { Signing } from '../signing/signing-port.ts';
-import type { ViewMaker, ViewObstacle } from '../views/view-port.ts';
+import type { RawImageMaker, RawImageObstacle } from '../raw-images/raw-image-port.ts';
 import { isPrivate, type WatchedImage } from '../watch-state.ts';
 import { createCopyRequests } from './copy-requests.ts';
 import { describeWait } from './describe-wait.ts';
@@ -23,14 +23,14 @@ export interface SignRequestsDeps extends ShowDeps, Pick<AttemptDeps, 'onHandled
   readonly queue: SeedQueue;
   readonly listed: ReadonlyMap<ImageRef, OriginImage>;
   readonly signing: Pick<Signing, 'workedBytes' | 'running' | 'lastStoreBytes'>;
-  readonly viewMaker?: Pick<ViewMaker, 'isMaking' | 'needsHosts' | 'attempted' | 'findObstacle'> | undefined;
+  readonly rawImageMaker?: Pick<RawImageMaker, 'isMaking' | 'needsHosts' | 'attempted' | 'findObstacle'> | undefined;
 }
 
 export type AnswerRequest = (request: SignRequest, from: Sender) => Promise<SignAnswer>;
 
 const WORKING: Verdict = { state: 'working', reason: '' };
-const VIEWS_OFF: ViewObstacle = { obstacle: 'no-views', reason: 'seeder.rawImages is off' };
-/** The seeder waits for an offer, a guest view or another seeder. None of these counts bytes. */
+const RAW_IMAGES_OFF: RawImageObstacle = { obstacle: 'no-raw-images', reason: 'seeder.rawImages is off' };
+/** The seeder waits for an offer, a raw image or another seeder. None of these counts bytes. */
 const QUEUED: Verdict = { ...WORKING, isQueued: true };
 
 const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'copy'>, Need>> = {
@@ -38,8 +38,8 @@ const NEEDS: Readonly<Record<Exclude<SignRequest['kind'], 'copy'>, Need>> = {
   deleted: 'record',
   leave: 'record',
   adopt: 'descriptors',
-  await: 'view',
-  offer: 'view',
+  await: 'rawImage',
+  offer: 'rawImage',
   refill: 'chunks',
 };
 /** However often hosts ask, they make the store send a signed private image only once in this time. */
@@ -78,7 +78,7 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
     const known = table.find(ref);
     // A host deletes its chunks after `gone`, so only Glance decides that. It is asked again after a few seconds.
     if (!known || !isOfImage(key)(known)) return WORKING;
-    if (known.stage === 'seeded') return awaitsView(deps, request) ? QUEUED : answerSigned(deps, request);
+    if (known.stage === 'seeded') return awaitsRawImage(deps, request) ? QUEUED : answerSigned(deps, request);
     const hasChanged = noteRequest(deps, request, known, from.peer);
     const image = table.queued.get(ref);
     if (!image) return { state: 'refused', reason: known.reason, obstacle: listed.has(ref) ? undefined : 'image' };
@@ -99,16 +99,16 @@ export function createSignRequests(deps: SignRequestsDeps, { signal }: Abortable
   };
 }
 
-/** A host keeps the chunks of its offer until it is signed. The guest view may still need the tables among them. */
-function awaitsView({ viewMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
-  if (kind === 'offer') return viewMaker?.needsHosts(key.ref) === true;
-  return kind === 'follow' && viewMaker?.isMaking(key.ref) === true;
+/** A host keeps the chunks of its offer until it is signed. The raw image may still need the tables among them. */
+function awaitsRawImage({ rawImageMaker }: SignRequestsDeps, { kind, key }: SignRequest): boolean {
+  if (kind === 'offer') return rawImageMaker?.needsHosts(key.ref) === true;
+  return kind === 'follow' && rawImageMaker?.isMaking(key.ref) === true;
 }
 
-function answerSigned({ signing, viewMaker }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
+function answerSigned({ signing, rawImageMaker }: SignRequestsDeps, { kind, key: { ref } }: SignRequest): Verdict {
   const signed: Verdict = { state: 'signed', reason: '', storeBytes: signing.lastStoreBytes.get(ref) };
   if (kind !== 'follow') return signed;
-  return { ...signed, ...(viewMaker ? viewMaker.findObstacle(ref) : VIEWS_OFF) };
+  return { ...signed, ...(rawImageMaker ? rawImageMaker.findObstacle(ref) : RAW_IMAGES_OFF) };
 }
 
 /** Returns whether the queue may have changed. */

@@ -21,7 +21,7 @@ import type { WatchSummary } from './watch-summary.ts';
 export interface WatcherDeps
   extends PassDeps,
     SeedersDeps,
-    Pick<SignRequestsDeps, 'signing' | 'viewMaker' | 'onHidden'> {
+    Pick<SignRequestsDeps, 'signing' | 'rawImageMaker' | 'onHidden'> {
   /** Undefined if the origin is not Glance. Hosts cannot ask for its images then. */
   readonly glance: (SignRequestsDeps['glance'] & PresenceDeps['glance']) | undefined;
   /** See `AdoptDeps`. */
@@ -62,7 +62,7 @@ export interface Watcher {
 const MAX_REASONS = 20;
 
 export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watcher {
-  const { table, file, seedService, glance, viewMaker, metrics, clock, logger } = deps;
+  const { table, file, seedService, glance, rawImageMaker, metrics, clock, logger } = deps;
   const closing = new AbortController();
   const { signal } = closing;
   const save = (): Promise<void> => file.save(() => table.state());
@@ -73,7 +73,7 @@ export function createWatcher(deps: WatcherDeps, options: WatcherOptions): Watch
   const isComing: Parameters<typeof createSeedQueue>[0]['isComing'] = async (key, abortOptions) =>
     (await deps.hasPeers(abortOptions)) && isSignedEarlier(deps, key, abortOptions);
   const handOver = async (key: ImageKey): Promise<void> => {
-    if (viewMaker) await unlessAborted(viewMaker.attempted(key.ref), { signal });
+    if (rawImageMaker) await unlessAborted(rawImageMaker.attempted(key.ref), { signal });
     const image = table.find(key.ref);
     await requestAdoption(deps, { key, wasReadUnasked: image && wasReadUnasked(image) }, { signal });
   };

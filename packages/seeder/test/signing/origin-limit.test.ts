@@ -6,7 +6,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import { expect, test } from 'vitest';
 import { createReadOpener } from '../../../tracker/src/quota/origin-reads.ts';
 import type { Demand, Read } from '../../../tracker/src/quota/quota-requests.ts';
-import type { ViewMaker } from '../../src/views/index.ts';
+import type { RawImageMaker } from '../../src/raw-images/index.ts';
 import { createTestSeeder } from '../test-seeder.ts';
 
 function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
@@ -14,7 +14,7 @@ function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
   return origin.describe(imageRef(name));
 }
 
-test.for(['a slot', 'bytes', 'the view of its original', 'a silent origin'])(
+test.for(['a slot', 'bytes', 'the raw image of its original', 'a silent origin'])(
   'an image that waits counts as progress, unless the origin is silent: %s',
   async (cause) => {
     const reached = Promise.withResolvers<void>();
@@ -24,8 +24,8 @@ test.for(['a slot', 'bytes', 'the view of its original', 'a silent origin'])(
       reached.resolve();
       await gate.promise;
     };
-    const viewMaker: Partial<ViewMaker> = { awaitOriginal: () => waitFor('the view of its original') };
-    const { signing } = createTestSeeder({ viewMaker: viewMaker as ViewMaker });
+    const rawImageMaker: Partial<RawImageMaker> = { awaitOriginal: () => waitFor('the raw image of its original') };
+    const { signing } = createTestSeeder({ rawImageMaker: rawImageMaker as RawImageMaker });
     const files = createMemoryOrigin();
     const open: typeof files.open = async function* open(image, options) {
       await waitFor('a silent origin');

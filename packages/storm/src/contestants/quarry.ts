@@ -111,7 +111,7 @@ export async function prepareCluster(
     seeded,
   });
   note(`the cluster is complete after ${seconds()}`);
-  await awaitViews(stage, cluster);
+  await awaitRawImages(stage, cluster);
   if (warmUpImages.length > 0) {
     await warmUp(stage, cluster, warmUpImages, via);
     note(`all hosts are warm after ${seconds()}`);
@@ -127,8 +127,8 @@ async function deleteImage({ network, glance, signal }: Stage, image: number): P
   await curl(network.origin, words, { signal });
 }
 
-/** Seeders make the guest views of qcow2 images in the background. In a cloud that is done long before a storm. */
-async function awaitViews(stage: Stage, { seeders }: StormCluster): Promise<void> {
+/** Seeders make the raw images of qcow2 images in the background. In a cloud that is done long before a storm. */
+async function awaitRawImages(stage: Stage, { seeders }: StormCluster): Promise<void> {
   const { storm, images, glance } = stage;
   const ids = seededImages(storm).flatMap((image) => (images.files[image]?.md5 ? [glance.requireId(image)] : []));
   for (const seeder of seeders)

@@ -1,6 +1,6 @@
 /** The daemon's side of `quarry doctor --verify` for Nova's base files: it finds their signed images. */
 import { resolve } from 'node:path';
-import { asImage, guestViewRef, imageKeyOf } from '@quarry/content';
+import { asImage, rawImageRef, imageKeyOf } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findManifest, usableRecords, type ClusterImages } from '@quarry/download';
 import type { Compute } from '@quarry/image';
@@ -10,7 +10,7 @@ import { messageOf, type Abortable } from '@quarry/runtime';
 import type { Config } from '../../config/config.ts';
 import { novaSectionOf } from '../../config/nova-section.ts';
 import type { WorkOptions } from '../../control/control-call.ts';
-import { findSignedView } from '../../images/find-signed-view.ts';
+import { findSignedRawImage } from '../../images/find-signed-raw-image.ts';
 import type { ImageLabels } from '../../images/image-names.ts';
 import type { OffersDeps } from '../../images/offers.ts';
 
@@ -47,14 +47,15 @@ export async function compareBaseFiles(
 /** A record of an earlier cluster key only names the size and the hash for which the seeder is asked. */
 async function findSigned(deps: OffersDeps, ref: ImageRef, { signal }: Abortable): Promise<SignedForms> {
   const { catalog, swarm, trust } = deps;
-  const own = [...(await catalog.findRecords(ref)), ...(await catalog.findRecords(guestViewRef(ref)))];
+  const own = [...(await catalog.findRecords(ref)), ...(await catalog.findRecords(rawImageRef(ref)))];
   const record =
     own.find((one) => usableRecords([one], trust, one).length > 0) ??
     usableRecords(await swarm.findRecords(ref, { signal }), trust, { ref })[0] ??
     own[0];
   const key = record && imageKeyOf(asImage(record));
   if (!key) throw new Error('its image is deleted, or not signed, or private and no longer in the cache of this host');
-  const view = await findSignedView(deps, record, { signal });
-  if (view || (await findManifest(deps, { ...key, domain: undefined }, { searchMs: 0, signal }))) return { key, view };
+  const rawImage = await findSignedRawImage(deps, record, { signal });
+  if (rawImage || (await findManifest(deps, { ...key, domain: undefined }, { searchMs: 0, signal })))
+    return { key, rawImage };
   throw new Error('its image is private, and the copy in the cache of this host is false or incomplete');
 }

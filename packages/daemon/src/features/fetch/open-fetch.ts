@@ -1,5 +1,5 @@
 /** Finds the image that `quarry fetch` asks for, and opens its download. */
-import { imageKeyOf, isGuestView } from '@quarry/content';
+import { imageKeyOf, isRawImage } from '@quarry/content';
 import type { ImageRef, Manifest, OpenedImage, Origin, OriginImage, Swarm } from '@quarry/content';
 import { createDownload, findImage, findManifest } from '@quarry/download';
 import type { DownloadDeps, FoundManifest, OpenOptions } from '@quarry/download';
@@ -56,7 +56,7 @@ export async function openFetch(deps: OpenFetchDeps, ref: ImageRef, options: Ope
   const isAlone = deps.peers() === 0;
   const isCutOff = isAlone && deps.origin === undefined && deps.isRefused();
   const swarm = isCutOff ? withoutPeers(deps.swarm) : deps.swarm;
-  const usable = { ...deps, swarm, origin: isGuestView(ref) ? undefined : deps.origin };
+  const usable = { ...deps, swarm, origin: isRawImage(ref) ? undefined : deps.origin };
   const search = { signal: options.signal, searchMs: isAlone ? 0 : SEARCH_MS };
   const { found, described, reason, rivals } = await findImage(usable, ref, search);
   const open = async (version: FoundManifest | undefined): Promise<OpenedFetch> => {

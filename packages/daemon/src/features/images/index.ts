@@ -41,7 +41,7 @@ function imagesText(images: readonly ImageListing[]): string {
   if (images.length === 0) return 'This host has no images, and knows none that it could download.';
   return textTable(
     ['name', 'id', 'size', 'here', 'per day', 'domain', ''],
-    images.map(({ image, name, imageBytes, localBytes, guestViewBytes, perDay, domain, isPinned, isTrusted }) => [
+    images.map(({ image, name, imageBytes, localBytes, rawImageBytes, perDay, domain, isPinned, isTrusted }) => [
       name,
       shortId({ image, name }),
       formatBytes(imageBytes),
@@ -49,7 +49,7 @@ function imagesText(images: readonly ImageListing[]): string {
       perDay.toFixed(1),
       domain,
       [
-        ...(guestViewBytes ? [`raw image ${formatBytes(guestViewBytes)}`] : []),
+        ...(rawImageBytes ? [`raw image ${formatBytes(rawImageBytes)}`] : []),
         ...(isPinned ? ['pinned'] : []),
         ...(isTrusted ? [] : ['not trusted']),
       ].join(', '),

@@ -90,7 +90,7 @@ async function openPreparer(
       { cache: disk.cache, cacheBudget: images.cacheBudget },
       { instancesPath, minFree: base.config.cache.minFree },
     ),
-    isBroughtWithoutView: (image: ImageRef, view: Manifest) => isBroughtWithoutView(node, image, view),
+    isBroughtWithoutRawImage: (image: ImageRef, rawImage: Manifest) => isBroughtWithoutRawImage(node, image, rawImage),
     observer: observerOf(node, use),
     settings: { instancesPath, isLazy, readTimeoutMs },
     originLimit: () => cluster.swarm.originLimit(),
@@ -100,13 +100,13 @@ async function openPreparer(
 }
 
 /** An operator brings an image to a host so that its first boot needs no network. */
-async function isBroughtWithoutView(node: NovaNode, ref: ImageRef, view: Manifest): Promise<boolean> {
+async function isBroughtWithoutRawImage(node: NovaNode, ref: ImageRef, rawImage: Manifest): Promise<boolean> {
   const { disk, images } = node;
   const { cache, catalog } = disk;
   const { pins } = images;
   const isHere = (manifest: Manifest): boolean => isAllPresent(cache, manifest, { from: 0, to: manifest.imageBytes });
   const manifest = await findLocalManifest(catalog, ref);
-  if (!manifest || !isHere(manifest) || isHere(view)) return false;
+  if (!manifest || !isHere(manifest) || isHere(rawImage)) return false;
   return pins.imagesOf('operator', 'prefetch').has(ref);
 }
 

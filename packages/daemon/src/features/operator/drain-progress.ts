@@ -1,5 +1,5 @@
 /** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
-import { asImage, imageKeyOf, isGuestView, isOwnRecord, publicDomain } from '@quarry/content';
+import { asImage, imageKeyOf, isRawImage, isOwnRecord, publicDomain } from '@quarry/content';
 import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, Signer } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
@@ -67,7 +67,7 @@ export async function findSoleImages(deps: DrainDeps, { signal }: Abortable): Pr
     logger.info('the tracker did not list the chunks of other hosts', { error });
     return chunks;
   });
-  const among = (await Array.fromAsync(catalog.listRecords({ signal }))).filter(({ ref }) => !isGuestView(ref));
+  const among = (await Array.fromAsync(catalog.listRecords({ signal }))).filter(({ ref }) => !isRawImage(ref));
   return await affectedImages(deps, sole.keys(), { signal, among });
 }
 

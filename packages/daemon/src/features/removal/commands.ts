@@ -67,7 +67,7 @@ export async function removeImages(session: Session): Promise<void> {
   session.terminal.result({ dataDirectory }, () => `No images are left in ${dataDirectory}.`);
 }
 
-/** The ids of the hosts for which a stopped seeder keeps views. It may have the only copy of a deleted image. */
+/** The ids of the hosts for which a stopped seeder keeps raw images. It may have the only copy of a deleted image. */
 async function findSavedLazyHosts({ config, clock }: Session): Promise<string[]> {
   const { dataDirectory } = config().node;
   const cache = join(dataDirectory, 'cache');

@@ -67,7 +67,7 @@ export const watch: Feature<{}, typeof metrics> = {
           signing,
           glance: images.glance,
           images: images.imageLifecycle,
-          viewMaker: images.viewMaker,
+          rawImageMaker: images.rawImageMaker,
           labels: images.labels,
           skipped: images.skipped,
           pinLimits: images.pinLimits,

@@ -46,7 +46,7 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
-  deps.viewMaker?.onNoRoom((bytes) => displaceImages({ cache: deps.cache, table, seedService }, bytes));
+  deps.rawImageMaker?.onNoRoom((bytes) => displaceImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
   const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;

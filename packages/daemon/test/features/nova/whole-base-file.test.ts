@@ -6,12 +6,18 @@ import { createSeededRandom } from '@quarry/runtime';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { createTestNode } from '../../../../image/test/support/test-node.ts';
 import { parentDirectory } from '../../../../cache/test/temporary-cache.ts';
-import { CHUNK, dataBytesBelow, numbers, openRawFileHost, publishRelatedViews } from '../../support/raw-file-host.ts';
-import type { RawFileHost, View } from '../../support/raw-file-host.ts';
+import {
+  CHUNK,
+  dataBytesBelow,
+  numbers,
+  openRawFileHost,
+  publishRelatedRawImages,
+} from '../../support/raw-file-host.ts';
+import type { RawFileHost, RawImage } from '../../support/raw-file-host.ts';
 
 const seeder = createTestNode();
-const views = await publishRelatedViews(seeder);
-const [debian, update, snapshot] = views;
+const rawImages = await publishRelatedRawImages(seeder);
+const [debian, update, snapshot] = rawImages;
 
 let root: string;
 let host: RawFileHost;
@@ -28,49 +34,49 @@ const restart = async (): Promise<void> => {
   await host.cache.close();
   host = await openRawFileHost(seeder, root);
 };
-const expectBytes = async (path: string, { bytes }: View): Promise<void> =>
+const expectBytes = async (path: string, { bytes }: RawImage): Promise<void> =>
   expect((await readFile(path)).equals(bytes), path).toBe(true);
-const isServed = ({ manifest }: View): boolean =>
+const isServed = ({ manifest }: RawImage): boolean =>
   isAllPresent(host.cache.packs, manifest, { from: 0, to: manifest.imageBytes });
-const chunksOf = ({ bytes }: View): number[] => numbers(0, bytes.length / CHUNK);
-const remove = ({ record }: View): Promise<unknown> =>
+const chunksOf = ({ bytes }: RawImage): number[] => numbers(0, bytes.length / CHUNK);
+const remove = ({ record }: RawImage): Promise<unknown> =>
   removeImage({ cache: host.cache.packs, catalog: host.cache.images }, record.ref);
 
-const histories: Record<string, (view: View) => Promise<unknown>> = {
+const histories: Record<string, (rawImage: RawImage) => Promise<unknown>> = {
   'nothing was here': async () => {},
-  'a prefetch has brought it': (view) => host.read(view, chunksOf(view)),
-  'some chunks were here': (view) => host.read(view, [1, 2, 7]),
-  'a lazy file was begun before a restart': async (view) => {
-    await host.begin(view);
-    await host.read(view, [1, 2, 7]);
+  'a prefetch has brought it': (rawImage) => host.read(rawImage, chunksOf(rawImage)),
+  'some chunks were here': (rawImage) => host.read(rawImage, [1, 2, 7]),
+  'a lazy file was begun before a restart': async (rawImage) => {
+    await host.begin(rawImage);
+    await host.read(rawImage, [1, 2, 7]);
     await restart();
   },
-  'an unfinished file was deleted': async (view) => {
-    await host.begin(view);
-    await host.read(view, [1, 2, 7]);
+  'an unfinished file was deleted': async (rawImage) => {
+    await host.begin(rawImage);
+    await host.read(rawImage, [1, 2, 7]);
     for (const name of await readdir(host.directory)) await rm(join(host.directory, name));
   },
-  'Nova has used an earlier file, and deleted it': async (view) => {
-    await utimes(await host.place(view, 'old'), 1, 1);
+  'Nova has used an earlier file, and deleted it': async (rawImage) => {
+    await utimes(await host.place(rawImage, 'old'), 1, 1);
     await rm(join(root, '_base', 'old'));
   },
 };
 for (const [history, before] of Object.entries(histories))
-  test.each(views)(
+  test.each(rawImages)(
     `the file of $record.ref is sparse, and has the only copy of new chunks, if ${history}`,
-    async (view) => {
-      await before(view);
+    async (rawImage) => {
+      await before(rawImage);
       const earlierBytes = await dataBytesBelow(join(root, 'cache'));
-      const path = await host.place(view, 'base');
+      const path = await host.place(rawImage, 'base');
       await utimes(path, 2, 2);
       await restart();
-      await expectBytes(path, view);
+      await expectBytes(path, rawImage);
       const { blocks, mode } = await stat(path);
       expect(mode & 0o777).toBe(0o644);
-      expect(512 * blocks).toBeLessThan(view.bytes.length - 19 * CHUNK);
+      expect(512 * blocks).toBeLessThan(rawImage.bytes.length - 19 * CHUNK);
       expect(await dataBytesBelow(root)).toBe(512 * blocks + earlierBytes);
       expect((await host.cache.packs.verify()).badChunks).toEqual([]);
-      expect(isServed(view)).toBe(true);
+      expect(isServed(rawImage)).toBe(true);
       await host.cache.packs.evict(0);
       expect(await dataBytesBelow(root)).toBe(512 * blocks);
     },
@@ -157,38 +163,38 @@ const SEQUENCES = Number(process.env.QUARRY_RAW_SEQUENCES ?? 4);
 test.each(numbers(1, SEQUENCES))('random actions, three at once, never write to a placed file (%i)', async (seed) => {
   const random = createSeededRandom(seed);
   const pick = <T>(items: readonly T[]): T => items[Math.floor(random.next() * items.length)] as T;
-  const placed = new Map<string, View>();
-  const place = async (view: View): Promise<void> => {
-    const path = await host.place(view, `base-${random.next()}`);
-    await expectBytes(path, view);
+  const placed = new Map<string, RawImage>();
+  const place = async (rawImage: RawImage): Promise<void> => {
+    const path = await host.place(rawImage, `base-${random.next()}`);
+    await expectBytes(path, rawImage);
     await utimes(path, 1, 1);
-    placed.set(path, view);
+    placed.set(path, rawImage);
   };
-  const actions: ((view: View) => Promise<unknown>)[] = [
+  const actions: ((rawImage: RawImage) => Promise<unknown>)[] = [
     place,
     place,
-    async (view) => {
-      const reference = host.cache.packs.reference(view.manifest.packs);
-      await host.begin(view).finally(() => reference.release());
+    async (rawImage) => {
+      const reference = host.cache.packs.reference(rawImage.manifest.packs);
+      await host.begin(rawImage).finally(() => reference.release());
     },
-    async (view) => {
-      const [chunk, reference] = [pick(chunksOf(view)), host.cache.packs.reference(view.manifest.packs)];
-      const bytes = await host.read(view, [chunk]).finally(() => reference.release());
-      expect(bytes.equals(view.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
+    async (rawImage) => {
+      const [chunk, reference] = [pick(chunksOf(rawImage)), host.cache.packs.reference(rawImage.manifest.packs)];
+      const bytes = await host.read(rawImage, [chunk]).finally(() => reference.release());
+      expect(bytes.equals(rawImage.bytes.subarray(chunk * CHUNK, (chunk + 1) * CHUNK))).toBe(true);
     },
     () => host.cache.packs.evict(0),
   ];
-  const drop = async ({ manifest }: View): Promise<void> => {
+  const drop = async ({ manifest }: RawImage): Promise<void> => {
     const pack = pick(manifest.packs);
     await host.cache.packs.dropChunks(pack, fullChunkSet(host.cache.packs.present(pack)?.chunkCount ?? 1));
   };
   for (let round = 0; round < 5; round += 1) {
-    await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(views))));
+    await Promise.all(numbers(0, 3).map(() => pick(actions)(pick(rawImages))));
     expect((await host.cache.packs.verify()).badChunks).toEqual([]);
-    await pick([restart, remove, drop])(pick(views));
+    await pick([restart, remove, drop])(pick(rawImages));
   }
-  for (const [path, view] of placed) {
+  for (const [path, rawImage] of placed) {
     expect((await stat(path)).mtimeMs).toBe(1000);
-    await expectBytes(path, view);
+    await expectBytes(path, rawImage);
   }
 });

@@ -1,0 +1,46 @@
+/** After a new cluster key, an incomplete lazy file is served only if a new seeder signs the same disk. */
+import { isDeepStrictEqual } from 'node:util';
+import { asImage } from '@quarry/content';
+import type { Manifest, PackCache } from '@quarry/content';
+import { digestOfContent, openImageFile } from '@quarry/download';
+import { ImageError, rangeOf, selectRanges } from '@quarry/image';
+import type { Abortable } from '@quarry/runtime';
+import type { LazyFilesDeps } from './lazy-deps.ts';
+import { LazyError } from './lazy-error.ts';
+import { restorePacks } from './lazy-packs.ts';
+import type { LazyState } from './lazy-state.ts';
+
+/**
+ * Resolves to the change of the state with which the file gets its chunks from the new cluster. The name of the file is
+ * that of its manifest. So a signed raw image with other packs does not replace the manifest, but becomes its source.
+ * @throws LazyError LAZY_UNTRUSTED, LAZY_NO_PEERS; ImageError IMAGE_UNKNOWN_PARTS; as `LazyImages.findSigned`
+ */
+export async function confirmRawImage(
+  deps: LazyFilesDeps,
+  state: LazyState,
+  options: Abortable,
+): Promise<Partial<LazyState>> {
+  const { record, manifest } = state.rawImage;
+  const image = asImage(record).ref;
+  await restorePacks(deps, state, options);
+  const signed = await deps.images.findSigned(record, options);
+  if (!signed) {
+    const message = `only an earlier cluster key has signed this copy of image ${image}, so its guests cannot read it`;
+    throw new LazyError('LAZY_NO_PEERS', message, { details: { image }, canRetry: true });
+  }
+  await using file = openImageFile(deps, signed);
+  await file.describe(undefined, options);
+  if (signed.manifest.id === manifest.id) return { rawImage: signed };
+  const [own, expected] = await Promise.all([manifest, signed.manifest].map((one) => diskOf(deps.cache, one, options)));
+  if (isDeepStrictEqual(own, expected)) return { base: { ...signed, ranges: [rangeOf(manifest.imageBytes)] } };
+  const message = `an earlier cluster key has signed a false copy of image ${image}. Rebuild or delete its instances`;
+  throw new LazyError('LAZY_UNTRUSTED', message, { details: { image } });
+}
+
+/** The digest covers only the chunks. The ranges add where the zeros between them are. */
+async function diskOf(cache: PackCache, manifest: Manifest, options: Abortable) {
+  const digest = await digestOfContent(cache, manifest, options);
+  if (!digest) throw new ImageError('IMAGE_UNKNOWN_PARTS', `this host has lost the digests of manifest ${manifest.id}`);
+  const { imageBytes, cutter } = manifest;
+  return { imageBytes, cutter: cutter.name, digest, ranges: selectRanges(manifest, () => true) };
+}

@@ -1,0 +1,24 @@
+import { decodeManifest, encodeManifest, fixed64k, rawImageKey, signImageRecord } from '@quarry/content';
+import type { ImageKey, Manifest } from '@quarry/content';
+import type { AbortOptions } from '@quarry/runtime';
+import { nextPublishTime, type IngestDeps } from './ingest-image.ts';
+
+/**
+ * Publishes a manifest as the raw image of the image with this key. No chunk is read or written.
+ * A hash in `disk` is left out, so it can be the manifest of a raw image.
+ */
+export async function publishRawImage(
+  { catalog, signer, clock }: IngestDeps,
+  image: ImageKey,
+  disk: Manifest,
+  options: AbortOptions,
+): Promise<Manifest> {
+  if (disk.cutter.name !== fixed64k.name) throw new TypeError(`a raw image cannot be cut with ${disk.cutter.name}`);
+  const manifest = decodeManifest(encodeManifest({ ...disk, hash: undefined }));
+  const key = rawImageKey(image);
+  const publishedAtMs = await nextPublishTime(catalog, key.ref, clock);
+  const record = await signImageRecord({ ...key, domain: disk.domain, manifest: manifest.id, publishedAtMs }, signer);
+  await catalog.putManifest(manifest, options);
+  await catalog.putRecord(record, options);
+  return manifest;
+}

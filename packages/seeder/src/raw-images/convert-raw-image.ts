@@ -1,0 +1,104 @@
+/** Makes the raw images that need chunks of their own: with qemu-img, or by cutting a raw image at other boundaries. */
+import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { rawImageRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';
+import type { Manifest, Origin } from '@quarry/content';
+import { dataBytesOf, ingestImage, openSparse, writeCachedImage } from '@quarry/image';
+import type { Compute, IngestDeps } from '@quarry/image';
+import { formatBytes } from '@quarry/runtime';
+import type { Abortable, Random } from '@quarry/runtime';
+import { inspectConverted, refusal } from './inspect-image.ts';
+import { convertImage, measureImage, requireQemuImg } from './qemu-img.ts';
+import type { WarnOfQemuImg } from './qemu-img.ts';
+import type { RawImageSource } from './share-chunks.ts';
+
+export interface ConvertRawImageDeps extends IngestDeps {
+  readonly compute: Compute;
+  readonly random: Random;
+  readonly warnOfQemuImg: WarnOfQemuImg;
+  /** Absolute path for temporary files. Each conversion has a directory in it while it runs. */
+  readonly directory: string;
+  readonly openDirectory: (directory: string) => Origin;
+}
+
+/** The space that a conversion will still take: in temporary files, and in the cache. */
+export interface NeededSpace {
+  readonly temporaryBytes: number;
+  readonly cachedBytes: number;
+}
+
+export interface ConvertOptions extends Abortable {
+  /** The result of the inspection. */
+  readonly format: string;
+  /** Whether qemu-img leaves the processor to other programs. */
+  readonly isNice: boolean;
+  /** Replaces the earlier reservation. Rejects with SEEDER_NO_ROOM. */
+  readonly reserve: (space: NeededSpace) => Promise<void>;
+}
+
+/** A small file can describe terabytes of data. Real images expand by a factor of 2 to 5. */
+const MAX_EXPANSION = 64;
+const ALWAYS_ALLOWED_BYTES = 64 * 2 ** 20;
+const RAW_NAME = imageRef('rawImage');
+
+/**
+ * Publishes the raw image of an image.
+ * @throws SeederError SEEDER_IMAGE_REFUSED, SEEDER_NO_ROOM, SEEDER_NO_QEMU_IMG; ImageError; the signal's reason
+ */
+export async function convertRawImage(
+  deps: ConvertRawImageDeps,
+  source: RawImageSource,
+  options: ConvertOptions,
+): Promise<Manifest> {
+  const { cache, manifest } = source;
+  const { format, isNice, reserve, signal } = options;
+  if (format !== 'raw') await requireQemuImg(deps.warnOfQemuImg, { signal, isNice });
+  const sourceBytes = dataBytesOf(manifest);
+  await reserve({ temporaryBytes: sourceBytes, cachedBytes: format === 'raw' ? sourceBytes : 1 });
+  await mkdir(deps.directory, { mode: 0o700, recursive: true });
+  const directory = await mkdtemp(join(deps.directory, 'raw-image-'));
+  try {
+    const path = join(directory, 'image');
+    const rawPath = join(directory, RAW_NAME);
+    await writeCachedImage({ ...deps, cache }, manifest, format === 'raw' ? rawPath : path, { signal });
+    if (format !== 'raw') {
+      const dataBytes = await measureImage({ path, format }, { sourceBytes, signal, isNice });
+      if (dataBytes > ALWAYS_ALLOWED_BYTES + MAX_EXPANSION * sourceBytes)
+        throw refusal(`its ${formatBytes(sourceBytes)} would expand to ${formatBytes(dataBytes)}`);
+      await reserve({ temporaryBytes: dataBytes, cachedBytes: dataBytes });
+      await convertImage({ path, format }, rawPath, { dataBytes, clock: deps.clock, signal, isNice });
+      await rm(path);
+      await using file = await open(rawPath);
+      const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_BYTES));
+      if (bytesRead === 0) throw refusal('its disk is empty');
+      inspectConverted(buffer);
+    }
+    return await ingestRaw(deps, source, directory, { signal });
+  } finally {
+    await rm(directory, { recursive: true, force: true });
+  }
+}
+
+async function ingestRaw(
+  deps: ConvertRawImageDeps,
+  { key, manifest }: RawImageSource,
+  directory: string,
+  { signal }: Abortable,
+): Promise<Manifest> {
+  const files = deps.openDirectory(directory);
+  try {
+    const raw = await files.describe(RAW_NAME, { signal });
+    const pool = deps.compute.blocks.openPool();
+    const rawImage = {
+      ref: rawImageRef(key.ref),
+      rawImageOf: key,
+      domain: manifest.domain,
+      imageBytes: raw.imageBytes,
+      pool,
+    };
+    const source = { ...rawImage, ...(await openSparse(files, raw, { signal, pool })) };
+    return (await ingestImage(deps, source, { signal, discardOnFailure: true })).manifest;
+  } finally {
+    await files.close();
+  }
+}

@@ -1,0 +1,159 @@
+/**
+ * Decides from the first bytes of an image whether it may have a raw image. qemu-img must be able to read it without
+ * another file. The image must also pass the inspection of all releases of Nova:
+ * `nova/image/format_inspector.py` in Zed, and the one of oslo.utils later. All functions are pure.
+ */
+import { findFormats } from '@quarry/content';
+import { SeederError } from '../seeder-error.ts';
+
+/** Number of bytes that the inspection needs. The metadata of a VHDX file begins at 2 or 3 MiB. */
+export const INSPECTED_BYTES: number = 4 * 2 ** 20;
+
+const SECTOR_BYTES = 512;
+
+/** Returns what is wrong. */
+type Check = (head: Buffer) => string | undefined;
+
+/**
+ * The formats that get a raw image. qemu-img refuses a VDI or a VHDX with a parent by itself.
+ * Nova refuses `vhd`, and uses `iso`, `aki`, `ari` and `ami` in other ways.
+ */
+const CHECKS: Readonly<Record<string, readonly Check[]>> = {
+  raw: [],
+  vdi: [],
+  qcow2: [checkQcow2, checkQcow2Features],
+  vmdk: [checkVmdk, checkVmdkVariant],
+  vhdx: [checkVhdx],
+};
+
+export function refusal(reason: string): SeederError {
+  return new SeederError('SEEDER_IMAGE_REFUSED', reason);
+}
+
+/**
+ * Returns the format of an image that names no other file. `declared` is the format that the origin states, if any.
+ * @throws SeederError SEEDER_IMAGE_REFUSED
+ */
+export function inspectImage(head: Buffer, declared: string | undefined): string {
+  const [format = 'raw', other] = findFormats(head);
+  if (other) throw refusal(`it has the signatures of both ${format} and ${other}`);
+  if (declared !== undefined && declared !== format)
+    throw refusal(`its format is declared as ${JSON.stringify(declared)}, but its content is ${format}`);
+  const checks = CHECKS[format];
+  if (!checks) throw refusal(`its format is ${format}`);
+  if (format !== 'raw' && hasBootSignature(head)) throw refusal(`it has a partition table in its header of ${format}`);
+  if (head.length < SECTOR_BYTES) throw refusal('it is smaller than a sector');
+  for (const check of checks) {
+    const problem = check(head);
+    if (problem !== undefined) throw refusal(problem);
+  }
+  return format;
+}
+
+/**
+ * Nova receives a raw image as a raw image, and inspects it as one. Without Quarry it would not look at the partition
+ * table or at an ISO signature inside another format, and would start the instance.
+ * @throws SeederError SEEDER_IMAGE_REFUSED
+ */
+export function inspectConverted(head: Buffer): void {
+  const [format] = findFormats(head);
+  if (format) throw refusal(`its disk looks like an image of the format ${format}`);
+  if (hasOddPartitions(head)) throw refusal('newer releases of Nova refuse a raw image with its partition table');
+}
+
+/** The incompatible features "dirty", "corrupt" and "compression type". */
+const KNOWN_FEATURES = 0b1011n;
+const DATA_FILE = 0b100n;
+
+/** QEMU, docs/interop/qcow2.rst. */
+function checkQcow2(head: Buffer): string | undefined {
+  const version = head.readUInt32BE(4);
+  if (version !== 2 && version !== 3) return `it has version ${version} of qcow2`;
+  if (head.readBigUInt64BE(8) !== 0n) return 'it has a backing file';
+  if (head.readUInt32BE(32) !== 0) return 'it is encrypted';
+  return version === 3 && head.readBigUInt64BE(72) & DATA_FILE ? 'it has an external data file' : undefined;
+}
+
+/** Zed reads the feature bits also in version 2, which has none. */
+function checkQcow2Features(head: Buffer): string | undefined {
+  return head.readBigUInt64BE(72) & ~KNOWN_FEATURES ? 'it has features of qcow2 that Nova does not know' : undefined;
+}
+
+/** qemu-img searches this part of the file for a parent, whatever size the header states for the descriptor. */
+const VMDK_SEARCHED_BYTES = 21 * SECTOR_BYTES;
+const VMDK_MAX_DESCRIPTOR_BYTES = 2 ** 20 - 1;
+export const OTHER_VMDK_TYPE = 'its type of VMDK is neither monolithicSparse nor streamOptimized';
+const VMDK_EXTENT = /^(rw|rdonly|noaccess) /;
+
+/** Accepts one sparse extent with an embedded descriptor. With a capacity of 0, qemu-img opens the files in it. */
+function checkVmdk(head: Buffer): string | undefined {
+  const isEmbedded = head.readBigUInt64LE(12) !== 0n && head.readBigUInt64LE(28) === 1n;
+  if (head.toString('latin1', 0, 4) !== 'KDMV' || !isEmbedded) return 'it is a VMDK descriptor that names other files';
+  const end = vmdkDescriptorEnd(head);
+  if (head.subarray(0, Math.max(end, VMDK_SEARCHED_BYTES)).includes('parentFileNameHint'))
+    return 'it has a parent file';
+  const type = /createtype="([^"]*)/.exec(head.toString('latin1', SECTOR_BYTES, end).toLowerCase())?.[1];
+  return type === 'monolithicsparse' || type === 'streamoptimized' ? undefined : OTHER_VMDK_TYPE;
+}
+
+function vmdkDescriptorEnd(head: Buffer): number {
+  return SECTOR_BYTES + Math.min(Number(head.readBigUInt64LE(36)) * SECTOR_BYTES, VMDK_MAX_DESCRIPTOR_BYTES);
+}
+
+/** qemu-img ignores the file name in an embedded descriptor, which can have any characters. Nova does not. */
+function checkVmdkVariant(head: Buffer): string | undefined {
+  const end = vmdkDescriptorEnd(head);
+  const [text = '', ...rest] = head.toString('latin1', SECTOR_BYTES, end).toLowerCase().split('\0');
+  const lines = text.split('\n').map((line) => line.trim());
+  const extents = lines.filter((line) => !/^($|#|ddb|[^ =]*=)/.test(line));
+  const isValid =
+    end <= head.length &&
+    rest.join('') === '' &&
+    /^[ -~\t\r\n]*$/.test(text) &&
+    extents.length > 0 &&
+    extents.every((line) => VMDK_EXTENT.test(line) && !line.includes('/'));
+  if (!isValid) return 'its VMDK descriptor is not valid';
+  // VMware's exports have their tables at the end.
+  const isUsual = [1, 2, 3].includes(head.readUInt32LE(4)) && head.readBigInt64LE(56) !== -1n;
+  return isUsual ? undefined : 'it is a variant of VMDK that not all releases of Nova accept';
+}
+
+const VHDX_REGIONS_AT = 192 * 1024;
+const VHDX_TABLE_BYTES = 64 * 1024;
+/** GUIDs in the byte order of the file ([MS-VHDX] 2.2.3.2 and 2.6.2). */
+const VHDX_METADATA = Buffer.from('06a27c8b90479a4bb8fe575f050f886e', 'hex');
+const VHDX_DISK_SIZE = Buffer.from('2442a52f1bcd7648b2115dbed83bf4b8', 'hex');
+
+/** Nova reads the file once from its start, so each table must lie after the one that points to it. */
+function checkVhdx(head: Buffer): string | undefined {
+  const follow = (tableAt: number, firstEntry: number, guid: Buffer): number => {
+    const table = head.subarray(tableAt, tableAt + VHDX_TABLE_BYTES);
+    for (let at = firstEntry; table.length === VHDX_TABLE_BYTES && at + 32 <= table.length; at += 32)
+      if (guid.equals(table.subarray(at, at + 16))) return table.readUInt32LE(at + 16);
+    return 0;
+  };
+  const metadataAt = follow(VHDX_REGIONS_AT, 16, VHDX_METADATA);
+  const sizeAt = metadataAt < 2 ** 20 ? 0 : follow(metadataAt, 32, VHDX_DISK_SIZE);
+  const isUsual = sizeAt >= VHDX_TABLE_BYTES && metadataAt + sizeAt + 8 <= head.length;
+  return isUsual ? undefined : 'its VHDX metadata is not in the usual place';
+}
+
+const PROTECTIVE_MBR = 0xee;
+
+function hasBootSignature(head: Buffer): boolean {
+  const isFat = head[0x10] === 2 && head[0x15] === 0xf8;
+  return head[510] === 0x55 && head[511] === 0xaa && !isFat;
+}
+
+function hasOddPartitions(head: Buffer): boolean {
+  if (!hasBootSignature(head)) return false;
+  const entries = [446, 462, 478, 494].map((at) => head.subarray(at, at + 16));
+  const used = entries.filter((entry) => entry[4] !== 0);
+  const isOddGpt = (entry: Buffer): boolean =>
+    entry !== entries[0] || used.length > 1 || entry.readUIntBE(1, 3) !== 0x200 || entry.readUInt32LE(8) !== 1;
+  return (
+    used.length === 0 ||
+    entries.some(([boot]) => boot !== 0 && boot !== 0x80) ||
+    used.some((entry) => entry[4] === PROTECTIVE_MBR && isOddGpt(entry))
+  );
+}

@@ -1,0 +1,115 @@
+/**
+ * A seeder makes a raw image of each image that it signs, in the background. The catalog is the only state: after a
+ * restart, the raw images that are missing are made.
+ */
+import { rm } from 'node:fs/promises';
+import { availableParallelism } from 'node:os';
+import { imageOfRawImage, publicDomain } from '@quarry/content';
+import type { ImageRef, Manifest, ManifestId, OriginImage } from '@quarry/content';
+import { unlessAborted } from '@quarry/runtime';
+import type { AbortOptions, Lifecycle } from '@quarry/runtime';
+import { projectOf, waitsFor } from './decide-shares.ts';
+import { createFairTurns } from './fair-turns.ts';
+import { findWithoutRawImage, forgetStale } from './own-raw-images.ts';
+import type { ProvideRawImageDeps } from './provide-raw-image.ts';
+import type { RawImageMaker, RawImageObstacle } from './raw-image-port.ts';
+import { createRawImageSpace } from './raw-image-space.ts';
+import type { DisplaceImages, RawImageSpaceDeps } from './raw-image-space.ts';
+import { RawImageTask, type TaskOwner } from './raw-image-task.ts';
+
+export interface RawImageMakerDeps extends ProvideRawImageDeps, Omit<RawImageSpaceDeps, 'cache'> {
+  /** Number of conversions for the operator at a time, and as many for all users. Default: the cores, from 2 to 8. */
+  readonly maxConversions?: number | undefined;
+}
+
+/** With two, a project cannot take all places. More than eight would only wait for the disk. */
+const MIN_CONVERSIONS = 2;
+const MAX_CONVERSIONS = 8;
+/** Inspections run on the main thread, and each has two manifests in memory. */
+const MAX_INSPECTIONS = 2;
+const REFUSED: RawImageObstacle = { obstacle: 'image', reason: 'the image cannot be converted safely and in time' };
+
+export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle): RawImageMaker {
+  const { cache, catalog, logger } = deps;
+  const { maxConversions = Math.min(MAX_CONVERSIONS, Math.max(MIN_CONVERSIONS, availableParallelism())) } = deps;
+  const tasks = new Map<ImageRef, RawImageTask>();
+  const refused = new Map<ImageRef, ManifestId>();
+  const running = new Set<Promise<void>>();
+  let displaceImages: DisplaceImages | undefined;
+  const space = createRawImageSpace(
+    deps,
+    () => Array.from(tasks.values(), (task) => task.holder()),
+    () => [...tasks.values()].flatMap(({ making }) => making?.attempt ?? []),
+    async (missingBytes) => await displaceImages?.(missingBytes),
+  );
+
+  const background = (work: Promise<void>): void => {
+    const done = work
+      .catch((error: unknown) => logger.error('could not delete a raw image', { error }))
+      .finally(() => running.delete(done));
+    running.add(done);
+  };
+  const owner: TaskOwner = {
+    queues: { inspections: createFairTurns(MAX_INSPECTIONS), conversions: createFairTurns(maxConversions), space },
+    // The image may have been deleted meanwhile.
+    onAttempt: ({ ref }, ended) => background(ended.then(() => forgetStale(deps, ref))),
+    onRefused: ({ ref, source }) => void refused.set(ref, source.id),
+    onEnd(task) {
+      if (tasks.get(task.ref) === task) tasks.delete(task.ref);
+    },
+  };
+  const taskFor = (ref: ImageRef, manifest: Manifest): RawImageTask => {
+    if (tasks.get(ref)?.source.id !== manifest.id) tasks.get(ref)?.end();
+    const task = tasks.get(ref) ?? new RawImageTask(deps, owner, ref, manifest);
+    tasks.set(ref, task);
+    return task;
+  };
+  const stopListening = cache.onAbsent((pack) => {
+    for (const task of tasks.values()) if (task.rawImage?.packs.includes(pack)) task.retry();
+  });
+  const stopWatching = catalog.onChange((ref, records) => {
+    const isListed = (id: ManifestId | undefined): boolean => records.some(({ manifest }) => manifest === id);
+    const image = imageOfRawImage(ref);
+    const task = tasks.get(image ?? ref);
+    if (image && task?.rawImage && !isListed(task.rawImage.id)) task.retry({ isDeleted: true });
+    if (image) return;
+    if (!isListed(refused.get(ref))) refused.delete(ref);
+    if (!isListed(task?.source.id)) task?.withdraw();
+    background(forgetStale(deps, ref));
+  });
+  lifecycle.onClose('raw images', async () => {
+    stopListening();
+    stopWatching();
+    for (const task of tasks.values()) task.end();
+    await Promise.all(running);
+    await rm(deps.directory, { recursive: true, force: true });
+  });
+
+  return {
+    keep: (ref, manifest, image) => (lifecycle.signal.aborted ? { release() {} } : taskFor(ref, manifest).keep(image)),
+    async make(image, { mayFetch }) {
+      const { ref } = image;
+      const record = await findWithoutRawImage(deps, ref);
+      const manifest = record && !refused.has(ref) ? await catalog.findManifest(record.manifest) : undefined;
+      if (manifest && !refused.has(ref) && !lifecycle.signal.aborted) taskFor(ref, manifest).make(image, mayFetch);
+    },
+    attempted: async (ref) => await tasks.get(ref)?.making?.ended,
+    awaitOriginal: (image, options) => awaitOriginal(image.baseImage && tasks.get(image.baseImage), image, options),
+    needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
+    isMaking: (ref) => tasks.get(ref)?.making !== undefined,
+    findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
+    giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
+    onNoRoom: (displace) => void (displaceImages = displace),
+  };
+}
+
+async function awaitOriginal(
+  original: RawImageTask | undefined,
+  image: OriginImage,
+  options: AbortOptions,
+): Promise<void> {
+  if (!original?.making) return;
+  const { attempt, ended } = original.making;
+  const isPublic = original.source.domain === publicDomain;
+  if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
+}

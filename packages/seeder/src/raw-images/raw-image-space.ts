@@ -1,0 +1,117 @@
+/** Finds room for conversions and for images. Raw images give way as `yieldingTo` decides. */
+import type { PackCache } from '@quarry/content';
+import { createSemaphore, formatBytes } from '@quarry/runtime';
+import type { Abortable } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import type { NeededSpace } from './convert-raw-image.ts';
+import { yieldingTo } from './decide-shares.ts';
+import type { Holding, Project } from './decide-shares.ts';
+
+export interface RawImageSpaceDeps {
+  readonly cache: Pick<PackCache, 'evict'>;
+  /** Bytes that the cache can take without evicting anything, while other files take `otherBytes` more of its disk. */
+  readonly freeBytes: (otherBytes?: number) => Promise<number>;
+  /** Bytes that the images which are being copied into the cache still need. A raw image leaves them this room. */
+  readonly arrivingBytes: () => number;
+}
+
+/**
+ * Frees this many bytes of the cache if it can, at the cost of users' images. It must not wait for the raw image maker.
+ */
+export type DisplaceImages = (missingBytes: number) => Promise<void>;
+
+export interface Holder extends Holding {
+  /** Deletes the raw image, or ends its conversion. Resolves when the space is free. */
+  giveWay(): Promise<void>;
+}
+
+/** A conversion that may take space. */
+export interface Reserver {
+  readonly project: Project;
+  reserved: NeededSpace | undefined;
+}
+
+export interface RawImageSpace {
+  /**
+   * Sets `reserver.reserved`, or clears it and rejects. It evicts the chunks that no image keeps. Only a raw image of
+   * the operator evicts kept images.
+   * @throws SeederError SEEDER_NO_ROOM; the signal's reason
+   */
+  reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
+  /** As `RawImageMaker.giveWay`. */
+  giveWay(imageBytes: number, project: Project): Promise<number>;
+}
+
+/** `holders` lists all seeded images, and `reservers` the conversions that wait or run. */
+export function createRawImageSpace(
+  deps: RawImageSpaceDeps,
+  holders: () => readonly Holder[],
+  reservers: () => readonly Reserver[],
+  displaceImages: DisplaceImages,
+): RawImageSpace {
+  const reserving = createSemaphore(1);
+  const reservations = (): readonly NeededSpace[] => reservers().flatMap(({ reserved }) => reserved ?? []);
+
+  /** The bytes that a conversion has written already count twice, so the result is an upper bound. */
+  const missingForRawImage = async (space: NeededSpace): Promise<number> => {
+    const all = [space, ...reservations()];
+    const freeBytes = await deps.freeBytes(sumOf(all, ({ temporaryBytes }) => temporaryBytes));
+    return sumOf(all, ({ cachedBytes }) => cachedBytes) + deps.arrivingBytes() - freeBytes;
+  };
+  const missingForImage = async (imageBytes: number): Promise<number> => {
+    const neededBytes = imageBytes + sumOf(reservations(), ({ cachedBytes }) => cachedBytes);
+    const freeBytes = await deps.freeBytes();
+    if (freeBytes >= neededBytes) return 0;
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
+    return neededBytes - freeBytes - (keptBytes - protectedBytes);
+  };
+  const makeRoom = async (project: Project, space: NeededSpace): Promise<void> => {
+    let missingBytes = await missingForRawImage(space);
+    if (missingBytes <= 0) return;
+    const bytes = space.temporaryBytes + space.cachedBytes;
+    const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'rawImage', project, bytes }, holders());
+    const yieldingBytes = sumOf(findYielding(), ({ rawImageBytes }) => rawImageBytes);
+    const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
+    if (missingBytes <= keptBytes - protectedBytes + yieldingBytes) {
+      await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
+      missingBytes = await missingForRawImage(space);
+    }
+    missingBytes -= yieldingBytes;
+    // Another conversion of the operator will free its temporary files, which may be enough.
+    const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
+    if (missingBytes > 0 && project === undefined && isAlone) await displaceImages(missingBytes);
+    await displace(findYielding(), () => missingForRawImage(space));
+    if ((await missingForRawImage(space)) <= 0) return;
+    const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
+    throw new SeederError('SEEDER_NO_ROOM', message);
+  };
+
+  return {
+    reserve: (reserver, space, options) =>
+      reserving.run(async () => {
+        reserver.reserved = undefined;
+        await makeRoom(reserver.project, space);
+        reserver.reserved = space;
+      }, options),
+    giveWay: (imageBytes, project) =>
+      displace(yieldingTo({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
+  };
+}
+
+/**
+ * Lets raw images give way until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
+ */
+async function displace(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
+  let leftBytes = sumOf(yielding, ({ rawImageBytes }) => rawImageBytes);
+  for (const holder of yielding) {
+    const missingBytes = await findMissingBytes();
+    if (missingBytes <= 0 || missingBytes > leftBytes) break;
+    leftBytes -= holder.rawImageBytes;
+    await holder.giveWay();
+  }
+  return leftBytes;
+}
+
+function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
+  return items.reduce((sum, item) => sum + bytesOf(item), 0);
+}

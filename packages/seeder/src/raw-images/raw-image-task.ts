@@ -1,0 +1,229 @@
+/** The raw image of one image: its attempts, their retries, and the references that keep it from eviction. */
+import { countChunks, rawImageRef, limits } from '@quarry/content';
+import type { ImageRef, Manifest, OriginImage, PackReference } from '@quarry/content';
+import { isAllPresent, rangeOf } from '@quarry/image';
+import { errorCode, isTimeout, messageOf } from '@quarry/runtime';
+import { SeederError } from '../seeder-error.ts';
+import { projectOf, type Project } from './decide-shares.ts';
+import { isOwn } from './own-raw-images.ts';
+import { provideRawImage } from './provide-raw-image.ts';
+import type { Attempt, ProvideRawImageDeps, Queues } from './provide-raw-image.ts';
+import type { RawImageObstacle } from './raw-image-port.ts';
+import type { Holder } from './raw-image-space.ts';
+
+/** Without the extents, which can take megabytes for each image. */
+type Outline = Pick<Manifest, 'id' | 'imageBytes' | 'domain' | 'packs'>;
+
+export interface TaskOwner {
+  readonly queues: Queues;
+  /** `ended` never rejects. */
+  onAttempt(task: RawImageTask, ended: Promise<void>): void;
+  /** No attempt can succeed. */
+  onRefused(task: RawImageTask): void;
+  onEnd(task: RawImageTask): void;
+}
+
+interface Making {
+  readonly attempt: Attempt;
+  readonly stopping: AbortController;
+  readonly ended: Promise<void>;
+}
+
+/** The delay is four times as long after each setback. */
+const FIRST_RETRY_MS = 1000;
+const MAX_RETRY_MS = 6 * 3_600_000;
+/**
+ * After this many retries, a raw image that is not kept waits for the next request of a host. That is about 20 minutes.
+ */
+const MAX_UNKEPT_RETRIES = 6;
+/**
+ * Maximum size of the new chunks in a raw image that only reorders its image. Deleting such a raw image gains nothing.
+ */
+const NEGLIGIBLE_BYTES = 2 * limits.fixedChunkBytes;
+
+/** A task ends when no caller keeps the raw image, and none wants it made. */
+export class RawImageTask {
+  readonly ref: ImageRef;
+  readonly source: Outline;
+  /** Undefined while the raw image is missing or incomplete. */
+  rawImage: Outline | undefined;
+  /** The attempt that is queued or runs. */
+  making: Making | undefined;
+  /** Why the last attempt has failed. */
+  obstacle: RawImageObstacle | undefined;
+  readonly #deps: ProvideRawImageDeps;
+  readonly #owner: TaskOwner;
+  readonly #ending = new AbortController();
+  readonly #wasComplete: boolean;
+  #image: OriginImage | undefined;
+  #keepers = 0;
+  /** Set from `make` until an attempt needs no retry. */
+  #wanted: { readonly mayFetch: boolean } | undefined;
+  /** Stays after a loss of chunks, so that the others need not be stored again. */
+  #rawImageReference: PackReference | undefined;
+  /** Number of failures and losses. */
+  #setbacks = 0;
+  #cancelRetry: (() => void) | undefined;
+
+  constructor(deps: ProvideRawImageDeps, owner: TaskOwner, ref: ImageRef, source: Manifest) {
+    this.#deps = deps;
+    this.#owner = owner;
+    this.ref = ref;
+    this.source = outlineOf(source);
+    this.#wasComplete = isAllPresent(deps.cache, source, rangeOf(source.imageBytes));
+  }
+
+  /** See `RawImageMaker.keep`. */
+  keep(image: OriginImage | undefined): PackReference {
+    const hasNewMetadata = image !== undefined && this.#image === undefined;
+    const isDue = this.#keepers === 0 || this.#cancelRetry !== undefined || hasNewMetadata;
+    this.#image = image ?? this.#image;
+    this.#keepers += 1;
+    if (isDue) this.#begin();
+    return {
+      release: () => {
+        this.#keepers -= 1;
+        this.#endIfUnused();
+      },
+    };
+  }
+
+  /** See `RawImageMaker.make`. */
+  make(image: OriginImage, mayFetch: boolean): void {
+    const attempt = this.making?.attempt;
+    this.#image = image;
+    this.#wanted = { mayFetch: mayFetch || this.#wanted?.mayFetch === true };
+    const isEnough = attempt && (attempt.isKept || attempt.isConverting || attempt.mayFetch || !mayFetch);
+    if (!isEnough) this.#begin();
+  }
+
+  /** See `RawImageMaker.needsHosts`. */
+  needsHosts(): boolean {
+    return this.making !== undefined && this.#setbacks === 0 && !this.#wasComplete;
+  }
+
+  /** Makes the raw image again after a pause. `isDeleted`: its remaining chunks need not stay. */
+  retry({ isDeleted = false }: { readonly isDeleted?: boolean } = {}): void {
+    if (isDeleted) this.#retain(undefined);
+    this.rawImage = undefined;
+    this.#cancelRetry?.();
+    const delayMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * 4 ** this.#setbacks);
+    this.#cancelRetry = this.#deps.clock.after(delayMs, () => this.#begin());
+    this.#setbacks += 1;
+  }
+
+  /** Ends the work that `make` has begun. */
+  withdraw(): void {
+    this.#wanted = undefined;
+    this.#endIfUnused();
+  }
+
+  end(): void {
+    this.#ending.abort(new Error('the image is no longer seeded'));
+    this.#cancelRetry?.();
+    this.#retain(undefined);
+    this.#owner.onEnd(this);
+  }
+
+  /** A raw image counts with the plain size of the packs that it does not share with its image. */
+  holder(): Holder {
+    const { source, rawImage, making } = this;
+    const { cache } = this.#deps;
+    const sets = rawImage?.packs.flatMap((pack) => (source.packs.includes(pack) ? [] : (cache.present(pack) ?? [])));
+    const ownBytes = (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
+    const { temporaryBytes = 0, cachedBytes = 0 } = making?.attempt.reserved ?? {};
+    const rawImageBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + cachedBytes;
+    return { project: this.#project(), imageBytes: source.imageBytes, rawImageBytes, giveWay: () => this.#giveWay() };
+  }
+
+  #project(): Project {
+    return projectOf({ ...this.#image, domain: this.source.domain });
+  }
+
+  #begin(): void {
+    this.#cancelRetry?.();
+    this.#cancelRetry = undefined;
+    this.obstacle = undefined;
+    const stopping = new AbortController();
+    const attempt = {
+      ref: this.ref,
+      source: this.source.id,
+      image: this.#image,
+      project: this.#project(),
+      isKept: this.#keepers > 0,
+      mayFetch: this.#wanted?.mayFetch === true,
+      signal: AbortSignal.any([this.#ending.signal, stopping.signal]),
+      reserved: undefined,
+      isConverting: false,
+    };
+    const ended = this.#run(attempt)
+      .catch((error: unknown) => this.#deps.logger.error('could not keep a raw image', { image: this.ref, error }))
+      .then(() => {
+        if (this.making?.attempt !== attempt) return;
+        this.making = undefined;
+        if (!this.#cancelRetry || this.#setbacks > MAX_UNKEPT_RETRIES) this.withdraw();
+      });
+    this.making = { attempt, stopping, ended };
+    this.#owner.onAttempt(this, ended);
+  }
+
+  async #run(attempt: Attempt): Promise<void> {
+    const reference = this.#deps.cache.reference(this.source.packs);
+    // The chunks of an image that is deleted must go at once.
+    const release = (): void => reference.release();
+    attempt.signal.addEventListener('abort', release);
+    try {
+      const rawImage = await provideRawImage(this.#deps, this.#owner.queues, attempt);
+      if (!this.#ending.signal.aborted && rawImage) this.#retain(outlineOf(rawImage));
+    } catch (error) {
+      if (!this.#ending.signal.aborted) this.#handleFailure(error);
+    } finally {
+      attempt.signal.removeEventListener('abort', release);
+      release();
+    }
+  }
+
+  #handleFailure(error: unknown): void {
+    const { logger } = this.#deps;
+    const code = errorCode(error);
+    if (code === 'SEEDER_IMAGE_REFUSED' || isTimeout(error)) {
+      const reason = isTimeout(error) ? 'the conversion took too long' : messageOf(error);
+      logger.info('an image gets no raw image, so hosts download it as usual', { image: this.ref, reason });
+      return this.#owner.onRefused(this);
+    }
+    this.obstacle = obstacleOf(code);
+    if (this.#setbacks === 0 && code !== 'SEEDER_NO_QEMU_IMG')
+      logger.warn('cannot make a raw image now. Quarry tries again later', { image: this.ref, error });
+    this.retry();
+  }
+
+  #retain(rawImage: Outline | undefined): void {
+    const earlier = this.#rawImageReference;
+    this.rawImage = rawImage;
+    this.#rawImageReference = rawImage && this.#deps.cache.reference(rawImage.packs);
+    earlier?.release();
+  }
+
+  #endIfUnused(): void {
+    if (this.#keepers === 0 && !this.#wanted) this.end();
+  }
+
+  async #giveWay(): Promise<void> {
+    const deps = this.#deps;
+    this.making?.stopping.abort(new SeederError('SEEDER_NO_ROOM', 'another image needs the room in the cache'));
+    await this.making?.ended;
+    if (!this.rawImage) return;
+    deps.logger.warn('the cache is full, so a raw image is evicted', { image: this.ref });
+    this.retry({ isDeleted: true });
+    await deps.forget(rawImageRef(this.ref), (record) => isOwn(deps, record));
+  }
+}
+
+function outlineOf({ id, imageBytes, domain, packs }: Manifest): Outline {
+  return { id, imageBytes, domain, packs };
+}
+
+function obstacleOf(code = 'no error code'): RawImageObstacle {
+  if (code === 'SEEDER_NO_QEMU_IMG') return { obstacle: 'no-raw-images', reason: 'the seeder cannot run qemu-img' };
+  return { reason: code === 'SEEDER_NO_ROOM' ? 'the cache of the seeder is full' : `the attempt has failed (${code})` };
+}

@@ -1,0 +1,91 @@
+/**
+ * The raw image of an uncompressed qcow2 file is the same chunks in another order. The file's tables give that order.
+ */
+import { createManifestBuilder, createPackDescriptor, digestOf, fixed64k, isZero } from '@quarry/content';
+import { limits, packSalt, publicDomain, hashedPiece } from '@quarry/content';
+import type { Manifest, ManifestBuilder, PackDescriptor, VerifiedPiece } from '@quarry/content';
+import { extentAtOffset } from '@quarry/image';
+import { readGuestRuns } from '@quarry/qcow2';
+import type { GuestRun } from '@quarry/qcow2';
+import { refusal } from './inspect-image.ts';
+import type { ReadRange } from './read-range.ts';
+
+export interface ReorderedChunks {
+  readonly manifest: Manifest;
+  /**
+   * Packs of one chunk that the cache still needs. There is none unless the file or the disk ends inside a chunk of the
+   * guest's data, and at most one for each of these ends.
+   */
+  readonly newPacks: readonly { readonly descriptor: PackDescriptor; readonly piece: VerifiedPiece }[];
+  /** The first 64 KiB of the disk, padded with zeros. */
+  readonly head: Buffer;
+}
+
+const CHUNK_BYTES = limits.fixedChunkBytes;
+const SALT_CONTEXT = Buffer.from('quarry raw image salt v1\0', 'latin1');
+
+/**
+ * Describes the disk in a qcow2 file that is cut every 64 KiB. `read` reads the file. The result depends only on the
+ * image's `secret` and on `file`, so all seeders get the same manifest.
+ * @throws Qcow2Error QCOW2_UNSUPPORTED; SeederError SEEDER_IMAGE_REFUSED; CONTENT_TOO_LARGE; the errors of `read`
+ */
+export async function reorderChunks(secret: Uint8Array, file: Manifest, read: ReadRange): Promise<ReorderedChunks> {
+  const { virtualBytes, tables } = await readGuestRuns({ fileBytes: file.imageBytes, read });
+  if (virtualBytes > limits.maxImageBytes) throw refusal('its disk is larger than 16 TiB');
+  const builder = createManifestBuilder({ domain: file.domain, cutter: fixed64k });
+  for (const [pack, packSecret] of file.secrets) builder.addSecret(pack, packSecret);
+  const newPacks: ReorderedChunks['newPacks'][number][] = [];
+  const head = Buffer.alloc(CHUNK_BYTES);
+  const addZerosUntil = (offset: number): void => {
+    if (offset > builder.imageBytes) builder.addZeros(offset - builder.imageBytes);
+  };
+  const addNewChunk = (bytes: Uint8Array): void => {
+    if (isZero(bytes)) return builder.addZeros(bytes.length);
+    const descriptor = describeChunk(secret, file, bytes);
+    builder.addChunk(descriptor.id, 0, bytes.length);
+    if (descriptor.secret) builder.addSecret(descriptor.id, descriptor.secret);
+    newPacks.push({ descriptor, piece: hashedPiece(descriptor, 0, bytes) });
+  };
+  for await (const runs of tables) {
+    for (const run of runs) {
+      const { guestOffset, fileOffset, length } = run;
+      if (guestOffset === 0) head.set(await read(fileOffset, Math.min(length, CHUNK_BYTES)));
+      addZerosUntil(guestOffset);
+      const commonBytes = commonBytesOf(run, file.imageBytes, virtualBytes);
+      addChunksOf(builder, file, fileOffset, fileOffset + commonBytes);
+      if (commonBytes < length)
+        addNewChunk(await read(fileOffset + commonBytes, Math.min(CHUNK_BYTES, length - commonBytes)));
+    }
+  }
+  addZerosUntil(virtualBytes);
+  return { manifest: builder.build(), newPacks, head };
+}
+
+/** How much of a run consists of chunks that have the same length in the file and on the disk. */
+function commonBytesOf({ guestOffset, fileOffset, length }: GuestRun, fileBytes: number, virtualBytes: number): number {
+  if (fileOffset + length === fileBytes && guestOffset + length === virtualBytes) return length;
+  return Math.floor(Math.min(length, fileBytes - fileOffset) / CHUNK_BYTES) * CHUNK_BYTES;
+}
+
+/** Adds the chunks that the file has in its bytes [from, to). */
+function addChunksOf(builder: ManifestBuilder, file: Manifest, from: number, to: number): void {
+  const { offsets, packs, firstChunks } = file.extents;
+  let extent = extentAtOffset(file, from);
+  for (let at = from; at < to; at += CHUNK_BYTES) {
+    if (at === offsets[extent + 1]) extent += 1;
+    const length = Math.min(CHUNK_BYTES, to - at);
+    const pack = file.packs[packs[extent] ?? -1];
+    if (pack === undefined) builder.addZeros(length);
+    else builder.addChunk(pack, (firstChunks[extent] ?? 0) + (at - (offsets[extent] ?? 0)) / CHUNK_BYTES, length);
+  }
+}
+
+/**
+ * The salt of a private pack comes from the secret of the image. A host that knows it may read the raw image anyway.
+ */
+function describeChunk(secret: Uint8Array, { domain }: Manifest, bytes: Uint8Array): PackDescriptor {
+  const digests = digestOf(bytes);
+  const seed = digestOf(Buffer.concat([SALT_CONTEXT, secret]));
+  const salt = domain === publicDomain ? undefined : packSalt(seed, digests, []);
+  return createPackDescriptor({ domain, digests, lengths: [bytes.length], salt });
+}

@@ -1,0 +1,158 @@
+// No user delays or displaces the raw images of others. The tests count order and bytes, not seconds.
+import { mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { domain, imageRef } from '@quarry/content';
+import type { OriginImage } from '@quarry/content';
+import { createSeededRandom } from '@quarry/runtime';
+import * as fc from 'fast-check';
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
+import { yieldingTo } from '../../src/raw-images/decide-shares.ts';
+import type { Holding } from '../../src/raw-images/decide-shares.ts';
+import { displaceImages } from '../../src/watch/displace-images.ts';
+import { createWatchTable, emptyState, selectAll } from '../../src/index.ts';
+import type { WatchedImage } from '../../src/index.ts';
+import { listedImage } from '../support.ts';
+import { fakeQemuImg, findHanging, HANGING } from './fake-qemu-img.ts';
+import { createSeederWithRawImages } from './seeder-with-raw-images.ts';
+import type { SeederWithRawImages } from './seeder-with-raw-images.ts';
+import { writeQcow2 } from './write-qcow2.ts';
+
+const BYTES = 2 ** 18;
+const PUBLISHED = 'raw image published';
+/** Cut by its content, so its raw image needs a conversion and as much space again. */
+const noise = (seed: number, bytes = BYTES): Buffer => Buffer.from(createSeededRandom(seed).bytes(bytes));
+const needsQemuImg = (): Buffer => Buffer.alloc(BYTES).fill('QFI\xfb\0\0\0\x03', 0, 8, 'latin1');
+
+let root: string;
+let seeder: SeederWithRawImages;
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'quarry-fair-raw-images-'));
+  seeder = createSeederWithRawImages(join(root, 'converting'));
+});
+afterEach(async () => {
+  vi.unstubAllEnvs();
+  await seeder.close();
+  await rm(root, { recursive: true });
+});
+
+const seedAndConvert = async (name: string, seed: number, owner?: string): Promise<void> => {
+  await seeder.seed(name, noise(seed), { format: 'raw', ...(owner && { owner }) });
+  expect(await seeder.outcome(name)).toBe(PUBLISHED);
+};
+const withRawImages = async (...names: string[]): Promise<string[]> => {
+  const rawImages = await Promise.all(names.map((name) => seeder.rawImageOf(name)));
+  return names.filter((_, index) => rawImages[index]);
+};
+
+describeWith(['Landlock'], 'while qemu-img never ends', () => {
+  const countRuns = async (): Promise<number> => (await findHanging()).length;
+  /** Seeds three images of each owner, and waits until `runs` conversions hang. */
+  const keepBusy = async (owners: readonly (string | undefined)[], runs: number): Promise<void> => {
+    await fakeQemuImg(root, HANGING);
+    for (const owner of owners)
+      for (const number of [1, 2, 3])
+        await seeder.seed(`${owner ?? 'operator'}-${number}`, needsQemuImg(), {
+          format: 'qcow2',
+          ...(owner && { owner }),
+        });
+    await expect.poll(countRuns).toBe(runs);
+  };
+
+  test('the community images of one user delay no other project, and not the operator', async () => {
+    await keepBusy(['eve'], 1);
+    await seedAndConvert('of-operator', 1);
+    await seedAndConvert('of-alice', 2, 'alice');
+    expect(await countRuns()).toBe(1);
+  });
+
+  test('many users do not delay the operator, and delay another project by one turn', async () => {
+    await keepBusy(['eve', 'mallory'], 2);
+    await seeder.seed('of-alice', noise(2), { format: 'raw', owner: 'alice' });
+    await seedAndConvert('of-operator', 1);
+    expect(await seeder.rawImageOf('of-alice')).toBeUndefined();
+    await seeder.clock.advance(601_000);
+    expect(await seeder.outcome('of-alice')).toBe(PUBLISHED);
+    expect(seeder.lines.filter(([message]) => message.includes('gets no raw image'))).toHaveLength(2);
+  });
+
+  test('a snapshot gets its raw image from its tables, even one of the same project', async () => {
+    await keepBusy([undefined, 'eve', 'mallory'], 4);
+    const snapshot = writeQcow2({ virtualBytes: BYTES, clusters: new Map([[1, noise(1, 65_536)]]) });
+    await seeder.seed('vm-shelved', snapshot, { format: 'qcow2', domain: domain('project:eve') });
+    expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
+  });
+
+  test('a snapshot waits only for its own original, and for that of a user only while it is converted', async () => {
+    await keepBusy([undefined, 'eve'], 3);
+    const waits = async (original: string | undefined, isOfUser: boolean): Promise<boolean> => {
+      const baseImage = original === undefined ? undefined : imageRef(original);
+      const image = { ref: imageRef('s'), name: 'vm-shelved', baseImage, isOfUser, owner: 'alice' } as OriginImage;
+      const waiting = seeder.maker().awaitOriginal(image, {});
+      return await Promise.race([waiting.then(() => false), new Promise<boolean>((end) => setImmediate(end, true))]);
+    };
+    const originals = [undefined, 'unknown', 'operator-3', 'eve-1', 'eve-2'];
+    expect(await Promise.all(originals.map((name) => waits(name, true)))).toEqual([false, false, true, true, false]);
+    expect(await Promise.all(originals.map((name) => waits(name, false)))).toEqual([false, false, true, false, false]);
+  });
+
+  test('a conversion of a user gives its room to a raw image of the operator', async () => {
+    await keepBusy(['eve'], 1);
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 2 * BYTES;
+    await seedAndConvert('of-operator', 1);
+    expect(await seeder.outcome('eve-1')).toContain('tries again later');
+  });
+});
+
+describe('in a full cache', () => {
+  test('no image of a user displaces a raw image of the operator or of a smaller project', async () => {
+    await seedAndConvert('of-operator', 1);
+    await seedAndConvert('of-alice', 2, 'alice');
+    for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes;
+    const eve = { isOfUser: true, owner: 'eve' };
+    expect(await seeder.maker().giveWay(3 * BYTES, eve)).toBe(2 * BYTES);
+    expect(await seeder.maker().giveWay(2 * BYTES, eve)).toBe(0);
+    expect(await withRawImages('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
+  });
+
+  test('a raw image of the operator displaces the raw images of users first, and then their images', async () => {
+    const image = await seeder.seed('of-eve', noise(1), { format: 'raw', owner: 'eve' });
+    expect(await seeder.outcome('of-eve')).toBe(PUBLISHED);
+    const table = createWatchTable(emptyState, selectAll);
+    const listed = listedImage('of-eve', { owner: 'eve', visibility: 'community', imageBytes: BYTES });
+    table.list([listed], { isWhole: true, wallMs: 1 });
+    table.seeded(table.find(listed.ref) as WatchedImage, 1);
+    const seedService = { letGo: () => image.release() };
+    seeder.maker().onNoRoom((bytes) => displaceImages({ cache: seeder.cache, table, seedService }, bytes));
+    seeder.limits.maxBytes = 3 * BYTES;
+    await seedAndConvert('first', 2);
+    expect([await withRawImages('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);
+    seeder.limits.maxBytes = 4 * BYTES;
+    await seedAndConvert('second', 3);
+    expect([await withRawImages('first', 'second'), table.find(listed.ref)?.stage]).toEqual([
+      ['first', 'second'],
+      'skipped',
+    ]);
+  });
+
+  test('a raw image that was displaced never displaces the one that took its place', () => {
+    const bytes = fc.integer({ min: 1, max: 20 });
+    const holding = fc.record({
+      project: fc.constantFrom(undefined, 'a', 'b', 'c'),
+      imageBytes: bytes,
+      rawImageBytes: bytes,
+    });
+    const property = fc.property(fc.array(holding), holding, (holdings: readonly Holding[], winner) => {
+      const wantedBy = ({ project, rawImageBytes }: Holding) =>
+        ({ kind: 'rawImage', project, bytes: rawImageBytes }) as const;
+      const [loser] = yieldingTo(wantedBy(winner), [...holdings, { ...winner, rawImageBytes: 0 }]);
+      if (!loser) return;
+      expect([undefined, winner.project]).not.toContain(loser.project);
+      const after = [...holdings.map((one) => (one === loser ? { ...one, rawImageBytes: 0 } : one)), winner];
+      expect(yieldingTo(wantedBy(loser), after)).not.toContain(winner);
+    });
+    fc.assert(property);
+  });
+});

@@ -1,0 +1,38 @@
+// Nova inspects a raw image as a raw image. The seeder must refuse the tables that Nova would refuse, and no others.
+import { expect, test } from 'vitest';
+import { inspectConverted } from '../../src/raw-images/inspect-image.ts';
+
+const FIRST_ENTRY = 446;
+const ENTRY_BYTES = 16;
+/** Boot flag, first sector as CHS, type, last sector as CHS, first sector as LBA. See the UEFI specification, 5.2. */
+const LINUX = '80 202100 83 feffff 00080000';
+const PROTECTIVE = '00 000200 ee ffffff 01000000';
+const UNUSED = '00';
+
+function diskWith(entries: readonly string[]): Buffer {
+  const head = Buffer.alloc(65_536);
+  for (const [i, entry] of entries.entries())
+    head.write(entry.replaceAll(' ', ''), FIRST_ENTRY + i * ENTRY_BYTES, 'hex');
+  head.write('55aa', 510, 'hex');
+  return head;
+}
+
+test.for([
+  ['one partition', [LINUX]],
+  ['only a second partition', [UNUSED, LINUX]],
+  ['a GPT', [PROTECTIVE]],
+] as const)('a disk with %s is accepted', ([, entries]) => {
+  expect(() => inspectConverted(diskWith(entries))).not.toThrow();
+});
+
+test.for([
+  ['no partition', []],
+  ['an unknown boot flag', [LINUX.replace('80', '01')]],
+  ['a GPT beside another partition', [PROTECTIVE, LINUX]],
+  ['a GPT in the second entry', [UNUSED, PROTECTIVE]],
+  ['a GPT with another first sector as CHS', [PROTECTIVE.replace('000200', '000100')]],
+  ['a GPT with another first sector as LBA', [PROTECTIVE.replace('01000000', '02000000')]],
+] as const)('a disk with %s is refused', ([, entries]) => {
+  const head = diskWith(entries);
+  expect(() => inspectConverted(head)).toThrow('partition table');
+});

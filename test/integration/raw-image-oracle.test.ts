@@ -1,0 +1,335 @@
+// A raw image has the bytes that Nova's fetch_to_raw makes, and an image that Nova refuses has none.
+//
+//   QUARRY_RAW_IMAGE_MUTANTS=2000 npm run test:all -- raw-image-oracle
+import { execFile } from 'node:child_process';
+import { mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { domain, fixed64k, imageRef, publicDomain } from '@quarry/content';
+import type { Manifest } from '@quarry/content';
+import type { GlanceImage } from '@quarry/gateway';
+import { readCachedImage, writeCachedImage } from '@quarry/image';
+import { createSeededRandom } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { findFormatObstacle } from '../../packages/nova/src/prepare/decide.ts';
+import { createSeederWithRawImages } from '../../packages/seeder/test/raw-images/seeder-with-raw-images.ts';
+import type { SeederWithRawImages } from '../../packages/seeder/test/raw-images/seeder-with-raw-images.ts';
+import { writeQcow2 } from '../../packages/seeder/test/raw-images/write-qcow2.ts';
+import { describeWith } from '../setup/describe-with.ts';
+
+const MIB = 2 ** 20;
+const MUTANTS = Number(process.env.QUARRY_RAW_IMAGE_MUTANTS ?? 16);
+const PUBLISHED = 'raw image published';
+const ORACLE = join(import.meta.dirname, '../openstack/fetch-to-raw.py');
+const random = createSeededRandom(49_152);
+const below = (limit: number): number => Buffer.from(random.bytes(4)).readUInt32LE() % limit;
+const CHUNK = 65_536;
+
+/** Where the headers and tables of each format are, as start and length. */
+const HEADERS: Readonly<Record<string, readonly (readonly [number, number])[]>> = {
+  qcow2: [
+    [0, 128],
+    [0, 128],
+    [0x30000, 16],
+  ],
+  vmdk: [
+    [0, 80],
+    [512, 400],
+  ],
+  vdi: [[64, 460]],
+  vhdx: [
+    [0, 16],
+    [0x30000, 80],
+    [3 * MIB, 192],
+    [3 * MIB + 65_536, 48],
+  ],
+};
+
+type Image = readonly [name: string, format: string, bytes: Buffer];
+
+/** A disk with a partition table, a hole, and a last chunk that is not full. */
+function diskBytes(): Buffer {
+  const disk = Buffer.alloc(MIB + 1024);
+  disk.set(random.bytes(100_000), 4096);
+  return disk.fill('text ', 900_000).fill(0x83, 450, 451).fill(Uint8Array.of(0x55, 0xaa), 510, 512);
+}
+
+/** Data, zeros, or both. A few chunks occur in many files, so that raw images also use parts of the packs of others. */
+function drawCluster(clusterBytes: number): Buffer {
+  const cluster = Buffer.alloc(clusterBytes);
+  for (let count = below(4); count > 0; count -= 1) {
+    const bytes = below(2) ? random.bytes(CHUNK) : Buffer.alloc(CHUNK, 1 + below(5));
+    cluster.set(bytes, below(clusterBytes / CHUNK) * CHUNK);
+  }
+  return cluster.fill(7, clusterBytes - below(2) * 1000);
+}
+
+/** A file with its clusters and tables in any order. The disk and the file can end inside a cluster. */
+function drawLayout(): Buffer {
+  const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
+  const count = 1 + below(clusterBytes === CHUNK && below(2) ? 20_000 : 12);
+  const drawNumber = (): number => (below(3) ? below(count) : count - 1);
+  const numbers = Array.from({ length: 1 + below(6) }, drawNumber);
+  const clusters = new Map(numbers.map((number) => [number, drawCluster(clusterBytes)]));
+  const virtualBytes = count * clusterBytes - below(2) * below(clusterBytes / 512) * 512;
+  const zeroed = Array.from({ length: below(3) }, drawNumber);
+  const file = writeQcow2({ virtualBytes, clusters, zeroed, clusterBytes, tablesAfter: below(2) * below(4) });
+  const cuts = [0, count * clusterBytes - virtualBytes, below(clusterBytes)];
+  return file.subarray(0, file.length - (cuts[below(cuts.length)] ?? 0));
+}
+
+function patched(bytes: Buffer, at: number, text: string): Buffer {
+  const copy = Buffer.from(bytes);
+  copy.write(text, at, 'latin1');
+  return copy;
+}
+
+/** qemu-img writes a descriptor twice, each time with a random CID. Nova refuses the rest of a longer first one. */
+function withoutOldDescriptor(vmdk: Buffer): Buffer {
+  const end = vmdk.indexOf(0, 512);
+  return vmdk.fill(0, end, end + 8);
+}
+
+describeWith(['python3-nova', 'qemu-utils', 'Landlock'], 'raw images', () => {
+  let root: string;
+  let seeder: SeederWithRawImages;
+  let withoutQemu: SeederWithRawImages;
+  let usual: Image[];
+  const run = (file: string, ...words: string[]) => promisify(execFile)(file, words, { cwd: root });
+  const convert = async (disk: Buffer, format: string, ...options: string[]): Promise<Buffer> => {
+    await writeFile(join(root, 'disk'), disk);
+    await run('qemu-img', 'convert', '-f', 'raw', '-O', format, ...options, 'disk', 'made');
+    return await readFile(join(root, 'made'));
+  };
+  const create = async (format: string, ...options: string[]): Promise<Buffer> => {
+    await run('qemu-img', 'create', '-f', format, ...options, 'made', '1M');
+    return await readFile(join(root, 'made'));
+  };
+  const bytesOf = (name: string): Buffer => usual.find(([other]) => other === name)?.[2] as Buffer;
+
+  /** A damaged header can state a huge size. qemu-img skips the holes. */
+  const expectSame = async (...paths: readonly [string, string]): Promise<void> => {
+    expect((await stat(paths[0])).size, paths[0]).toBe((await stat(paths[1])).size);
+    await run('qemu-img', 'compare', '-f', 'raw', '-F', 'raw', ...paths);
+  };
+
+  /** Checks the promise for each image. Resolves to the line of the log for each name. */
+  const compare = async (images: readonly Image[]): Promise<Record<string, string>> => {
+    const directory = await mkdtemp(join(root, 'images-'));
+    const outcomes: Record<string, string> = {};
+    for (const [name, format, bytes] of images) {
+      await seeder.seed(name, bytes, { format });
+      outcomes[name] = await seeder.outcome(name);
+    }
+    // An image without a raw image cannot be wrong, and Nova would open the files that some of them name.
+    const viewed = images.filter(([name]) => outcomes[name] === PUBLISHED);
+    for (const [name, , bytes] of viewed) await writeFile(join(directory, name), bytes);
+    const list = viewed.map(([name, format]) => ({ path: join(directory, name), format }));
+    await writeFile(join(root, 'list'), JSON.stringify(list));
+    if (list.length > 0) await run('/usr/bin/python3', ORACLE, 'list', directory);
+    for (const [name] of images) {
+      const rawImage = await seeder.rawImageOf(name);
+      expect(rawImage !== undefined, name).toBe(outcomes[name] === PUBLISHED);
+      if (rawImage) await writeCachedImage({ ...seeder, random }, rawImage, join(directory, `${name}.rawImage`));
+      if (rawImage) await expectSame(join(directory, `${name}.rawImage`), join(directory, `${name}.base`));
+    }
+    await rm(directory, { recursive: true });
+    return outcomes;
+  };
+
+  beforeAll(async () => {
+    root = await mkdtemp(join(tmpdir(), 'quarry-raw-image-oracle-'));
+    seeder = createSeederWithRawImages(join(root, 'converting'));
+    withoutQemu = createSeederWithRawImages(join(root, 'unused'));
+    const disk = diskBytes();
+    usual = [
+      ['raw', 'raw', disk],
+      ['odd-raw', 'raw', disk.subarray(0, 200_001)],
+      ['qcow2', 'qcow2', await convert(disk, 'qcow2')],
+      ['zlib', 'qcow2', await convert(disk, 'qcow2', '-c')],
+      ['zstd', 'qcow2', await convert(disk, 'qcow2', '-c', '-o', 'compression_type=zstd')],
+      ['version-2', 'qcow2', await convert(disk, 'qcow2', '-o', 'compat=0.10,cluster_size=512')],
+      ['vmdk', 'vmdk', withoutOldDescriptor(await convert(disk, 'vmdk'))],
+      ['stream', 'vmdk', withoutOldDescriptor(await convert(disk, 'vmdk', '-o', 'subformat=streamOptimized'))],
+      ['vdi', 'vdi', await convert(disk, 'vdi')],
+      ['vhdx', 'vhdx', await convert(disk, 'vhdx', '-o', 'block_size=1M')],
+    ];
+  });
+  afterAll(async () => {
+    await Promise.all([seeder.close(), withoutQemu.close()]);
+    expect(await readdir(root)).not.toContain('converting');
+    await rm(root, { recursive: true });
+  });
+
+  test('all usual images get the bytes of Nova, and no image with a damaged header gets other bytes', async () => {
+    const mutants = Array.from({ length: MUTANTS }, (_, index): Image => {
+      const [name, format, bytes] = usual[index % usual.length] as Image;
+      const [start, length] = HEADERS[format]?.[below(HEADERS[format].length)] ?? [0, 128];
+      const mutant = Buffer.from(bytes);
+      for (let count = 1 + below(2); count > 0; count -= 1)
+        mutant[start + below(length)] = below(2) ? 1 << below(8) : 0;
+      return [`${name}-${index}`, format, below(10) === 0 ? mutant.subarray(0, 1 + below(mutant.length)) : mutant];
+    });
+    const outcomes = await compare([...usual, ...mutants]);
+    expect(usual.filter(([name]) => outcomes[name] !== PUBLISHED).map(([name]) => outcomes[name])).toEqual([]);
+  });
+
+  /** A file as QEMU leaves it after writes of a guest, or as Nova then extracts it for a snapshot. */
+  async function drawWritten(): Promise<Buffer> {
+    const clusterBytes = CHUNK * 2 ** (below(2) ? 0 : below(6));
+    const variants = ['compat=1.1', 'compat=0.10', 'preallocation=metadata', 'preallocation=full', 'lazy_refcounts=on'];
+    const options = `cluster_size=${clusterBytes},${variants[below(variants.length)]}`;
+    const virtualBytes = 3 * MIB + below(2) * below(4096) * 512;
+    await run('qemu-img', 'create', '-f', 'qcow2', '-o', options, 'written', `${virtualBytes}`);
+    const writes = Array.from({ length: 5 }, (_, index) => {
+      const at = 512 * (1 + below(virtualBytes / 512 - 1));
+      const kind = index < 4 && below(3) === 0 ? '-z' : `-P ${1 + below(255)}`;
+      return `write ${kind} ${at} ${Math.min(virtualBytes - at, 512 * (1 + below(1000)))}`;
+    });
+    await run('qemu-io', ...writes.flatMap((write) => ['-c', write]), 'written');
+    if (below(2)) return await readFile(join(root, 'written'));
+    await run('qemu-img', 'convert', '-O', 'qcow2', 'written', 'made');
+    return await readFile(join(root, 'made'));
+  }
+
+  /** If a seeder without qemu-img makes a raw image, that has the disk of qemu-img, and nearly no new data. */
+  async function checkFromTables(name: string, file: Buffer): Promise<{ isFixed: boolean; hasRawImage: boolean }> {
+    vi.stubEnv('PATH', '');
+    const owner = below(2) ? publicDomain : domain('project:a');
+    const seeded = await withoutQemu.seed(name, file, { format: 'qcow2', domain: owner });
+    const before = withoutQemu.cache.usage().presentBytes;
+    await vi.waitUntil(() => !withoutQemu.maker().isMaking(imageRef(name)), { timeout: 60_000, interval: 1 });
+    vi.unstubAllEnvs();
+    const rawImage = await withoutQemu.rawImageOf(name);
+    if (rawImage) {
+      expect(withoutQemu.cache.usage().presentBytes - before, name).toBeLessThanOrEqual(2 * CHUNK);
+      await writeFile(join(root, 'drawn'), file);
+      await run('qemu-img', 'convert', '-f', 'qcow2', '-O', 'raw', 'drawn', 'drawn.raw');
+      await writeCachedImage({ ...withoutQemu, random }, rawImage, join(root, `${name}.rawImage`));
+      await expectSame(join(root, `${name}.rawImage`), join(root, 'drawn.raw'));
+      await rm(join(root, `${name}.rawImage`));
+    }
+    seeded.release();
+    if (withoutQemu.cache.usage().cachedBytes > 64 * MIB) await withoutQemu.cache.evict(0);
+    return { isFixed: seeded.manifest.cutter.name === fixed64k.name, hasRawImage: rawImage !== undefined };
+  }
+
+  test('each file that QEMU has written without compression gets its raw image from its tables', async () => {
+    for (let index = 0; index < MUTANTS; index += 1)
+      expect((await checkFromTables(`written-${index}`, await drawWritten())).hasRawImage, `${index}`).toBe(true);
+  });
+
+  test('so does each layout of clusters that is cut every 64 KiB', async () => {
+    let rawImages = 0;
+    for (let index = 0; index < 3 * MUTANTS; index += 1) {
+      const { isFixed, hasRawImage } = await checkFromTables(`layout-${index}`, drawLayout());
+      expect(hasRawImage, `${index}`).toBe(isFixed);
+      rawImages += Number(hasRawImage);
+    }
+    expect(rawImages).toBeGreaterThan(2 * MUTANTS);
+  });
+
+  test('a damaged header or table gives a raw image only if qemu-img reads the same disk', async () => {
+    const file = bytesOf('qcow2');
+    const places = [
+      [0, 128],
+      [0, 128],
+      [496, 16],
+      [3 * CHUNK, 8],
+      [4 * CHUNK, 24],
+    ] as const;
+    let rawImages = 0;
+    for (let index = 0; index < 10 * MUTANTS; index += 1) {
+      const [start, length] = places[below(places.length)] ?? places[0];
+      const mutant = Buffer.from(file);
+      const at = start + below(length);
+      mutant[at] = (mutant[at] ?? 0) ^ (1 << below(8));
+      rawImages += Number((await checkFromTables(`damaged-${index}`, mutant)).hasRawImage);
+    }
+    expect(rawImages).toBeGreaterThan(MUTANTS / 2);
+  });
+
+  test('an image that names another file, or that Nova would not take as it is, gets none', async () => {
+    const secret = join(root, 'secret');
+    await writeFile(secret, Buffer.alloc(MIB, 'secret'));
+    const [qcow2, vmdk, disk] = [bytesOf('qcow2'), bytesOf('vmdk'), bytesOf('raw')];
+    const descriptor = `version=1\nCID=1\ncreateType="monolithicFlat"\nRW 2048 FLAT "${secret}" 0\n`;
+    const withDataFile = await create('qcow2', '-o', `data_file=${join(root, 'data')}`);
+    const cases: readonly (readonly [reason: string, format: string, bytes: Buffer])[] = [
+      ['backing file', 'qcow2', await create('qcow2', '-b', secret, '-F', 'raw')],
+      ['external data file', 'qcow2', withDataFile],
+      ['names another file', 'qcow2', patched(withDataFile, 79, '\0')],
+      ['does not know', 'qcow2', await create('qcow2', '-o', 'extended_l2=on')],
+      ['encrypted', 'qcow2', patched(qcow2, 35, '\x01')],
+      ['version 1', 'qcow2', await create('qcow')],
+      ['both qcow2 and iso', 'qcow2', patched(qcow2, 32_769, 'CD001')],
+      ['partition table in its header', 'qcow2', patched(qcow2, 510, '\x55\xaa')],
+      ['qemu-img info failed', 'qcow2', patched(qcow2, 36, '\x7f\xff\xff\xff')],
+      ['content is qcow2', 'raw', qcow2],
+      ['content is raw', 'qcow2', disk],
+      ['content is raw', 'ami', disk],
+      ['content is vmdk', 'raw', Buffer.from(descriptor.padEnd(1024))],
+      ['content is parallels', 'raw', await create('parallels')],
+      ['format is qed', 'qed', await create('qed')],
+      ['format is parallels', 'parallels', await create('parallels')],
+      ['format is vhd', 'vhd', await create('vpc')],
+      ['format is vhd', 'vhd', patched(await create('vpc'), 63, '\x04')], // has a parent file
+      ['content is raw', 'vhd', await create('vpc', '-o', 'subformat=fixed')],
+      ['format is iso', 'iso', patched(disk, 32_769, 'CD001')],
+      ['names other files', 'vmdk', Buffer.from(descriptor.padEnd(1024))],
+      ['names other files', 'vmdk', patched(patched(vmdk, 12, '\0'.repeat(8)), 512, descriptor)],
+      ['parent file', 'vmdk', patched(patched(vmdk, 36, '\x01'), 2048, `parentFileNameHint="${secret}"`)],
+      ['type of VMDK', 'vmdk', patched(vmdk, vmdk.indexOf('monolithicSparse'), 'vmfs')],
+      ['looks like an image of the format qcow2', 'qcow2', await convert(qcow2, 'qcow2')],
+      ['looks like an image of the format iso', 'qcow2', await convert(patched(disk, 32_769, 'CD001'), 'qcow2')],
+      ['with its partition table', 'qcow2', await convert(patched(disk, 446, '\x01'), 'qcow2')],
+      ['would expand', 'qcow2', await makeBomb()],
+    ];
+    const outcomes = await compare(cases.map(([, format, bytes], index) => [`hostile-${index}`, format, bytes]));
+    expect(Object.values(outcomes)).toEqual(cases.map(([reason]) => expect.stringContaining(reason)));
+  });
+
+  test('a VHD of fixed size that is declared as raw keeps its footer, as in Nova', async () => {
+    const fixedVhd = await convert(bytesOf('raw'), 'vpc', '-o', 'subformat=fixed,force_size=on');
+    expect(await compare([['vhd-as-raw', 'raw', fixedVhd]])).toEqual({ 'vhd-as-raw': PUBLISHED });
+    expect(findFormatObstacle({ diskFormat: 'vhd' } as GlanceImage)).toBe('its format is vhd');
+  });
+
+  test('the holes of a VHDX disk do not count as data, but a block that it repeats does', async () => {
+    await run('qemu-img', 'create', '-f', 'vhdx', '-o', 'block_size=1M', 'thin', '512M');
+    await run('qemu-io', '-c', 'write -P 1 0 64k', 'thin');
+    const file = await readFile(join(root, 'thin'));
+    const tableAt = 2 * MIB;
+    const bomb = Buffer.from(file).fill(file.subarray(tableAt, tableAt + 8), tableAt, tableAt + 512 * 8);
+    const outcomes = await compare([
+      ['thin', 'vhdx', file],
+      ['repeated', 'vhdx', bomb],
+    ]);
+    expect(outcomes).toEqual({ thin: PUBLISHED, repeated: expect.stringContaining('would expand') });
+  });
+
+  /** All entries of the L2 table point to one cluster: 512 MiB of data. */
+  async function makeBomb(): Promise<Buffer> {
+    await run('qemu-img', 'create', '-f', 'qcow2', 'bomb', '8G');
+    await run('qemu-io', '-c', 'write -P 1 0 64k', 'bomb');
+    const bomb = await readFile(join(root, 'bomb'));
+    const l1 = bomb.readUInt32BE(44);
+    const l2 = bomb.readUInt32BE(l1 + 4);
+    return bomb.fill(Buffer.from(bomb.subarray(l2, l2 + 8)), l2, l2 + 65_536);
+  }
+
+  test('a sparse disk of 50 GiB has its data at the right places, and needs room only for that data', async () => {
+    const offsets = [65_536, 17 * MIB, 20_000 * MIB, 51_200 * MIB - 65_536];
+    await run('qemu-img', 'create', '-f', 'qcow2', 'sparse', '50G');
+    await run('qemu-io', ...offsets.flatMap((at, index) => ['-c', `write -P ${index + 1} ${at} 64k`]), 'sparse');
+    seeder.limits.maxBytes = seeder.cache.usage().cachedBytes + 16 * MIB;
+    await seeder.seed('sparse', await readFile(join(root, 'sparse')), { format: 'qcow2' });
+    expect(await seeder.outcome('sparse')).toBe(PUBLISHED);
+    const rawImage = (await seeder.rawImageOf('sparse')) as Manifest;
+    const found: (readonly number[])[] = [];
+    for await (const { offset, bytes } of readCachedImage(seeder, rawImage))
+      if (bytes) found.push([offset, bytes.length, ...new Set(bytes)]);
+    expect([rawImage.imageBytes, found]).toEqual([51_200 * MIB, offsets.map((at, index) => [at, 65_536, index + 1])]);
+  });
+});
