@@ -71,7 +71,7 @@ export async function unshelve(site: Site, shelved: Shelved, { signal }: Abortab
   const { stdout } = await runToEnd(['qemu-img', 'info', disk], running);
   if (!stdout.includes(baseFile)) throw new Error('the disk does not lie on its base image');
   await runToEnd(['qemu-img', 'compare', '-f', 'qcow2', '-F', 'qcow2', disk, shelved.path], running);
-  await makeDisk({ base: snapshotFile, disk, fetchOriginal: async () => baseFile }, running);
+  await makeDisk({ base: snapshotFile, disk, fetchBaseImage: async () => baseFile }, running);
   // The placer would take files that vanish before it has removed its marks for a failure of Nova.
   await pollUntilSolved({ clock, signal }, POLL, async () => {
     const names = [...(await readdir(dirname(disk))), ...(await readdir(dirname(baseFile)))];

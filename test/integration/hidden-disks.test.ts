@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { createNovaHost, instance, original, type NovaHost } from '../../packages/nova/test/support/nova-host.ts';
+import { createNovaHost, instance, baseImage, type NovaHost } from '../../packages/nova/test/support/nova-host.ts';
 import { describeIf, hasLandlock } from '../setup/describe-with.ts';
 import { createCluster, daemonScript } from './support/cluster.ts';
 import { until } from './support/until.ts';
@@ -46,7 +46,7 @@ describeIf(missing, 'with --hide-disks', () => {
     const alias = await mkdtemp(join(cluster.root, 'alias-'));
     const prefix = ['unshare', '--mount', 'sh', '-c', `mount --bind ${instancesPath} ${alias} && exec "$@"`, 'sh'];
     const paths = [
-      host.base(original),
+      host.base(baseImage),
       host.disk,
       join(alias, instance, 'disk'),
       `/proc/${process.pid}/root${host.disk}`,
@@ -57,7 +57,7 @@ describeIf(missing, 'with --hide-disks', () => {
     const { child, waitFor } = await start(host, words, variables, prefix);
     if (command === 'node') await waitFor(/"event":\s*"ready"/);
     await host.spawn();
-    await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(original), 'public')]);
+    await Promise.all([writeFile(host.disk, 'private'), writeFile(host.base(baseImage), 'public')]);
     child.kill('SIGUSR2');
     expect(await waitFor(/intruder: (.*)\n/)).toBe('reads sees sees nothing');
   });

@@ -63,7 +63,7 @@ async function startHost(): Promise<{ readonly host: NovaHost; readonly placer: 
     await fs.writeFile(join(instancesPath, path), content);
   };
   const save = (id: string, state: Partial<Server>): void => {
-    const usual = { projectId: user.projectId, image: cachedImage, original: cachedImage, flavorMib: 1 };
+    const usual = { projectId: user.projectId, image: cachedImage, baseImage: cachedImage, flavorMib: 1 };
     api.servers.set(id, { ...usual, id, vmState: 'active', taskState: null, ...state });
   };
   for (const id of instances)
@@ -151,7 +151,7 @@ function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Pro
   const attack = () => asDaemon({ attack: host.nova.instancesPath }, withHeader);
   /** Nova opens its download, and accepts the file that replaces it. */
   const place = async (taken: string, ids = { image: image(), instance: instance() }): Promise<void> => {
-    const disk = { ...flatDiskOf(raw), instance: ids.instance, original: pick([undefined, cachedImage, image()]) };
+    const disk = { ...flatDiskOf(raw), instance: ids.instance, baseImage: pick([undefined, cachedImage, image()]) };
     const file = { ...fileOf(taken), image: ids.image };
     const part = `${host.base(file.image)}.part`;
     const tokens = { 'x-auth-token': fileCount % 2 === 0 ? user.token : 'wrong' };
@@ -169,7 +169,7 @@ function createAttacker(seed: number, host: NovaHost, placer: Placer): () => Pro
     () => placer.setAside(pick(instances), { 'x-auth-token': user.token }),
     () => placer.lookAtDisks({ snapshot: image(), instance: instance() }),
     () => placer.lookAtBase({ image: image(), request: 'req', instance: instance() }),
-    () => placer.lookAtOriginal({ image: image() }),
+    () => placer.lookAtBaseImage({ image: image() }),
     () => placer.replaceLink({ ...fileOf(name()), ...link() }),
     () => placer.checkLink({ ...link(), mayRemove: true }),
     () => placer.abandonLink({ ...link(), isReplaceable: true }),

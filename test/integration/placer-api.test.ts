@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { runToEnd, startProcess } from '@quarry/storm';
 import { expect, onTestFinished, test } from 'vitest';
 import { createPlacerClient } from '../../packages/nova/src/placer/placer-client.ts';
-import { createNovaHost, flatDiskOf, original, placementOf } from '../../packages/nova/test/support/nova-host.ts';
+import { createNovaHost, flatDiskOf, baseImage, placementOf } from '../../packages/nova/test/support/nova-host.ts';
 import { snapshot } from '../../packages/nova/test/support/nova-host.ts';
 import { readBackingFile } from '../oracle/disk-files.ts';
 import { describeWith } from '../setup/describe-with.ts';
@@ -47,10 +47,10 @@ describeWith(['openssl', 'qemu-utils', 'python3'], 'the placer', () => {
     await placer.checkApi();
 
     const raw = Buffer.alloc(2 ** 16, 'the disk');
-    await Promise.all([host.spawn(), host.lock(snapshot), writeFile(host.base(original), raw)]);
-    const placement = { ...(await placementOf(host.nova, raw)), disk: { ...flatDiskOf(raw), original } };
+    await Promise.all([host.spawn(), host.lock(snapshot), writeFile(host.base(baseImage), raw)]);
+    const placement = { ...(await placementOf(host.nova, raw)), disk: { ...flatDiskOf(raw), baseImage } };
     await placer.place({ ...placement, tokens: { 'x-auth-token': 'hers' } }, { onBuilt: () => void host.download() });
-    expect(await readBackingFile(host.disk)).toBe(host.base(original));
+    expect(await readBackingFile(host.disk)).toBe(host.base(baseImage));
     expect(seenTokens).toEqual([undefined, 'hers']);
   });
 });

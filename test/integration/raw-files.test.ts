@@ -61,13 +61,13 @@ async function writeChanges(
 describeIf(isInstalled('xfsprogs') && (await canMount(XFS)) ? [] : ['root and xfsprogs'], 'on XFS', () => {
   test('images share the blocks of their common chunks, at any offsets and in any order', async () => {
     const host = await hostOn(XFS);
-    const original = await publishRawImage(seeder, 'original', numbers(1000, 128));
+    const baseImage = await publishRawImage(seeder, 'baseImage', numbers(1000, 128));
     const changed = await publishRawImage(seeder, 'changed', [...numbers(2000, 8), ...numbers(1016, 96)]);
     const snapshot = await publishRawImage(seeder, 'own', [...numbers(1000, 120), ...numbers(3000, 8)], 'project:a');
     const before = await host.freeBytes();
-    for (const rawImage of [changed, original, snapshot])
+    for (const rawImage of [changed, baseImage, snapshot])
       expect((await readFile(await host.place(rawImage, rawImage.record.ref))).equals(rawImage.bytes)).toBe(true);
-    // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the original that the first file lacks.
+    // Without shared blocks they take 22.5 MiB. The snapshot has 24 chunks of the base image that the first file lacks.
     // They lie in the cache, on another file system, so both files have a copy.
     expect(before - (await host.freeBytes())).toBeLessThan((128 + 8 + 8 + 24) * CHUNK + MIB);
     expect((await host.cache.packs.verify()).badChunks).toEqual([]);

@@ -19,7 +19,7 @@ import { startGlanceSeeder } from './support/glance-seeder.ts';
 import type { SeederOptions } from './support/glance-seeder.ts';
 import { until } from './support/until.ts';
 
-const ORIGINAL_BYTES = 8 * MIB;
+const BASE_IMAGE_BYTES = 8 * MIB;
 const UNCHANGED_BYTES = 6 * MIB;
 const CHANGED_BYTES = 4 * MIB;
 const DATA_BYTES = UNCHANGED_BYTES + CHANGED_BYTES;
@@ -28,12 +28,12 @@ const PROBE_BYTES = MIB;
 
 type Visibility = 'public' | 'private';
 
-/** A compressed original and its snapshot. They share no chunk with those of another `pattern`. */
+/** A compressed base image and its snapshot. They share no chunk with those of another `pattern`. */
 async function encodeImages(pattern: number, scratch: string) {
-  const installed = { offset: 0, bytes: ORIGINAL_BYTES, pattern };
+  const installed = { offset: 0, bytes: BASE_IMAGE_BYTES, pattern };
   const change = { offset: UNCHANGED_BYTES, bytes: CHANGED_BYTES, pattern: pattern + 1 };
   return {
-    original: await encodeImage({ sizeMib: 16, extents: [installed] }, 'compressed', scratch),
+    baseImage: await encodeImage({ sizeMib: 16, extents: [installed] }, 'compressed', scratch),
     snapshot: await encodeImage({ sizeMib: 64, extents: [installed, change] }, 'qcow2', scratch),
   };
 }
@@ -47,7 +47,7 @@ describeWithOpenStack('a shelved snapshot', () => {
   let services: Cluster;
   let cloud: Cloud;
   let files: Record<Visibility, Awaited<ReturnType<typeof encodeImages>>>;
-  /** The bytes of the snapshot, by its id and by that of its original. */
+  /** The bytes of the snapshot, by its id and by that of its base image. */
   const snapshots = new Map<string, Buffer>();
 
   beforeAll(async () => {
@@ -93,10 +93,10 @@ describeWithOpenStack('a shelved snapshot', () => {
     return {
       seeder,
       hosts,
-      /** The shelving host downloads a new original. So it has only the compressed form. */
+      /** The shelving host downloads a new base image. So it has only the compressed form. */
       boot: async (visibility: Visibility): Promise<string> => {
         const owner = visibility === 'public' ? cloud.nova : cloud.alice;
-        const { original: bytes, snapshot } = files[visibility];
+        const { baseImage: bytes, snapshot } = files[visibility];
         const record = { name: 'linux', diskFormat: 'qcow2', bytes, more: { visibility } } as const;
         const { id } = await cloud.as(owner).createImage(record);
         snapshots.set(id, snapshot);
@@ -137,14 +137,14 @@ describeWithOpenStack('a shelved snapshot', () => {
     for (const visibility of ['public', 'private'] as const) {
       const id = await shelve(await boot(visibility));
       await hasSigned(hosts.shelving, [id]);
-      // The host lacks the raw image of a public original. Of a private one, the snapshot has its own copy.
+      // The host lacks the raw image of a public base image. Of a private one, the snapshot has its own copy.
       expectFromHost(await unshelve(id), visibility === 'public' ? CHANGED_BYTES : DATA_BYTES);
       expect(await readsOfGlance(id), visibility).toBe(0);
     }
     expect(await seeder.countSigned()).toEqual({ offered: 2, adopted: 0, cut: 0 });
   });
 
-  test('takes the space of the changes, outlives a public original, and shares nothing with a private one', async () => {
+  test('takes the space of the changes, outlives a public base image, and shares nothing with a private one', async () => {
     const { seeder, hosts, boot, shelve, unshelve } = await openCluster();
     const shelveNew = async (visibility: Visibility) => {
       const base = await boot(visibility);

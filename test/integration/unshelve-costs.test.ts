@@ -1,4 +1,4 @@
-// Counts the work of one unshelve on a host that has the original image. No count depends on the speed of the machine.
+// Counts the work of one unshelve on a host that has the base image. No count depends on the speed of the machine.
 // Each has a lower bound too: it shows that the counter works, and makes a change that saves work lower the number.
 import { createHash, randomUUID } from 'node:crypto';
 import { copyFile, readFile, stat } from 'node:fs/promises';
@@ -22,7 +22,7 @@ const OVERHEAD_MIB = 3;
 const SETTLED_MS = 2000;
 const CASES = [
   {
-    originalMiB: 16,
+    baseImageMiB: 16,
     diskGiB: 1,
     unshelves: [
       { changedMiB: 8, isTouched: false, hasPass: true },
@@ -31,7 +31,7 @@ const CASES = [
       { changedMiB: 8, isTouched: true, hasPass: true },
     ],
   },
-  { originalMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasPass: true }] },
+  { baseImageMiB: 96, diskGiB: 20, unshelves: [{ changedMiB: 8, isTouched: false, hasPass: true }] },
 ];
 
 async function hashedBytesOf(process: RunningProcess, report: number): Promise<number> {
@@ -81,18 +81,18 @@ describeWithOpenStack('an unshelve', () => {
         };
       };
       let isWarm = false;
-      for (const { originalMiB, diskGiB, unshelves } of CASES) {
-        const original = join(site.root, randomUUID());
-        await runToEnd(['qemu-img', 'create', '-f', 'qcow2', original, `${diskGiB}G`]);
-        await writeRandom(original, 1, originalMiB);
-        const base = await site.publish(original);
+      for (const { baseImageMiB, diskGiB, unshelves } of CASES) {
+        const baseImage = join(site.root, randomUUID());
+        await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${diskGiB}G`]);
+        await writeRandom(baseImage, 1, baseImageMiB);
+        const base = await site.publish(baseImage);
         await site.compute.spawnDisk({ instance: randomUUID(), image: base });
         const baseFile = join(site.root, 'instances/_base', createHash('sha1').update(base).digest('hex'));
         for (const { changedMiB, isTouched, hasPass } of unshelves) {
           if (isTouched) await runToEnd(['touch', baseFile]);
-          const disk = `${original}.changed`;
-          await copyFile(original, disk);
-          await writeRandom(disk, 1 + originalMiB, changedMiB);
+          const disk = `${baseImage}.changed`;
+          await copyFile(baseImage, disk);
+          await writeRandom(disk, 1 + baseImageMiB, changedMiB);
           const shelved = await site.shelve(disk, base);
           await until(() => site.seeder.hasRawImage(shelved.snapshot));
           await until(async () => Date.now() - (await stat(baseFile)).ctimeMs > SETTLED_MS);
@@ -101,12 +101,12 @@ describeWithOpenStack('an unshelve', () => {
           await site.unshelve(shelved, diskGiB * 1024 * MIB);
           const after = await count();
 
-          const sizes = `with a base image of ${originalMiB} MiB and ${changedMiB} MiB of changes`;
+          const sizes = `with a base image of ${baseImageMiB} MiB and ${changedMiB} MiB of changes`;
           expectAbout(`MiB from the store ${sizes}`, after.store - before.store, 0);
           // The changes go to the cache, and from there to the disk.
           expectAbout(`MiB written ${sizes}`, after.written - before.written, 2 * changedMiB);
           // Changes that have arrived during the pass are hashed again before the placer copies them.
-          const [passMiB, earlyMiB] = hasPass ? [originalMiB, changedMiB] : [0, 0];
+          const [passMiB, earlyMiB] = hasPass ? [baseImageMiB, changedMiB] : [0, 0];
           expectAbout(`MiB hashed ${sizes}`, after.hashed - before.hashed, passMiB + changedMiB, earlyMiB);
           // The first unshelve also loads code.
           if (isWarm) expectAbout(`MiB through the main threads ${sizes}`, after.main - before.main, 0);

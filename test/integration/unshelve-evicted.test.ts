@@ -34,15 +34,15 @@ describeWithOpenStack('an unshelve', () => {
       const seeder = site.seeder.member();
       const baseFileOf = (id: string) =>
         join(site.root, 'instances/_base', createHash('sha1').update(id).digest('hex'));
-      const original = join(site.root, 'original');
-      await runToEnd(['qemu-img', 'create', '-f', 'qcow2', original, `${DISK_MIB}M`]);
-      await writeRandom(original, 1, BASE_MIB);
-      const base = await site.publish(original, 'community');
+      const baseImage = join(site.root, 'baseImage');
+      await runToEnd(['qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_MIB}M`]);
+      await writeRandom(baseImage, 1, BASE_MIB);
+      const base = await site.publish(baseImage, 'community');
       // Nova has made this file before Quarry came, so the host's cache has nothing of the base image.
-      await runToEnd(['qemu-img', 'convert', '-O', 'raw', original, baseFileOf(base)]);
+      await runToEnd(['qemu-img', 'convert', '-O', 'raw', baseImage, baseFileOf(base)]);
       const shelve = async (changedMiB: number) => {
-        const disk = `${original}.${changedMiB}`;
-        await copyFile(original, disk);
+        const disk = `${baseImage}.${changedMiB}`;
+        await copyFile(baseImage, disk);
         await writeRandom(disk, 1 + BASE_MIB, changedMiB);
         const shelved = await site.shelve(disk, base);
         await hasSigned(site.shelving, [shelved.snapshot]);

@@ -31,14 +31,14 @@ describeWithOpenStack(`a host with ${INSTANCES} unshelves of ${DISK_GIB} GiB at 
     const site = await startUnshelveSite({ nodeFlags: daemonFlags });
     const { root, node, placer } = site;
 
-    const original = join(root, 'original');
-    await run('qemu-img', 'create', '-f', 'qcow2', original, `${DISK_GIB}G`);
-    await writeEverywhere(original, 1);
-    const base = await site.publish(original);
+    const baseImage = join(root, 'baseImage');
+    await run('qemu-img', 'create', '-f', 'qcow2', baseImage, `${DISK_GIB}G`);
+    await writeEverywhere(baseImage, 1);
+    const base = await site.publish(baseImage);
     const shelved: Shelved[] = [];
     for (let number = 0; number < INSTANCES; number += 1) {
       const path = join(root, `disk-${number}`);
-      await run('cp', original, path);
+      await run('cp', baseImage, path);
       await writeEverywhere(path, 2 + number);
       shelved.push(await site.shelve(path, base));
     }

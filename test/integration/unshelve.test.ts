@@ -170,8 +170,8 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
     const { joining } = seeder;
     first = await startGatewayNode(cluster, 'first', cloud.glance.url, joining);
     await startSecond(novaApi.url);
-    const original = { name: 'original', diskFormat: 'qcow2', path: disks.original } as const;
-    base = (await cloud.as(cloud.nova).createImage({ ...original, more: { visibility: 'public' } })).id;
+    const baseImage = { name: 'baseImage', diskFormat: 'qcow2', path: disks.baseImage } as const;
+    base = (await cloud.as(cloud.nova).createImage({ ...baseImage, more: { visibility: 'public' } })).id;
     await startPlacer('qcow2');
   });
 
@@ -189,8 +189,8 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   test.for([
-    ['four instances at once, if the original image is not on the host yet', 4],
-    ['an instance, if the original image is on the host', 1],
+    ['four instances at once, if the base image is not on the host yet', 4],
+    ['an instance, if the base image is on the host', 1],
   ] as const)('is ready before Nova or Quarry has read a byte of the snapshot from Glance: %s', async ([, number]) => {
     const here = novaOn(hosts()[1]);
     const shelved = await Promise.all(Array.from({ length: number }, shelve));
@@ -206,8 +206,8 @@ describeWithOpenStack('the disk of an unshelved instance', () => {
   });
 
   test.for([
-    ['the original image is not on the host yet', true],
-    ['the original image is on the host', false],
+    ['the base image is not on the host yet', true],
+    ['the base image is on the host', false],
   ] as const)('is ready in the same way if Nova reads Glance itself and has the plug-in: %s', async ([, isNew]) => {
     const own = join(instances, '_base', nameInBase(base));
     if (isNew) await rm(own, { force: true });

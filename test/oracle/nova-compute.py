@@ -45,7 +45,7 @@ def instance_of(server):
         uuid=server['id'], project_id=server['projectId'], image_ref=server['image'], vm_state=server['vmState'],
         task_state=server['taskState'], flavor=objects.Flavor(root_gb=server['flavorMib']), trusted_certs=None,
         migration_context=None, config_drive='', kernel_id='', ramdisk_id='', os_type=None,
-        system_metadata={'image_base_image_ref': server['original'], 'image_disk_format': 'qcow2',
+        system_metadata={'image_base_image_ref': server['baseImage'], 'image_disk_format': 'qcow2',
                          'image_container_format': 'bare'})
 
 

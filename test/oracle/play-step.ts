@@ -39,7 +39,7 @@ export interface Tally {
   links: number;
   /** Instances that got no disk, because Nova refuses the format of their image. */
   refused: number;
-  /** Unshelves that found a wrong byte in the base file of their original image. */
+  /** Unshelves that found a wrong byte in the base file of their base image. */
   damaged: number;
   /** Actions of the operator, and those that found an incomplete lazy file. */
   operations: number;
@@ -216,14 +216,14 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   const shelved = itemOf(world.model.instances, instance);
   const image = itemOf(world.imageIds, shelved.snapshot);
   const server = world.save(instance, world.model, { image, taskState: 'spawning' });
-  const original = pathInBase(host.instancesPath, server.original);
-  const isCached = (await kindOf(original)) !== undefined;
+  const baseImage = pathInBase(host.instancesPath, server.baseImage);
+  const isCached = (await kindOf(baseImage)) !== undefined;
   const isFlat = itemOf(world.model.images, shelved.image).isDeleted && !isCached;
   const disk = join(world.directoryOf(instance, index), 'disk');
-  // Nova's rebase reads the original image, so the disk is right even if that is damaged. About half of the steps try it.
+  // Nova's rebase reads the base image, so the disk is right even if that is damaged. About half of the steps try it.
   // A disk that the first try has finished is used again, and no disk survives later damage to its backing file.
   const isFinished = existsSync(disk) && (await kindOf(pathInBase(host.instancesPath, image))) !== undefined;
-  await using damage = step.host === step.retryHost && !isFinished ? await damageFile(original) : undefined;
+  await using damage = step.host === step.retryHost && !isFinished ? await damageFile(baseImage) : undefined;
   const outcome = await runNova(attempt, instance, index, { do: 'spawn', server });
   if (outcome.error !== undefined) return outcome;
   if (damage) {
@@ -232,7 +232,7 @@ async function unshelve(step: StepOf<'unshelve'>, attempt: Try): Promise<Outcome
   }
   if (!attempt.fault && !attempt.outage) tally.unshelves += 1;
   world.lastHosts.set(instance, index);
-  world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.original });
+  world.placements.set(instance, { host: index, backing: isFlat ? undefined : server.baseImage });
   await world.request(host.endpoint(), shelved.owner, 'DELETE', `/${image}`);
   return outcome;
 }

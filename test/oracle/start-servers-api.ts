@@ -12,7 +12,7 @@ export interface Server {
   /** `image_ref`. During an unshelve it is the snapshot. */
   readonly image: string;
   /** `image_base_image_ref` of the system metadata, which the API does not show. */
-  readonly original: string;
+  readonly baseImage: string;
   readonly flavorMib: number;
   readonly vmState: 'building' | 'active' | 'shelved_offloaded' | 'error';
   readonly taskState: string | null;

@@ -62,10 +62,10 @@ export class World {
   /** Saves an instance in Nova's database. Without `change`, it has the state that the model gives it between steps. */
   save(instance: number, { instances }: Model, change: Partial<Server> = {}): Server {
     const { owner, image, flavorMib, state } = itemOf(instances, instance);
-    const [id, original] = [itemOf(this.instanceIds, instance), itemOf(this.imageIds, image)];
+    const [id, baseImage] = [itemOf(this.instanceIds, instance), itemOf(this.imageIds, image)];
     const vmState = ({ active: 'active', shelved: 'shelved_offloaded', refused: 'error' } as const)[state];
     const { projectId } = this.identityOf(owner);
-    const server = { id, projectId, image: original, original, flavorMib, vmState, taskState: null, ...change };
+    const server = { id, projectId, image: baseImage, baseImage, flavorMib, vmState, taskState: null, ...change };
     this.site.api.servers.set(id, server);
     return server;
   }

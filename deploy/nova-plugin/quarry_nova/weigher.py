@@ -1,6 +1,6 @@
 """A weigher for nova-scheduler: an unshelve prefers the host that shelved the instance.
 
-That host keeps the changed blocks and the original image, so the unshelve needs no network. The weigher reads only
+That host keeps the changed blocks and the base image, so the unshelve needs no network. The weigher reads only
 Nova's database. It never sees a host that is full or disabled, because Placement and the filters come first.
 """
 from nova import context as nova_context

@@ -51,7 +51,7 @@ const BATCH = 1024;
 const MAX_ADDING = 8;
 /**
  * An entry keeps this many locations. Each snapshot of a project has its own copy of a common chunk, so without a limit
- * each would cost more than the one before. The oldest are those of original images, and the newest are being used.
+ * each would cost more than the one before. The oldest are those of base images, and the newest are being used.
  */
 const KEPT_LOCATIONS = { oldest: 16, newest: 48 } as const;
 

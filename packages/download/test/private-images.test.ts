@@ -41,18 +41,18 @@ async function copiedBy(node: TestNode, descriptor: PackDescriptor): Promise<num
 
 test('the secrets of a manifest open only chunks of its image, whatever the host has stored before', async () => {
   const anyIngest = fc.record({ name: fc.constantFrom('a', 'b', 'c'), disk: anyDisk, isHashed: fc.boolean() });
-  const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (original, ingests) => {
+  const property = fc.asyncProperty(anyDisk, fc.array(anyIngest, { maxLength: 5 }), async (baseImage, ingests) => {
     const node = createTestNode();
-    await ingest(node, 'original', original, { domain: publicDomain });
+    await ingest(node, 'baseImage', baseImage, { domain: publicDomain });
     for (const { name, disk, isHashed } of ingests) {
       const { manifest } = await ingest(node, name, disk, { expectedHash: isHashed ? hashOf(disk) : undefined });
       const descriptors = new Map((await descriptorsOf(node, manifest)).map((one) => [one.id, one]));
       const needs = [...chunkNeeds(manifest, (pack) => descriptors.get(pack) as PackDescriptor)];
       const opened = needs.filter(([pack]) => manifest.secrets.has(pack)).map(([, chunks]) => chunks);
       for (const chunks of opened) expect(countChunks(chunks)).toBe(chunks.chunkCount);
-      // The chunks of the public original are not stored again.
+      // The chunks of the public base image are not stored again.
       expect(opened.reduce((sum, { chunkCount }) => sum + chunkCount, 0)).toBe(
-        new Set(disk).difference(new Set(original)).size,
+        new Set(disk).difference(new Set(baseImage)).size,
       );
       expect((await readImage(node, manifest)).equals(diskOf(disk))).toBe(true);
     }
@@ -91,7 +91,7 @@ test('a snapshot of a private image is downloaded without the chunks that the ho
     expect((await readImage(other, manifest)).equals(diskOf(disk))).toBe(true);
     return report.bytesBySource.local / CHUNK;
   };
-  expect(await fetch('original', [0, 1, 2, 3])).toBe(0);
+  expect(await fetch('baseImage', [0, 1, 2, 3])).toBe(0);
   await ingest(shelver, 'backup', [0, 1, 2, 4, 5]); // the other host never gets it
   expect(await fetch('snapshot', [0, 1, 2, 4, 5, 6])).toBe(3);
 });
@@ -122,7 +122,7 @@ test('a seeder that reads a snapshot uses the packs of its copy, but not those t
 
 test('a descriptor with a false length does not make a host delete the chunk that it names', async () => {
   const node = createTestNode();
-  const { manifest } = await ingest(node, 'original', [0, 1], { domain: publicDomain });
+  const { manifest } = await ingest(node, 'baseImage', [0, 1], { domain: publicDomain });
   const digests = Buffer.concat([0, 1].map((at) => digestOf(diskOf([at]))));
   for (const lengths of [
     [CHUNK - 1, CHUNK],
@@ -140,14 +140,14 @@ test('a descriptor with a false length does not make a host delete the chunk tha
 test('a local copy names the chunks that were evicted after its plan, and copies their neighbours', async () => {
   const [seeder, node] = [createTestNode(), createTestNode()];
   const shared = { domain: publicDomain };
-  const [original] = await descriptorsOf(node, (await ingest(node, 'original', [0, 1, 2], shared)).manifest);
+  const [baseImage] = await descriptorsOf(node, (await ingest(node, 'baseImage', [0, 1, 2], shared)).manifest);
   const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [3, 0, 1, 2], shared)).manifest);
-  if (!original || !pack) throw new Error('an image has no pack');
+  if (!baseImage || !pack) throw new Error('an image has no pack');
   const { copies } = await planFetch(node, new Map([[pack.id, fullChunkSet(4)]]), () => pack);
   await node.cache.addPack(pack);
   const evicted = createChunkSet(3);
   addChunk(evicted, 1);
-  await node.cache.dropChunks(original.id, evicted);
+  await node.cache.dropChunks(baseImage.id, evicted);
   expect(await copyLocal(node, pack, copies[0] as PackCopies)).toEqual([2]);
   for (const [chunk, block] of [
     [1, 0],
@@ -169,10 +169,10 @@ test('a host that reads an image again does not take a pack with a copied salt f
   expect((await readImage(node, again.manifest)).equals(diskOf([0, 1]))).toBe(true);
 });
 
-test('a host copies from the private original, however many similar snapshots the seeder has', async () => {
+test('a host copies from the private base image, however many similar snapshots the seeder has', async () => {
   const seeder = createTestNode();
   const host = createFetchNode(seeder, [seeder]);
-  const { record } = await ingest(seeder, 'original', [0, 1, 2], { hash: 'sha512' });
+  const { record } = await ingest(seeder, 'baseImage', [0, 1, 2], { hash: 'sha512' });
   await fillImage(host, record);
   for (let i = 0; i < 30; i += 1) await ingest(seeder, `sibling-${i}`, [0, 1, 2, 3]);
   const [pack] = await descriptorsOf(seeder, (await ingest(seeder, 'snapshot', [0, 1, 2, 3, 4])).manifest);

@@ -122,7 +122,7 @@ test('no disk is prepared for a caller that Glance refuses', async () => {
   expect(requested).toBe(0);
 });
 
-test('Glance is asked with the token of the same caller whether it may read the original image', async () => {
+test('Glance is asked with the token of the same caller whether it may read the base image', async () => {
   const allowed: boolean[] = [];
   const { gateway, glance } = await start(asGlance, {
     preparedDisks: {

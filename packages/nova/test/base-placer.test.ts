@@ -19,7 +19,7 @@ import { createPlacerClient } from '../src/placer/placer-client.ts';
 import { createPlacerServer } from '../src/placer/placer-server.ts';
 import type { Placement, Placer } from '../src/placer/placer.ts';
 import { createLinkService } from '../src/prepare/link-service.ts';
-import { createNovaHost, instance, original as image, placerDeps } from './support/nova-host.ts';
+import { createNovaHost, instance, baseImage as image, placerDeps } from './support/nova-host.ts';
 import type { NovaHost } from './support/nova-host.ts';
 
 const raw = Buffer.alloc(2 ** 17, 'a disk ');
@@ -241,15 +241,15 @@ describeWith(['qemu-utils', 'python3'], 'a base file', () => {
   test('is added for a disk only if Nova neither has it nor fetches it', async () => {
     const add = (): Promise<boolean> => write(file.name).then(() => placer.addBase({ image, ...file, isLazy: false }));
     const unlock = await lock();
-    expect([await placer.lookAtOriginal({ image }), await add(), await namesInBase()]).toEqual([
+    expect([await placer.lookAtBaseImage({ image }), await add(), await namesInBase()]).toEqual([
       { kind: 'locked' },
       false,
       [],
     ]);
     await unlock();
-    expect([await placer.lookAtOriginal({ image }), await add()]).toEqual([{ kind: 'missing' }, true]);
+    expect([await placer.lookAtBaseImage({ image }), await add()]).toEqual([{ kind: 'missing' }, true]);
     const { ino } = await fs.stat(base);
-    expect([await placer.lookAtOriginal({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
+    expect([await placer.lookAtBaseImage({ image }), await add()]).toEqual([{ kind: 'file', path: base }, false]);
     expect([(await fs.stat(base)).ino, await namesInBase()]).toEqual([ino, [basename(base)]]);
     await lock(); // the placer has released it
   });

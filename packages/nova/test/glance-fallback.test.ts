@@ -17,7 +17,7 @@ import { reorderChunks } from '../../seeder/src/raw-images/reorder-chunks.ts';
 import { writeQcow2 } from '../../seeder/test/raw-images/write-qcow2.ts';
 import { openPlacer } from '../src/placer/open-placer.ts';
 import { openGlanceFallback } from '../src/prepare/glance-fallback.ts';
-import { createOriginals } from '../src/prepare/originals.ts';
+import { createBaseImages } from '../src/prepare/base-images.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
 import type { PreparerRoom } from '../src/prepare/preparer-deps.ts';
 import { provideBaseFile } from '../src/prepare/provide-base-file.ts';
@@ -83,7 +83,7 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
   const deps = { ...usual, reads, room: { ...usual.room, ...room } };
   const rawImage = (await findRawImage(deps, image, { searchMs: 0 })) ?? expect.unreachable();
   const wanted = { image, origin, rawImage, lazyObstacle: undefined };
-  const unshelve = { ...wanted, instance, original: undefined };
+  const unshelve = { ...wanted, instance, baseImage: undefined };
   return {
     deps,
     wanted,
@@ -93,7 +93,7 @@ async function start({ isConverted = false, room = {} as Partial<PreparerRoom> }
     file,
     readBase: (name: string) => readFileSync(join(baseDirectory, 'quarry', name)),
     prepare: (place: Parameters<typeof placeDisk>[2]) =>
-      placeDisk({ ...deps, originals: createOriginals(deps) }, unshelve, place, { signal }),
+      placeDisk({ ...deps, baseImages: createBaseImages(deps) }, unshelve, place, { signal }),
   };
 }
 
@@ -155,11 +155,11 @@ test.for([false, true])(
 
 test('of two snapshots that name each other as their base image, one stops waiting', async () => {
   const { deps, wanted } = await start();
-  vi.spyOn(deps.placer, 'lookAtOriginal').mockResolvedValue({ kind: 'locked' });
-  const originals = createOriginals(deps);
+  vi.spyOn(deps.placer, 'lookAtBaseImage').mockResolvedValue({ kind: 'locked' });
+  const baseImages = createBaseImages(deps);
   const leaving = new AbortController();
   const provide = (name: string, base: string) =>
-    originals.provide(
+    baseImages.provide(
       { ...wanted.image, ref: imageRef(base) },
       { snapshot: imageRef(name), maxBytes: Infinity, lazyObstacle: undefined, signal: leaving.signal },
     );

@@ -30,12 +30,12 @@ import { openPlacer, type PlacerProcess } from '../src/placer/open-placer.ts';
 import { PlacerError } from '../src/placer/placer.ts';
 import type { BaseDigests } from '../src/prepare/base-digests.ts';
 import { compareDisks, type DiskDigests } from '../src/prepare/compare-disks.ts';
-import { createOriginals } from '../src/prepare/originals.ts';
+import { createBaseImages } from '../src/prepare/base-images.ts';
 import { placeDisk } from '../src/prepare/place-disk.ts';
 import {
   createNovaHost,
   instance,
-  original as originalId,
+  baseImage as baseImageId,
   request,
   snapshot,
   placerDeps,
@@ -48,8 +48,8 @@ const MIB = 2 ** 20;
 const { signal } = new AbortController();
 const project = domain('project:p1');
 
-/** The original image: data and zeros, cluster by cluster. */
-function originalOf(bytes: number, seed: number): Buffer {
+/** The base image: data and zeros, cluster by cluster. */
+function baseImageOf(bytes: number, seed: number): Buffer {
   const random = createSeededRandom(seed);
   const image = noise(bytes, seed);
   for (let at = 0; at < bytes; at += CLUSTER) if (random.next() < 0.3) image.fill(0, at, Math.min(bytes, at + CLUSTER));
@@ -57,9 +57,9 @@ function originalOf(bytes: number, seed: number): Buffer {
 }
 
 /** The same disk after the guest has written, discarded and left alone some clusters. */
-function usedDisk(original: Buffer, bytes: number, seed: number): Buffer {
+function usedDisk(baseImage: Buffer, bytes: number, seed: number): Buffer {
   const random = createSeededRandom(seed + 1000);
-  const disk = Buffer.concat([original, Buffer.alloc(bytes - original.length)]);
+  const disk = Buffer.concat([baseImage, Buffer.alloc(bytes - baseImage.length)]);
   for (let at = 0; at < bytes; at += CLUSTER) {
     const kind = random.next();
     const end = Math.min(bytes, at + CLUSTER);
@@ -144,10 +144,10 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
    * `lazy`, plain files stand for those that FUSE would show.
    */
   async function prepare(disk: Buffer, conditions: Conditions = {}): Promise<number> {
-    const { original, isLazy = false, isGone = false, hasRoom = true, beforePass, error } = conditions;
+    const { baseImage, isLazy = false, isGone = false, hasRoom = true, beforePass, error } = conditions;
     const rawImage = await publish(snapshot, disk);
     const contents = new Map([[rawImage.manifest.id, disk]]);
-    if (original) contents.set((await publish(originalId, original)).manifest.id, original);
+    if (baseImage) contents.set((await publish(baseImageId, baseImage)).manifest.id, baseImage);
     const node = connect({ ...createTestNode(), cache: cache.packs, catalog: cache.images }, [seeder], [seeder]);
     const usual = preparerDepsOf(node, {
       placer,
@@ -165,9 +165,9 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     };
     const room = hasRoom ? usual.room : { ...usual.room, reserveInCache: async () => undefined };
     const deps = { ...usual, room, baseDigests: { ...usual.baseDigests, read } };
-    const plan = { image: imageOf(snapshot), rawImage, instance, original: isGone ? undefined : imageOf(originalId) };
+    const plan = { image: imageOf(snapshot), rawImage, instance, baseImage: isGone ? undefined : imageOf(baseImageId) };
     return await placeDisk(
-      { ...deps, originals: createOriginals(deps) },
+      { ...deps, baseImages: createBaseImages(deps) },
       { ...plan, origin: undefined, lazyObstacle: isLazy ? undefined : 'there is no FUSE' },
       async (file, newDisk) => {
         if (error) throw error;
@@ -178,7 +178,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   }
 
   /** Nova's steps after its download, with and without Quarry. Returns the size of the disk that Nova alone makes. */
-  function expectAsNova(disk: Buffer, backing = host.base(originalId)): number {
+  function expectAsNova(disk: Buffer, backing = host.base(baseImageId)): number {
     expect(readFileSync(`${host.base(snapshot)}.part`).equals(disk)).toBe(true);
     renameSync(`${host.base(snapshot)}.part`, host.base(snapshot));
     qemuImg('create', '-q', '-f', 'qcow2', '-b', host.base(snapshot), '-F', 'raw', 'of-nova');
@@ -202,21 +202,21 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   test.for(sizes.flatMap((size) => [false, true].map((isLazy) => [size[0], isLazy, size] as const)))(
     '%s is the disk that Nova makes, and only changes are fetched (lazy: %s)',
     async ([, isLazy, [, imageBytes, bytes, seed]]) => {
-      const original = originalOf(imageBytes, seed);
-      const disk = usedDisk(original, bytes, seed);
-      writeFileSync(host.base(originalId), original);
+      const baseImage = baseImageOf(imageBytes, seed);
+      const disk = usedDisk(baseImage, bytes, seed);
+      writeFileSync(host.base(baseImageId), baseImage);
       const fetchedBytes = await prepare(disk, { isLazy });
       const ofNovaBytes = expectAsNova(disk);
       expect(Math.max(fetchedBytes, statSync(host.disk).size)).toBeLessThanOrEqual(ofNovaBytes + CLUSTER);
     },
   );
 
-  test.for([false, true])('gets its original image if the host lacks that (lazy: %s)', async (isLazy) => {
-    const original = originalOf(3 * MIB + 1536, 10);
-    const disk = usedDisk(original, 4 * MIB, 10);
-    const fetchedBytes = await prepare(disk, { original, isLazy });
-    expect(readFileSync(host.base(originalId)).equals(original)).toBe(true);
-    expect(await placer.lookAtOriginal({ image: originalId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
+  test.for([false, true])('gets its base image if the host lacks that (lazy: %s)', async (isLazy) => {
+    const baseImage = baseImageOf(3 * MIB + 1536, 10);
+    const disk = usedDisk(baseImage, 4 * MIB, 10);
+    const fetchedBytes = await prepare(disk, { baseImage, isLazy });
+    expect(readFileSync(host.base(baseImageId)).equals(baseImage)).toBe(true);
+    expect(await placer.lookAtBaseImage({ image: baseImageId })).toMatchObject({ kind: isLazy ? 'lazy' : 'file' });
     expect(fetchedBytes).toBeLessThanOrEqual(expectAsNova(disk) + CLUSTER);
   });
 
@@ -226,22 +226,22 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     ['no room in the cache', { isLazy: true, hasRoom: false }, true],
     ['a base image that no seeder has signed', { isLazy: true }, false],
   ] as const)('gets its changes before the pass over the base file, with %s', async ([, conditions, isSigned]) => {
-    const original = noise(2 * MIB, 18);
-    const disk = Buffer.concat([original, noise(MIB, 19)]);
+    const baseImage = noise(2 * MIB, 18);
+    const disk = Buffer.concat([baseImage, noise(MIB, 19)]);
     noise(MIB, 20).copy(disk);
-    writeFileSync(host.base(originalId), original);
+    writeFileSync(host.base(baseImageId), baseImage);
     const beforePass = async (manifest: Manifest): Promise<void> => {
       const unknown = [{ from: isSigned ? MIB : 0, to: 2 * MIB }];
       await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual(unknown);
     };
-    expect(await prepare(disk, { ...conditions, ...(isSigned && { original }), beforePass })).toBe(2 * MIB);
+    expect(await prepare(disk, { ...conditions, ...(isSigned && { baseImage }), beforePass })).toBe(2 * MIB);
     expectAsNova(disk);
   });
 
   test('takes no chunk that was damaged in the cache during the pass', async () => {
-    const original = noise(MIB, 21);
-    const disk = Buffer.concat([original, noise(MIB, 22)]);
-    writeFileSync(host.base(originalId), original);
+    const baseImage = noise(MIB, 21);
+    const disk = Buffer.concat([baseImage, noise(MIB, 22)]);
+    writeFileSync(host.base(baseImageId), baseImage);
     const beforePass = async (manifest: Manifest): Promise<void> => {
       await expect.poll(() => findAbsentRanges(cache.packs, manifest)).toEqual([{ from: 0, to: MIB }]);
       const names = readdirSync(pathOf('cache'), { recursive: true, encoding: 'utf8' });
@@ -254,62 +254,62 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 
   test("leaves no chunks in the way of Nova's own download if the host's disk is full", async () => {
     const disk = noise(2 * MIB, 23);
-    writeFileSync(host.base(originalId), disk.subarray(0, MIB));
+    writeFileSync(host.base(baseImageId), disk.subarray(0, MIB));
     const error = new PlacerError('PLACER_DISK_FULL', 'ENOSPC: no space left on device, write');
     await expect(prepare(disk, { error })).rejects.toBe(error);
     expect(cache.packs.usage().presentBytes).toBe(0);
     await expect.poll(() => readdirSync(join(host.nova.baseDirectory, 'quarry'))).toEqual(['lazy']);
   });
 
-  test('takes no damaged cluster from its original image', async () => {
-    const original = originalOf(3 * MIB, 8);
-    const damaged = Buffer.from(original);
+  test('takes no damaged cluster from its base image', async () => {
+    const baseImage = baseImageOf(3 * MIB, 8);
+    const damaged = Buffer.from(baseImage);
     for (let at = 5; at < damaged.length; at += 3 * CLUSTER) damaged.fill(~(damaged[at] ?? 0), at, at + 1);
-    writeFileSync(host.base(originalId), damaged.fill(0, MIB, 2 * MIB));
-    await prepare(original, { original });
-    expectAsNova(original);
+    writeFileSync(host.base(baseImageId), damaged.fill(0, MIB, 2 * MIB));
+    await prepare(baseImage, { baseImage });
+    expectAsNova(baseImage);
   });
 
   test('takes no damaged cluster from the complete file behind a link', async () => {
-    const original = originalOf(3 * MIB, 14);
-    const { id } = (await publish(originalId, original)).manifest;
-    const damaged = Buffer.from(original).fill(7, MIB, 2 * MIB);
+    const baseImage = baseImageOf(3 * MIB, 14);
+    const { id } = (await publish(baseImageId, baseImage)).manifest;
+    const damaged = Buffer.from(baseImage).fill(7, MIB, 2 * MIB);
     const directory = join(host.nova.baseDirectory, 'quarry');
     for (const path of [lazyRawPath(directory, id), join(lazyMountPath(directory), id)]) writeFileSync(path, damaged);
-    symlinkSync(`quarry/lazy/${id}`, host.base(originalId));
-    await prepare(original);
-    expectAsNova(original);
+    symlinkSync(`quarry/lazy/${id}`, host.base(baseImageId));
+    await prepare(baseImage);
+    expectAsNova(baseImage);
   });
 
-  test('has all data if its original image is gone', async () => {
-    const disk = originalOf(3 * MIB + 512, 9);
+  test('has all data if its base image is gone', async () => {
+    const disk = baseImageOf(3 * MIB + 512, 9);
     await prepare(disk, { isGone: true });
     expectAsNova(disk, '');
   });
 
-  test.for([false, true])('is right if Nova chooses another original image (none was named: %s)', async (isGone) => {
-    const original = originalOf(3 * MIB, 11);
-    writeFileSync(host.base(originalId), original);
-    writeFileSync(pathOf('other'), originalOf(4 * MIB, 12));
-    const disk = usedDisk(original, 4 * MIB, 11);
+  test.for([false, true])('is right if Nova chooses another base image (none was named: %s)', async (isGone) => {
+    const baseImage = baseImageOf(3 * MIB, 11);
+    writeFileSync(host.base(baseImageId), baseImage);
+    writeFileSync(pathOf('other'), baseImageOf(4 * MIB, 12));
+    const disk = usedDisk(baseImage, 4 * MIB, 11);
     await prepare(disk, { isGone });
     expectAsNova(disk, pathOf('other'));
   });
 
-  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the original image in the cache is %s', async (format) => {
-    writeFileSync(pathOf('original.raw'), originalOf(3 * MIB, 7));
-    qemuImg('convert', '-f', 'raw', '-O', format, 'original.raw', host.base(originalId));
+  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the base image in the cache is %s', async (format) => {
+    writeFileSync(pathOf('baseImage.raw'), baseImageOf(3 * MIB, 7));
+    qemuImg('convert', '-f', 'raw', '-O', format, 'baseImage.raw', host.base(baseImageId));
     await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);
     expect(existsSync(host.disk)).toBe(false);
   });
 
   test('is not made on an image that is larger than the snapshot', async () => {
-    writeFileSync(host.base(originalId), noise(2 * MIB, 13));
+    writeFileSync(host.base(baseImageId), noise(2 * MIB, 13));
     await expect(prepare(noise(MIB, 13))).rejects.toThrow('smaller than its base image');
   });
 
   test.for([false, true])('does not fetch an image that is larger than the snapshot (lazy: %s)', async (isLazy) => {
-    const preparing = prepare(noise(MIB, 15), { original: noise(2 * MIB, 16), isLazy });
+    const preparing = prepare(noise(MIB, 15), { baseImage: noise(2 * MIB, 16), isLazy });
     await expect(preparing).rejects.toThrow('smaller than its base image');
     expect(readdirSync(host.nova.baseDirectory, { recursive: true })).toEqual(['quarry', 'quarry/lazy']);
     expect([...cache.packs.inventory()]).toEqual([]);
@@ -319,14 +319,14 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     [MIB, 2 * MIB],
     [2 * MIB, MIB],
   ])('has its own limit while another unshelve wants the same image: %i and %i bytes', async (limits) => {
-    writeFileSync(host.base(originalId), noise(2 * MIB, 17));
+    writeFileSync(host.base(baseImageId), noise(2 * MIB, 17));
     const settings = { instancesPath: host.nova.instancesPath, isLazy: false, readTimeoutMs: 1000 };
     const lazyFiles = { open: () => Promise.reject(new Error('there is no FUSE')) };
-    const originals = createOriginals(
+    const baseImages = createBaseImages(
       preparerDepsOf(connect(createTestNode(), [], []), { placer, lazyFiles, settings }),
     );
     const options = { snapshot: imageRef(snapshot), lazyObstacle: undefined, signal };
-    const providing = limits.map((maxBytes) => originals.provide(imageOf(originalId), { ...options, maxBytes }));
+    const providing = limits.map((maxBytes) => baseImages.provide(imageOf(baseImageId), { ...options, maxBytes }));
     const results = await Promise.allSettled(providing);
     expect(results.map(({ status }) => status === 'fulfilled')).toEqual(limits.map((bytes) => bytes === 2 * MIB));
   });
@@ -334,7 +334,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
 
 interface Conditions {
   /** The content of which the seeder has a raw image. */
-  readonly original?: Buffer;
+  readonly baseImage?: Buffer;
   readonly isLazy?: boolean;
   readonly isGone?: boolean;
   readonly hasRoom?: boolean;

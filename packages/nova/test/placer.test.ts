@@ -22,7 +22,7 @@ import {
   batchesOf,
   flatDiskOf,
   instance,
-  original,
+  baseImage,
   placementOf,
   placerDeps,
   qcow2Of,
@@ -121,7 +121,7 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     const obstacle = `images_type is ${imagesType}`;
     expect(await lookAtBase()).toMatchObject({ obstacle });
     await expect(place()).rejects.toMatchObject({ code: 'PLACER_REFUSED', message: obstacle });
-    await expect(placer.lookAtOriginal({ image: original })).rejects.toThrow(obstacle);
+    await expect(placer.lookAtBaseImage({ image: baseImage })).rejects.toThrow(obstacle);
     expect((await placer.status()).problems.map(({ message }) => message)).toEqual([obstacle]);
   });
 
@@ -146,15 +146,15 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     await expect(place()).rejects.toThrow('not creating a disk');
   });
 
-  test('waits for an original image that Nova is writing, unless that may wait for this download', async () => {
-    const unlock = await host.lock(original);
-    expect(await placer.lookAtOriginal({ image: original })).toEqual({ kind: 'locked' });
+  test('waits for a base image that Nova is writing, unless that may wait for this download', async () => {
+    const unlock = await host.lock(baseImage);
+    expect(await placer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await open({ limitsDownloads: true });
-    await expect(placer.lookAtOriginal({ image: original })).rejects.toThrow('may wait for this one');
-    await writeFile(host.base(original), raw);
-    expect(await placer.lookAtOriginal({ image: original })).toEqual({ kind: 'locked' });
+    await expect(placer.lookAtBaseImage({ image: baseImage })).rejects.toThrow('may wait for this one');
+    await writeFile(host.base(baseImage), raw);
+    expect(await placer.lookAtBaseImage({ image: baseImage })).toEqual({ kind: 'locked' });
     await unlock();
-    expect(await placer.lookAtOriginal({ image: original })).toMatchObject({ kind: 'file' });
+    expect(await placer.lookAtBaseImage({ image: baseImage })).toMatchObject({ kind: 'file' });
   });
 
   test('is not even examined for an id that is no UUID', async () => {
@@ -163,8 +163,8 @@ describeWith(['qemu-utils', 'python3'], 'whether a disk can be prepared', () => 
     for (const id of ['..', '../../etc', '', `${instance}/..`, `${instance}\n`, `${instance}\0`, '%2e%2e', '_base']) {
       for (const name of ['snapshot', 'instance'])
         await expect(placer.lookAtDisks({ ...download, [name]: id })).rejects.toMatchObject(bad);
-      for (const name of ['instance', 'original']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
-      await expect(placer.lookAtOriginal({ image: id })).rejects.toMatchObject(bad);
+      for (const name of ['instance', 'baseImage']) await expect(placeWith({ [name]: id })).rejects.toMatchObject(bad);
+      await expect(placer.lookAtBaseImage({ image: id })).rejects.toMatchObject(bad);
       await expect(placer.checkLink({ image: id, lazyName: '', mayRemove: true })).rejects.toMatchObject(bad);
       await expect(placer.setAside(id, {})).rejects.toMatchObject(bad);
     }
@@ -252,8 +252,8 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
     await expectNothingLeft();
   });
 
-  test('is not placed on an original image that Nova has deleted meanwhile', async () => {
-    await expect(placeWith({ original })).rejects.toThrow('has deleted its base image');
+  test('is not placed on a base image that Nova has deleted meanwhile', async () => {
+    await expect(placeWith({ baseImage })).rejects.toThrow('has deleted its base image');
     await expectNothingLeft();
   });
 
@@ -297,10 +297,10 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
 
   test("names its backing file by Nova's path, and loses it although the placer has another one", async () => {
     await writeFile(`${host.disk}.info`, JSON.stringify({ [`/in/container/${instance}/disk`]: 'qcow2' }));
-    await writeFile(host.base(original), raw);
-    await placeWith({ original, data: NONE, batches: noBatches() });
+    await writeFile(host.base(baseImage), raw);
+    await placeWith({ baseImage, data: NONE, batches: noBatches() });
     await worker.close();
-    const backing = `backing file: /in/container/_base/${basename(host.base(original))}\n`;
+    const backing = `backing file: /in/container/_base/${basename(host.base(baseImage))}\n`;
     expect(qemuImg('info', host.disk)).toContain(backing);
     await rename(part, host.base(snapshot));
     await passRebase();
@@ -347,13 +347,13 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
   test.for([false, true])(
     'keeps the backing file that its user has named only if Nova rebases it: %s',
     async (isRebased) => {
-      await writeFile(host.base(original), raw);
-      await placeWith({ original, data: NONE, batches: noBatches() });
+      await writeFile(host.base(baseImage), raw);
+      await placeWith({ baseImage, data: NONE, batches: noBatches() });
       await worker.close();
       await rename(part, host.base(snapshot));
       execFileSync('fallocate', ['-n', '-l', '4M', host.disk]); // as with preallocate_images = space
       qemuImg('resize', '-q', host.disk, '1G');
-      if (isRebased) qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
+      if (isRebased) qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
       await passRebase();
       expect(qemuImg('info', host.disk).includes('backing file')).toBe(isRebased);
       expect(qemuImg('compare', host.disk, host.base(snapshot))).toContain('identical');
@@ -362,17 +362,17 @@ describeWith(['qemu-utils', 'python3'], 'a disk', () => {
 });
 
 describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon names', () => {
-  beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(original), raw)]));
+  beforeEach(() => Promise.all([host.spawn(), lockSnapshot(), writeFile(host.base(baseImage), raw)]));
   const expectRefusal = async (batches = noBatches()): Promise<void> => {
-    await expect(placeWith({ original, data: NONE, batches })).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
-    expect(await host.files()).toEqual([`_base/${basename(host.base(original))}`, `${instance}/disk.info`, 'socket']);
+    await expect(placeWith({ baseImage, data: NONE, batches })).rejects.toMatchObject({ code: 'PLACER_REFUSED' });
+    expect(await host.files()).toEqual([`_base/${basename(host.base(baseImage))}`, `${instance}/disk.info`, 'socket']);
   };
 
   test.for([
     ['a new instance', { vmState: 'building' }],
     ['a rebuild or an evacuation', { vmState: 'active', taskState: 'rebuild_spawning' }],
     ['an unshelve that has failed', { taskState: undefined }],
-    ['an unshelve from another snapshot', { image: original }],
+    ['an unshelve from another snapshot', { image: baseImage }],
     ['an unshelve on another host', { hostId: 'ab'.repeat(28) }],
     ['an unshelve without a host', { hostId: '' }],
     ['a smaller flavor', { flavorGiB: 1 / 1024 }],
@@ -397,9 +397,9 @@ describeWith(['qemu-utils', 'python3'], 'a disk on a base image that the daemon 
       .fill(7, 0, 65536)
       .fill(0, 65536, 2 * 65536);
     const batches = batchesOf(changed.subarray(0, 65536));
-    await placeWith({ original, data: Uint32Array.of(0), zeroed: Uint32Array.of(1), batches }, changed);
+    await placeWith({ baseImage, data: Uint32Array.of(0), zeroed: Uint32Array.of(1), batches }, changed);
     expect(qemuImg('info', host.disk)).not.toContain('backing file');
-    qemuImg('rebase', '-b', host.base(original), '-F', 'raw', host.disk);
+    qemuImg('rebase', '-b', host.base(baseImage), '-F', 'raw', host.disk);
     expect(qemuImg('compare', host.disk, part)).toContain('identical');
   });
 });

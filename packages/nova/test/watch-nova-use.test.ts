@@ -2,7 +2,7 @@ import { link, rm, stat, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { watchNovaUse, type NovaUse } from '../src/doctor/watch-nova-use.ts';
-import { createNovaHost, original, snapshot, type NovaHost } from './support/nova-host.ts';
+import { createNovaHost, baseImage, snapshot, type NovaHost } from './support/nova-host.ts';
 
 let host: NovaHost;
 let nowMs: number;
@@ -21,7 +21,7 @@ test('a base file that no client has asked for is reported, until Nova asks the 
   use.noteDownload(snapshot);
   await writeFile(host.base(snapshot), 'from the gateway');
   expect(await messagesOf(use)).toEqual([]);
-  await writeFile(host.base(original), 'from Glance');
+  await writeFile(host.base(baseImage), 'from Glance');
   expect(await messagesOf(use)).toEqual([expect.stringMatching(/without asking the gateway.* 1 image /)]);
   nowMs = Date.now() + 1000;
   use.noteDownload(snapshot);
@@ -32,9 +32,9 @@ test('the files of Quarry, and downloads that an earlier daemon may have served,
   const use = watch();
   await host.spawn();
   await symlink('quarry/lazy/a', host.base(snapshot));
-  await writeFile(host.base(original), 'a whole base file');
+  await writeFile(host.base(baseImage), 'a whole base file');
   const inCache = join(host.nova.baseDirectory, 'in-cache');
-  await link(host.base(original), inCache);
+  await link(host.base(baseImage), inCache);
   expect(await messagesOf(use)).toEqual([]);
   await rm(inCache);
   nowMs = (await stat(join(host.disk, '..'))).birthtimeMs;

@@ -73,11 +73,11 @@ export interface NovaFiles {
   readonly base: string;
   /** Quarry may have prepared it. */
   readonly disk: string;
-  /** For a shelved instance: brings its original image into `_base`, and returns the path. */
-  readonly fetchOriginal?: (() => Promise<string>) | undefined;
+  /** For a shelved instance: brings its base image into `_base`, and returns the path. */
+  readonly fetchBaseImage?: (() => Promise<string>) | undefined;
 }
 
-export async function makeDisk({ base, disk, fetchOriginal }: NovaFiles, running: Running): Promise<void> {
+export async function makeDisk({ base, disk, fetchBaseImage }: NovaFiles, running: Running): Promise<void> {
   if (!existsSync(disk)) await runToEnd(['qemu-img', 'create', '-f', 'qcow2', '-F', 'raw', '-b', base, disk], running);
-  if (fetchOriginal) await runToEnd(['qemu-img', 'rebase', '-F', 'raw', '-b', await fetchOriginal(), disk], running);
+  if (fetchBaseImage) await runToEnd(['qemu-img', 'rebase', '-F', 'raw', '-b', await fetchBaseImage(), disk], running);
 }

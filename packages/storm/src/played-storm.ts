@@ -28,10 +28,10 @@ export function withFiles(storm: Storm, files: readonly SourceImage[]): Storm {
   const holdings = files.some(({ count }) => count) ? [] : [...storm.holdings];
   for (const [image, planned] of storm.images.entries()) {
     const { runs, shelvedOn } = planned;
-    const { count, original, sizeBytes = 0 } = files[image] ?? {};
+    const { count, baseImage, sizeBytes = 0 } = files[image] ?? {};
     if (count) {
       const own = addPacks(count.own, Math.min(count.compressedBytes, sizeBytes) / (count.own * CHUNK));
-      images.push({ ...planned, runs: [...selectRuns(images[original ?? -1]?.runs ?? [], count.shared), ...own] });
+      images.push({ ...planned, runs: [...selectRuns(images[baseImage ?? -1]?.runs ?? [], count.shared), ...own] });
       if (shelvedOn !== undefined) holdings.push(...own.map((run) => ({ host: shelvedOn, run })));
       continue;
     }
@@ -69,13 +69,13 @@ export function hasRuns({ holdings }: Storm, host: number, runs: readonly StormR
 }
 
 /**
- * The downloads of Nova. For a disk it also needs the original image of a snapshot, unless the host has all of it. Its
+ * The downloads of Nova. For a disk it also needs the base image of a snapshot, unless the host has all of it. Its
  * cache makes each download on a host only once.
  */
 export function downloadsOf({ storm, images, until }: Played): readonly StormUnshelve[] {
   if (until !== 'disk') return storm.unshelves;
   const downloads = storm.unshelves.flatMap((unshelve) => {
-    const image = images.files[unshelve.image]?.original;
+    const image = images.files[unshelve.image]?.baseImage;
     const isNeeded = image !== undefined && !hasRuns(storm, unshelve.host, storm.images[image]?.runs ?? []);
     return isNeeded ? [unshelve, { ...unshelve, image }] : [unshelve];
   });
@@ -100,9 +100,9 @@ export function plainShareOf(played: Played): number {
 export function neededStorm({ storm, images, until }: Played): Storm {
   if (until !== 'disk') return storm;
   const needed = storm.images.map((planned, image) => {
-    const original = storm.images[images.files[image]?.original ?? -1]?.runs ?? [];
-    const own = planned.runs.filter(({ pack }) => !original.some((run) => run.pack === pack));
-    return { ...planned, runs: [...original, ...own] };
+    const baseImage = storm.images[images.files[image]?.baseImage ?? -1]?.runs ?? [];
+    const own = planned.runs.filter(({ pack }) => !baseImage.some((run) => run.pack === pack));
+    return { ...planned, runs: [...baseImage, ...own] };
   });
   return { ...storm, images: needed };
 }
@@ -126,9 +126,9 @@ const ENDS = {
 export function describePlayed(played: Played): readonly string[] {
   const { storm, images, until = 'image' } = played;
   const used = new Set(storm.unshelves.map(({ image }) => image));
-  const originals = downloadsOf(played).filter(({ image }) => !used.has(image)).length;
-  const kinds = Map.groupBy(images.files, ({ rawPath, original }) => {
-    if (original !== undefined) return 'snapshots (qcow2)';
+  const baseImages = downloadsOf(played).filter(({ image }) => !used.has(image)).length;
+  const kinds = Map.groupBy(images.files, ({ rawPath, baseImage }) => {
+    if (baseImage !== undefined) return 'snapshots (qcow2)';
     return rawPath === undefined ? 'raw images' : 'compressed qcow2 images';
   });
   const files = [...kinds].map(([kind, { length }]) => `${length} ${length === 1 ? kind.replace(/s\b/, '') : kind}`);
@@ -138,7 +138,7 @@ export function describePlayed(played: Played): readonly string[] {
   const stored = formatBytes(CHUNK * chunksOf(storm.holdings.map(({ run }) => run)));
   return [
     `${storm.unshelves.length} unshelves of ${used.size === 1 ? 'one image' : `${used.size} different images`}, ${ENDS[until]}` +
-      (originals > 0 ? `. For that, Nova also downloads a base image ${originals} times` : ''),
+      (baseImages > 0 ? `. For that, Nova also downloads a base image ${baseImages} times` : ''),
     `${files.join(' and ')} with ${data}, ${formatBytes(images.files.reduce((sum, file) => sum + file.sizeBytes, 0))} together`,
     `at the start ${holders === 0 ? 'the hosts have no image data' : `${holders} hosts have ${stored} of image data together`}` +
       describeSeeders(storm),

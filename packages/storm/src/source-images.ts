@@ -6,8 +6,8 @@ import { createSemaphore, type Abortable } from '@quarry/runtime';
 import type { Storm, StormRun } from '@quarry/scenario';
 import { countChunks } from './images/count-chunks.ts';
 import type { ChunkCount, ChunkIndex } from './images/count-chunks.ts';
-import { makeChangedDisk, makeOriginalDisk } from './images/ext4-disks.ts';
-import type { OriginalDisk } from './images/ext4-disks.ts';
+import { makeChangedDisk, makeBaseImageDisk } from './images/ext4-disks.ts';
+import type { BaseImageDisk } from './images/ext4-disks.ts';
 import { addRepeats, randomData, SECTOR_BYTES, writePartitionTable } from './images/guest-data.ts';
 import { countWrongBytes } from './toolkit/images.ts';
 import { runToEnd } from './toolkit/processes.ts';
@@ -31,8 +31,8 @@ export interface SourceImage {
   readonly sha512: string;
   /** Set if `path` is a compressed qcow2 file: the disk that it contains. */
   readonly rawPath?: string;
-  /** Set if `path` is a snapshot as Nova makes it, an uncompressed qcow2 file: the index of its original image. */
-  readonly original?: number;
+  /** Set if `path` is a snapshot as Nova makes it, an uncompressed qcow2 file: the index of its base image. */
+  readonly baseImage?: number;
   /** In hexadecimal. Only qcow2 files have it: the gateway prepares no file without this checksum. */
   readonly md5?: string;
   /** Of `rawPath`, or else of `path`. Undefined for random content, which cannot be compressed. */
@@ -108,8 +108,8 @@ function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
   return async (image, name, path) => {
     const runs = storm.images[image]?.runs ?? [];
     const write = async (): Promise<SourceImage> => ({ name, path, ...(await writeRuns(path, runs, options)) });
-    const original = options.until === 'disk' ? baseOf(storm, image) : undefined;
-    if (original !== undefined) return await toSnapshot(await write(), original, options);
+    const baseImage = options.until === 'disk' ? baseOf(storm, image) : undefined;
+    if (baseImage !== undefined) return await toSnapshot(await write(), baseImage, options);
     if (options.isCompressed) return (await toCompressed(await write(), options)).file;
     const key = JSON.stringify(runs);
     const first = made.get(key) ?? write();
@@ -121,22 +121,22 @@ function createRandomMaker(storm: Storm, options: SourceImagesOptions): Maker {
 }
 
 function createExt4Maker(storm: Storm, options: SourceImagesOptions): Maker {
-  const originals = new Map<number, Promise<{ disk: OriginalDisk; file: SourceImage; index: ChunkIndex }>>();
+  const baseImages = new Map<number, Promise<{ disk: BaseImageDisk; file: SourceImage; index: ChunkIndex }>>();
   const freeBytes = CHUNK * Math.max(...storm.images.map(({ runs }) => chunksOf(runs)));
   return async (number, name, path) => {
     const { runs = [] } = storm.images[number] ?? {};
     const base = baseOf(storm, number);
-    const original = base === undefined ? undefined : originals.get(base);
-    if (base === undefined || original === undefined) {
+    const baseImage = base === undefined ? undefined : baseImages.get(base);
+    if (base === undefined || baseImage === undefined) {
       const sizes = { dataBytes: CHUNK * chunksOf(runs), freeBytes };
-      const making = makeOriginalDisk(path, { ...options, ...sizes, number }).then(async (disk) => ({
+      const making = makeBaseImageDisk(path, { ...options, ...sizes, number }).then(async (disk) => ({
         disk,
         ...(await toCompressed({ name, path }, options)),
       }));
-      originals.set(number, making);
+      baseImages.set(number, making);
       return (await making).file;
     }
-    const { disk, index } = await original;
+    const { disk, index } = await baseImage;
     const packs = new Set(storm.images[base]?.runs.map(({ pack }) => pack));
     const chunks = chunksOf(runs.filter(({ pack }) => !packs.has(pack)));
     await makeChangedDisk(disk, path, { ...options, number, chunks });
@@ -147,10 +147,10 @@ function createExt4Maker(storm: Storm, options: SourceImagesOptions): Maker {
 
 type RawDisk = Pick<SourceImage, 'name' | 'path'>;
 
-async function toSnapshot(raw: RawDisk, original: number, abortOptions: Abortable): Promise<SourceImage> {
+async function toSnapshot(raw: RawDisk, baseImage: number, abortOptions: Abortable): Promise<SourceImage> {
   const file = await toQcow2(raw, [], abortOptions);
   await rm(raw.path);
-  return { ...file, original };
+  return { ...file, baseImage };
 }
 
 async function toCompressed(raw: RawDisk, abortOptions: Abortable): Promise<{ file: SourceImage; index: ChunkIndex }> {

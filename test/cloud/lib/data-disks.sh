@@ -1,7 +1,7 @@
 # Instances without an operating system, so only the scenario changes a disk. It makes each change in
 # expected-SERVER.qcow2 too, and compares the two byte by byte. That is stricter than a boot, and needs less CPU time.
 
-ORIGINAL_MIB=48
+BASE_IMAGE_MIB=48
 
 # set_property IMAGE NAME VALUE
 set_property() {
@@ -12,7 +12,7 @@ set_property() {
 # data_image: uploads a public image of random data, and prints its id. Its raw form is data-ID.raw.
 data_image() {
   local id raw=$CLOUD/shared/data.raw WHO=admin
-  { head -c 1M /dev/zero; head -c ${ORIGINAL_MIB}M /dev/urandom; } > "$raw"
+  { head -c 1M /dev/zero; head -c ${BASE_IMAGE_MIB}M /dev/urandom; } > "$raw"
   truncate -s '>128M' "$raw"
   on controller qemu-img convert -f raw -O qcow2 /shared/data.raw /shared/data.qcow2
   id=$(new_image data.qcow2)
@@ -38,7 +38,7 @@ guest_does() {
   done
 }
 
-# guest_writes SERVER OFFSET_MIB MIB: writes new data, and replaces a part of the original image with zeros.
+# guest_writes SERVER OFFSET_MIB MIB: writes new data, and replaces a part of the base image with zeros.
 guest_writes() {
   { printf 'private data of %s' "$1"; head -c "$3M" /dev/urandom; } > "$CLOUD/shared/random-$1"
   guest_does "$1" "write -q -s /shared/random-$1 $2M $3M" "write -q -z $((2048 + RANDOM % 4096 * 4))k 132k"

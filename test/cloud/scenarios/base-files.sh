@@ -179,7 +179,7 @@ lazy_snapshot() {
   on c2 cmp -i 1G -n 32M "$(base_of "$copy")" /shared/padded.raw
 }
 
-# Shelves an instance on an incomplete file, and unshelves it on a host that lacks the original image.
+# Shelves an instance on an incomplete file, and unshelves it on a host that lacks the base image.
 scenario lazy-shelve
 lazy_shelve() {
   local id image

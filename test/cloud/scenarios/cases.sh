@@ -54,16 +54,16 @@ ephemeral_swap_config_drive() {
   [[ $(last_line "$id") == *vda,vdb,vdc* ]] || fail "the guest lacks its ephemeral disk or its swap disk"
 }
 
-scenario raw-original original_from tiny.raw
-scenario compressed-original original_from tiny-compressed.qcow2
-original_from() {
+scenario raw-base-image base_image_from tiny.raw
+scenario compressed-base-image base_image_from tiny-compressed.qcow2
+base_image_from() {
   local id
   id=$(create "$(new_image "$1")" c1)
   move_prepared "$id" c2
 }
 
-scenario deleted-original
-deleted_original() {
+scenario deleted-base-image
+deleted_base_image() {
   local id image
   image=$(new_image)
   id=$(create "$image" c1)
@@ -73,8 +73,8 @@ deleted_original() {
   move_prepared "$id" c1
 }
 
-scenario original-no-longer-shared
-original_no_longer_shared() {
+scenario base-image-no-longer-shared
+base_image_no_longer_shared() {
   local id image project
   image=$(WHO=bob upload shared tiny.qcow2 qcow2 shared)
   project=$(sql 'select id from keystone.project where name = "alpha"')
@@ -105,7 +105,7 @@ shelved_by_admin() {
   WHO=admin move_prepared "$id" c2
 }
 
-# The user names another original image in the properties of the snapshot.
+# The user names another base image in the properties of the snapshot.
 scenario edited-snapshot
 edited_snapshot() {
   local id image other

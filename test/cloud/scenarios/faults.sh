@@ -1,7 +1,7 @@
 # Situations in which Quarry once lost a disk, or gave data to another project.
 
 # Alice rebuilds her instance from her own snapshot, whose name ends in "-shelved", and resizes it.
-# Bob then starts the public original image on her new host. He must get that image, not her disk.
+# Bob then starts the public base image on her new host. He must get that image, not her disk.
 scenario rebuild-poisons-cache
 rebuild_poisons_cache() {
   local public id copy
@@ -16,7 +16,7 @@ rebuild_poisons_cache() {
   WHO=bob create "$public" "$(host_of "$id")"
 }
 
-# Nova creates the disk from the snapshot, and then downloads the original image. If Glance is down at that moment,
+# Nova creates the disk from the snapshot, and then downloads the base image. If Glance is down at that moment,
 # the unshelve fails and its disk stays on c2. The guest then runs on c1 and is shelved again, so that disk is old.
 leave_old_disk() {
   local id=$1 image=$2 copy
@@ -41,7 +41,7 @@ leave_old_disk() {
 scenario crash-leaves-old-disk-prepared
 crash_leaves_old_disk_prepared() {
   local id image
-  # The placer would add the original image before the disk, so that failure could not happen.
+  # The placer would add the base image before the disk, so that failure could not happen.
   configure_node c2 gateway
   wait_for_node c2
   image=$(new_image)

@@ -1,4 +1,4 @@
-# Unshelves on a host that lacks the original image, on the same host again, and on the first host.
+# Unshelves on a host that lacks the base image, on the same host again, and on the first host.
 scenario lifecycle
 lifecycle() {
   local id host unit

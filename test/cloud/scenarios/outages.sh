@@ -14,7 +14,7 @@ for host in "${COMPUTES[@]}"; do scenario "node-stopped-$host" acts_without_node
 acts_without_node() {
   local host=$1 image other to_migrate to_shelve to_unshelve to_rebuild new cached id
   image=$(seeded_data_image)
-  other=$(ORIGINAL_MIB=24 seeded_data_image)
+  other=$(BASE_IMAGE_MIB=24 seeded_data_image)
   to_migrate=$(WHO=admin begin_create "$other" any one "host: \"$(other_host "$host")\"")
   used_instances 3 "$image" "$host" 4
   to_shelve=${IDS[0]} to_unshelve=${IDS[1]} to_rebuild=${IDS[2]}
@@ -88,7 +88,7 @@ moves_in_outage() {
 for kind in stopped mistyped misdirected frozen crashing; do scenario "nodes-$kind" outage_of_all $kind; done
 outage_of_all() {
   local image
-  image=$(ORIGINAL_MIB=8 data_image)
+  image=$(BASE_IMAGE_MIB=8 data_image)
   on_each "${COMPUTES[*]}" moves_in_outage "$1" "$image"
 }
 
@@ -96,7 +96,7 @@ outage_of_all() {
 scenario nodes-boot-without-settings
 nodes_boot_without_settings() {
   local image
-  image=$(ORIGINAL_MIB=8 data_image)
+  image=$(BASE_IMAGE_MIB=8 data_image)
   on_each "${COMPUTES[*]}" boots_without_settings "$image"
 }
 

@@ -1,4 +1,4 @@
-# Measures a shelve and an unshelve of a real size: an original image with 2 GiB of data, and a guest that has written
+# Measures a shelve and an unshelve of a real size: a base image with 2 GiB of data, and a guest that has written
 # more. run.sh shows the lines that start with TIMING. A wrong disk fails this scenario; a high ratio does not, because
 # the ratio depends on the machine.
 
@@ -65,7 +65,7 @@ prepare_base_file() {
 }
 
 # measure_way WAY IMAGE CHANGED_MIB RUN: prints the milliseconds of the shelve, of the unshelve, and of "server start".
-# The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the original image.
+# The ways are the modes of use_mode, and "lacking": like "prepared", on a host without the base image.
 # "at-once" is like "prepared" too, but the unshelve begins without waiting for the seeder's signature.
 # "prepared" is the first unshelve of a host, which reads the base file. "again" must follow it, and is a later one.
 # Nova alone unshelves only in its first run, because that takes long. Its other runs print only the shelve.

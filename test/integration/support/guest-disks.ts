@@ -7,7 +7,7 @@ const RUN_BYTES = 2 ** 20;
 
 export interface GuestDisks {
   /** The image that the instance was created from, as qcow2. */
-  readonly original: string;
+  readonly baseImage: string;
   /** The instance's disk when it is shelved: a qcow2 without compression, as Nova uploads it. */
   readonly snapshot: string;
 }
@@ -26,7 +26,7 @@ export async function makeGuestDisks(
 ): Promise<GuestDisks> {
   const qemuImg = (...words: readonly string[]): Promise<unknown> => runToEnd(['qemu-img', ...words], { signal });
   const raw = join(directory, 'guest.raw');
-  const [original, snapshot] = [join(directory, 'original.qcow2'), join(directory, 'snapshot.qcow2')];
+  const [baseImage, snapshot] = [join(directory, 'baseImage.qcow2'), join(directory, 'snapshot.qcow2')];
   const runs = Math.floor(sizeBytes / RUN_BYTES / RUNS_PER_DATA);
   let changed = 0;
   const disk = await open(raw, 'w');
@@ -37,7 +37,7 @@ export async function makeGuestDisks(
   try {
     await disk.truncate(sizeBytes);
     for (let i = 0; i < runs; i += 1) await write(i * RUNS_PER_DATA, systemRandom.bytes(RUN_BYTES));
-    await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', raw, original);
+    await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', raw, baseImage);
     for (let i = 0; i < runs; i += 1) {
       if (Math.floor((i + 1) * changedPart) === Math.floor(i * changedPart)) continue;
       changed += 1;
@@ -50,5 +50,5 @@ export async function makeGuestDisks(
     await disk.close();
   }
   await runToEnd(['rm', raw], { signal });
-  return { original, snapshot };
+  return { baseImage, snapshot };
 }

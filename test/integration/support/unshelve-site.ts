@@ -85,7 +85,7 @@ export async function startUnshelveSite({ nodeFlags, hasFuse = false, hostFlags 
     startCompute,
     /** Uploads a qcow2 image. Resolves to its id when it has a raw image. */
     async publish(path: string, visibility: 'shared' | 'community' = 'shared'): Promise<string> {
-      const { id } = await glance.createImage({ name: 'original', diskFormat: 'qcow2', path, more: { visibility } });
+      const { id } = await glance.createImage({ name: 'baseImage', diskFormat: 'qcow2', path, more: { visibility } });
       await seeder.seed(id, { getsRawImage: true });
       return id;
     },

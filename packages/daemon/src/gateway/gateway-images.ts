@@ -73,9 +73,9 @@ export function createGatewayImages(deps: GatewayImagesDeps, { stallMs }: { read
       tick();
       try {
         deps.cacheLoss?.().throwIfAborted();
-        // The original image must not be evicted while the chunks of its snapshot are looked up.
-        const original = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
-        if (original) reference = cache.reference(original.packs);
+        // The base image must not be evicted while the chunks of its snapshot are looked up.
+        const baseManifest = image.baseImage && (await findLocalManifest(catalog, image.baseImage));
+        if (baseManifest) reference = cache.reference(baseManifest.packs);
         const { ref, domain, baseImage } = image;
         const remotePacks =
           baseImage && deps.hasSeeder()

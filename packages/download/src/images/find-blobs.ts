@@ -67,7 +67,7 @@ async function findBlob<T>(context: ImagesContext, blob: Blob<T>, search: Search
       if (isSeeder(peer) && search && (parent || holders.every(isSeeder))) return MAX_DELAY_MS;
       return search?.slow.has(peer) ? 0 : HEAD_START_MS + Math.min(blob.extraMs, MAX_DELAY_MS);
     };
-    // Snapshots share no parent, so all their hosts would take the descriptors of the original from the store's link.
+    // Snapshots share no parent, so all their hosts would take the descriptors of the base image from the store's link.
     const isPrivate = search?.found.keys().some((record) => !isPublic(record)) === true;
     const node = isPrivate && blob.name === 'descriptor' ? holders.find((peer) => !isSeeder(peer)) : undefined;
     await waves.sendQuery([parent, node, ...holders.filter(isSeeder), ...holders], sendQuery, headStartMs);

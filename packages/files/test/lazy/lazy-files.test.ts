@@ -176,7 +176,7 @@ test('a snapshot that the seeder has evicted is lazy only if its changes arrive,
   const refusal = { code: 'LAZY_NO_PEERS' };
   const arriving = [{ from: 78 * CHUNK, to: 80 * CHUNK }];
   const base = { record: plain.record, manifest: plain.manifest, ranges: [{ from: 0, to: 78 * CHUNK }] };
-  const copy = join(host.root, 'original');
+  const copy = join(host.root, 'baseImage');
   await writeFile(copy, plain.bytes);
   world.evicted.add(snapshot.manifest.id);
   const unsafe = [{ arriving, copy }, { base }, { base, arriving: [{ from: 0, to: 79 * CHUNK }] }];
@@ -204,17 +204,17 @@ test.for([false, true])(
   'a snapshot is filled from a deleted base image with other packs. The host has it: %s',
   async (isHere) => {
     const source = createTestNode();
-    const { bytes, ...original } = await publishRawImage(source, 'original', numbers(1, 6), 'project:b');
+    const { bytes, ...baseImage } = await publishRawImage(source, 'baseImage', numbers(1, 6), 'project:b');
     const snapshot = await publishRawImage(source, 'snapshot', numbers(1, 6), 'project:a');
     for (const pack of snapshot.manifest.packs) await source.cache.dropChunks(pack, fullChunkSet(6));
     await using host = await createLazyHost(source);
     const { world, directory } = host;
-    await using file = openImageFile(connect({ ...createTestNode(), ...host.daemon }, [source], [source]), original);
+    await using file = openImageFile(connect({ ...createTestNode(), ...host.daemon }, [source], [source]), baseImage);
     await (isHere ? file.fill() : file.describe());
     await file.close();
-    const idle = { base: { ...original, ranges: [{ from: 0, to: bytes.length }] }, copy: join(host.root, 'deleted') };
+    const idle = { base: { ...baseImage, ranges: [{ from: 0, to: bytes.length }] }, copy: join(host.root, 'deleted') };
     const { name } = await host.daemon.files.open(snapshot, { directory, label: 'base', timeoutMs: 1000, idle });
-    await removeImage(host.daemon, original.record.ref);
+    await removeImage(host.daemon, baseImage.record.ref);
     await host.daemon.cache.evict(0);
     world.isSourceLost = isHere;
     await host.restart();
@@ -223,8 +223,8 @@ test.for([false, true])(
     Object.assign(world, { mayFill: true, isLinkUsed: true });
     await untilGone(host);
     expect((await readFile(join(host.root, 'base'))).equals(bytes)).toBe(true);
-    expect([...world.requested]).toEqual(isHere ? [] : [original.manifest.id]);
-    expect(original.manifest.packs.filter((pack) => host.daemon.cache.present(pack))).toEqual([]);
+    expect([...world.requested]).toEqual(isHere ? [] : [baseImage.manifest.id]);
+    expect(baseImage.manifest.packs.filter((pack) => host.daemon.cache.present(pack))).toEqual([]);
   },
 );
 
@@ -232,7 +232,7 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
   await using host = await createLazyHost(seeder);
   const { world, directory } = host;
   world.mayFill = true;
-  const copy = join(host.root, 'original');
+  const copy = join(host.root, 'baseImage');
   const changedBytes = isDamaged ? rawImage.bytes.length : CHUNK;
   await writeFile(copy, Buffer.from(rawImage.bytes).fill(7, 0, changedBytes));
   const idle = { copy };
@@ -251,7 +251,7 @@ test.for([false, true])('an idle file takes what a local copy has. That is damag
 
 test('any read of an idle file is served from its local copy, although no other host has the chunks', async () => {
   await using host = await createLazyHost(seeder);
-  const copy = join(host.root, 'original');
+  const copy = join(host.root, 'baseImage');
   await writeFile(copy, rawImage.bytes);
   const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
   const { name } = await host.daemon.files.open(rawImage, owner);
@@ -266,7 +266,7 @@ test.for(['missing', 'short', 'damaged'])(
   'a read of an idle file asks other hosts if its copy is %s',
   async (fault) => {
     await using host = await createLazyHost(seeder);
-    const copy = join(host.root, 'original');
+    const copy = join(host.root, 'baseImage');
     if (fault !== 'missing') await writeFile(copy, Buffer.alloc(fault === 'short' ? 1 : rawImage.bytes.length, 7));
     const owner = { directory: host.directory, label: 'base', timeoutMs: 1000, idle: { copy } };
     const { name } = await host.daemon.files.open(rawImage, owner);

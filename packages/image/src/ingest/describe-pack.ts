@@ -34,7 +34,7 @@ export async function describePack(
     // A reader of that pack can copy its salt into a pack with other chunks.
     if (createPackDescriptor({ ...parts, salt: earlier.salt }).id === pack) return earlier;
   }
-  // The oldest pack with a chunk is usually that of the original image, which more hosts have than any snapshot.
+  // The oldest pack with a chunk is usually that of the base image, which more hosts have than any snapshot.
   const oldest = new Set((await cache.findChunks(digests, { domains, signal })).map((location) => location?.pack));
   ranked.sort(([a], [b]) => Number(oldest.has(b)) - Number(oldest.has(a)));
   const sources = ranked.flatMap(([pack]) => {

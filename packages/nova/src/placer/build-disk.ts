@@ -42,14 +42,14 @@ export async function buildDisk(deps: DiskDeps, placement: DiskPlacement, option
   const files = instanceFilesOf(nova, disk.instance);
   const info = await readDiskInfo(files);
   if (!info) throw refused('Nova is not creating a disk for this instance');
-  const base = disk.original === undefined ? undefined : baseFilesOf(nova, disk.original).base;
+  const base = disk.baseImage === undefined ? undefined : baseFilesOf(nova, disk.baseImage).base;
   const backingFile = base && join(info.instancesPath, relative(nova.instancesPath, base));
   await writeDisk({ path: files.unfinished, virtualBytes: rawBytes, backingFile }, disk, options);
   // The question comes after the last byte. The daemon could delay that byte until Nova does something else.
   const isOverlay = base !== undefined && (await confirmUnshelve(deps, placement, options));
   if (base !== undefined && !(await exists(base))) throw refused('Nova has deleted its base image');
   if (base !== undefined && !isOverlay) await flattenNewDisk(files.unfinished, base, options);
-  await unused.mark(disk.instance, { snapshot, original: isOverlay ? disk.original : undefined });
+  await unused.mark(disk.instance, { snapshot, baseImage: isOverlay ? disk.baseImage : undefined });
 }
 
 /** Resolves to false, and logs why, if the placer cannot ask Nova. Refuses if Nova's answer does not fit the disk. */

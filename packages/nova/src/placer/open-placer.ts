@@ -19,7 +19,7 @@ import { findAdditionObstacle, findDiskObstacle, findDownloadObstacle, placeDown
 import type { PlaceDeps } from './place-download.ts';
 import { createPlacedBases } from './placed-bases.ts';
 import { LIMITED_VMDK, refused, refusedBySetting } from './placer.ts';
-import type { BaseDownload, BaseOutlook, DiskOutlook, Download, OriginalState, Placer } from './placer.ts';
+import type { BaseDownload, BaseOutlook, DiskOutlook, Download, BaseImageState, Placer } from './placer.ts';
 import { followNova } from './running-nova.ts';
 import { setAside } from './set-aside.ts';
 import { createUnusedDisks } from './unused-disks.ts';
@@ -70,7 +70,7 @@ export function openPlacer(nova: NovaConfig, { api, ...base }: PlacerDeps): Plac
       }
     },
 
-    lookAtOriginal: (original, options = {}) => lookAtOriginal(deps, original, options),
+    lookAtBaseImage: (baseImage, options = {}) => lookAtBaseImage(deps, baseImage, options),
     addBase: (file, options = {}) => lock(file.image, () => addBase(nova, clock, file, options), options),
     replaceLink: (link, options) => lock(link.image, () => replaceLink(nova, clock, link), options),
     checkLink: (link, options) => lock(link.image, () => checkLink(nova, clock, link), options),
@@ -154,11 +154,11 @@ async function findLazyObstacle({ nova, running }: PlaceDeps): Promise<string | 
   return mount ? (await findReaderProblems(running, mount))[0]?.message : 'quarry-files.service does not run';
 }
 
-async function lookAtOriginal(
+async function lookAtBaseImage(
   deps: PlaceDeps,
   { image, diskFormat }: Pick<BaseDownload, 'image' | 'diskFormat'>,
   options: AbortOptions,
-): Promise<OriginalState> {
+): Promise<BaseImageState> {
   const nova = deps.running.config();
   const files = baseFilesOf(nova, image);
   const name = await lazyNameAt(files.base);

@@ -57,12 +57,12 @@ export function createPlacerClient(settings: { readonly socketPath: string; read
     lookAtBase: (download, abortOptions) => call('/look-at-base', { ...download }, abortOptions),
     async place({ disk, tokens, ...placement }, options = {}) {
       if (!disk) return await call('/place', placement, options);
-      const { data, zeroed, instance, original } = disk;
+      const { data, zeroed, instance, baseImage } = disk;
       using channel = await openChannel(connection, options);
-      const fields = { instance, original, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
+      const fields = { instance, baseImage, dataCount: data.length, zeroedCount: zeroed.length, channel: channel.name };
       await call('/place', { ...tokens, ...placement, ...fields }, options, (next) => bodyOf(disk, channel, next));
     },
-    lookAtOriginal: (original, abortOptions) => call('/look-at-original', original, abortOptions),
+    lookAtBaseImage: (baseImage, abortOptions) => call('/look-at-base-image', baseImage, abortOptions),
     addBase: (file, abortOptions) => call('/add-base', { ...file }, abortOptions),
     replaceLink: (replacement, abortOptions) => call('/replace-link', { ...replacement }, abortOptions),
     checkLink: (link, abortOptions) => call('/check-link', { ...link }, abortOptions),

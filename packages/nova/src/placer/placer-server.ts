@@ -33,8 +33,8 @@ const calls: Readonly<Record<string, Call>> = {
     const download = { request: fields.request ?? '', tokens: tokensIn(fields) };
     return await placer.place({ ...baseFileOf(fields), ...download, disk: await diskOf(fields, exchange) }, options);
   },
-  '/look-at-original': (placer, { image = '', diskFormat }, _, options) =>
-    placer.lookAtOriginal({ image, diskFormat }, options),
+  '/look-at-base-image': (placer, { image = '', diskFormat }, _, options) =>
+    placer.lookAtBaseImage({ image, diskFormat }, options),
   '/add-base': (placer, fields, _, options) => placer.addBase(baseFileOf(fields), options),
   '/replace-link': (placer, fields) => placer.replaceLink({ ...baseFileOf(fields), lazyName: fields.lazyName ?? '' }),
   '/check-link': (placer, { image = '', lazyName = '', mayRemove }) =>
@@ -55,7 +55,7 @@ function baseFileOf({ image = '', name = '', isLazy, rawBytes }: Fields): BaseFi
 }
 
 async function diskOf(fields: Fields, exchange: Exchange): Promise<NewDisk | undefined> {
-  const { instance, original, rawBytes, dataCount, zeroedCount, channel = '' } = fields;
+  const { instance, baseImage, rawBytes, dataCount, zeroedCount, channel = '' } = fields;
   if (instance === undefined) return undefined;
   const content = await decodeDisk({
     ...exchange,
@@ -64,7 +64,7 @@ async function diskOf(fields: Fields, exchange: Exchange): Promise<NewDisk | und
     zeroedCount: Number(zeroedCount),
     takeChannel: () => exchange.takeChannel(channel),
   });
-  return { instance, original, ...content };
+  return { instance, baseImage, ...content };
 }
 
 /** Keeps each channel until a request takes it, or until the daemon closes it. */

@@ -27,7 +27,10 @@ export interface Placer {
    */
   place(placement: Placement, options?: PlaceOptions): Promise<void>;
   /** Reports whether a disk can have the base file of an image as its backing file. Refuses if it never can. */
-  lookAtOriginal(original: Pick<BaseDownload, 'image' | 'diskFormat'>, options?: AbortOptions): Promise<OriginalState>;
+  lookAtBaseImage(
+    baseImage: Pick<BaseDownload, 'image' | 'diskFormat'>,
+    options?: AbortOptions,
+  ): Promise<BaseImageState>;
   /** Adds a base file that Nova has not asked for. False if Nova has the file, or is fetching it. */
   addBase(file: BaseFile, abortOptions?: AbortOptions): Promise<boolean>;
   /**
@@ -111,7 +114,7 @@ export interface Placement extends BaseFile, Pick<BaseDownload, 'request'> {
 export interface NewDisk {
   readonly instance: string;
   /** The image whose base file is the backing file. Undefined: the disk has none. */
-  readonly original: string | undefined;
+  readonly baseImage: string | undefined;
   /** The clusters with data, and those that hide data of the backing file. Both in ascending order. */
   readonly data: Uint32Array;
   readonly zeroed: Uint32Array;
@@ -123,7 +126,7 @@ export interface NewDisk {
   readonly batches: AsyncIterable<readonly FileRange[]>;
 }
 
-export type OriginalState =
+export type BaseImageState =
   | { readonly kind: 'file'; readonly path: string }
   | { readonly kind: 'lazy'; readonly name: string }
   | { readonly kind: 'missing' }
@@ -137,7 +140,7 @@ export interface LazyLink {
 
 export interface LinkReplacement extends LazyLink, Pick<BaseFile, 'name' | 'rawBytes'> {}
 
-/** Ids in Glance and Nova. Users can write any instance and original image into a snapshot. */
+/** Ids in Glance and Nova. Users can write any instance and base image into a snapshot. */
 export interface Download {
   readonly snapshot: string;
   readonly instance?: string | undefined;

@@ -4,8 +4,8 @@
  * 1. If Nova's download of the snapshot fails, the disk must go: Nova would keep it for a later action, when it is out
  *    of date. Only a disk that is exactly as the placer wrote it is deleted.
  * 2. Once the snapshot has its name in `_base`, the disk is never deleted. Nova would replace a missing disk with an
- *    empty one on the original image.
- * 3. The user chooses the original image that a snapshot names, and only Nova's rebase corrects that choice. A migration
+ *    empty one on the base image.
+ * 3. The user chooses the base image that a snapshot names, and only Nova's rebase corrects that choice. A migration
  *    would fill that base file with another image. So a disk that Nova does not rebase loses its backing file.
  */
 import { createHash } from 'node:crypto';
@@ -23,7 +23,7 @@ const markSchema = v.object({
   /** The state of the disk, which a new name does not change. */
   state: v.string(),
   /** The image of the backing file, and `headerOf` the disk. Both are missing if it has no backing file. */
-  original: v.optional(v.string()),
+  baseImage: v.optional(v.string()),
   header: v.optional(v.string()),
 });
 type Mark = v.InferOutput<typeof markSchema>;
@@ -42,7 +42,7 @@ const EXTENSIONS = { from: 104, to: 4096 };
 
 export interface UnusedDisks {
   /** Marks the disk of an instance while its complete file still has the unfinished name. */
-  mark(instance: string, images: { readonly snapshot: string; readonly original: string | undefined }): Promise<void>;
+  mark(instance: string, images: { readonly snapshot: string; readonly baseImage: string | undefined }): Promise<void>;
   /** Does the steps above, and deletes the marks. */
   watch(instance: string): void;
   /** The snapshot of the instance's disk. Undefined unless the disk is unused. */
@@ -57,7 +57,7 @@ export function createUnusedDisks(nova: NovaPaths, base: Pick<WatchDeps, 'clock'
   return {
     async mark(instance, images) {
       const { unfinished, unusedMark } = instanceFilesOf(nova, instance);
-      const header = images.original === undefined ? undefined : await headerOf(unfinished);
+      const header = images.baseImage === undefined ? undefined : await headerOf(unfinished);
       const state = await stateOf(unfinished);
       await writeFile(unusedMark, JSON.stringify({ ...images, state, header }), { flush: true });
     },
@@ -95,13 +95,13 @@ async function followDownload({ nova, clock, logger, signal }: WatchDeps, instan
 
 async function followRebase({ nova, clock, logger, signal }: WatchDeps, instance: string): Promise<void> {
   const { disk, placedMark } = instanceFilesOf(nova, instance);
-  const { header, original = '' } = (await readMark(placedMark)) ?? {};
+  const { header, baseImage = '' } = (await readMark(placedMark)) ?? {};
   const isPending = async (): Promise<boolean> => header !== undefined && header === (await headerOf(disk));
   for (let attempts = 0; await isPending(); attempts += 1) {
     if (attempts === MAX_FLATTEN_ATTEMPTS) throw new Error('qemu-img does not remove its backing file');
     if (await waitWhile(clock, isPending, { ...STEP, signal })) break;
     logger.warn('Nova has not rebased a prepared disk, so the placer removes its backing file', { instance });
-    const flattening = flatten(disk, baseFilesOf(nova, original).base, { signal });
+    const flattening = flatten(disk, baseFilesOf(nova, baseImage).base, { signal });
     await flattening.catch((error: unknown) => logger.warn('cannot remove the backing file', { instance, error }));
   }
   // The mark of a later disk has its own watcher.

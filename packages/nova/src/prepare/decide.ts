@@ -20,9 +20,9 @@ export function downloadOf({
   ref,
   instance,
   baseImage,
-}: GlanceImage): Download & { readonly original: string | undefined } {
+}: GlanceImage): Download & { readonly baseImage: string | undefined } {
   const asId = (text: string | undefined): string | undefined => (isInstanceId(text ?? '') ? text : undefined);
-  return { snapshot: ref, instance: asId(instance), original: baseImage === ref ? undefined : asId(baseImage) };
+  return { snapshot: ref, instance: asId(instance), baseImage: baseImage === ref ? undefined : asId(baseImage) };
 }
 
 /** Why this host can prepare no disk from this image for this instance, as a clause. Undefined: it can. */

@@ -17,8 +17,8 @@ export interface EarlyFetch {
   readonly rawImage: FoundManifest;
   /** The digests of `rawImage`. */
   readonly digests: DiskDigests;
-  readonly original: GlanceImage;
-  /** The base file of `original`. */
+  readonly baseImage: GlanceImage;
+  /** The base file of `baseImage`. */
   readonly path: string;
   /** Whether the base file of the snapshot must be whole, whatever room the cache has. */
   readonly isWhole: boolean;
@@ -57,7 +57,7 @@ async function guessMissingChanges(deps: PreparerDeps, early: EarlyFetch, option
   const { manifest } = early.rawImage;
   const absent = findAbsentRanges(deps.cache, manifest);
   if (absent.length === 0) return [];
-  const base = await findBase(deps, early.original, early.digests, options);
+  const base = await findBase(deps, early.baseImage, early.digests, options);
   const mayBeInBase = chunksInImage(manifest, base?.ranges ?? (await findData(early.path, options)));
   return selectRanges(manifest, (pack, chunk) => !mayBeInBase(pack, chunk), absent);
 }

@@ -25,18 +25,18 @@ export interface Snapshot {
   readonly digests: DiskDigests;
 }
 
-/** `backing` has the digests of the base file of `original`. Rejects only with the signal's reason. */
+/** `backing` has the digests of the base file of `baseImage`. Rejects only with the signal's reason. */
 export async function findChanges(
   deps: PreparerDeps,
   { manifest, digests }: Snapshot,
-  original: GlanceImage | undefined,
+  baseImage: GlanceImage | undefined,
   backing: DiskDigests,
   { signal }: Abortable,
 ): Promise<Changes> {
   const { data, zeroed, shared } = compareDisks(digests, backing);
   const unchanged = rangesOf(shared, manifest.imageBytes);
   const absent = findAbsentRanges(deps.cache, manifest, unchanged);
-  const base = original && absent.length > 0 ? await findBase(deps, original, digests, { signal }) : undefined;
+  const base = baseImage && absent.length > 0 ? await findBase(deps, baseImage, digests, { signal }) : undefined;
   const isInBase = chunksInImage(manifest, base?.ranges ?? []);
   return {
     data,
@@ -54,12 +54,12 @@ export async function findChanges(
  */
 export async function findBase(
   deps: PreparerDeps,
-  original: GlanceImage,
+  baseImage: GlanceImage,
   snapshot: DiskDigests,
   { signal }: Abortable,
 ): Promise<BaseImage | undefined> {
   try {
-    const rawImage = await findRawImage(deps, original, { searchMs: 0, signal });
+    const rawImage = await findRawImage(deps, baseImage, { searchMs: 0, signal });
     if (!rawImage) return undefined;
     const { manifest } = rawImage;
     await using file = openImageFile(deps, rawImage);
@@ -68,7 +68,7 @@ export async function findBase(
   } catch (error) {
     signal.throwIfAborted();
     deps.logger.info('cannot get the digests of a base image, so its file in _base is copied', {
-      image: original.ref,
+      image: baseImage.ref,
       error,
     });
     return undefined;

@@ -15,7 +15,7 @@ export function createLinkService(placer: Placer, logger: Logger): LinkService {
       if (isReplaced || !isAbandoned) return isReplaced;
       // Nova may have failed to fetch the image. This file is then the only copy.
       if (await placer.addBase({ ...file, isLazy: false }, options)) return true;
-      if ((await placer.lookAtOriginal({ image }, options)).kind === 'file') return true;
+      if ((await placer.lookAtBaseImage({ image }, options)).kind === 'file') return true;
       throw new Error('Nova is still fetching the image itself');
     },
     abandonLink: ({ label: image, name: lazyName, isReplaceable }, options) =>

@@ -1,4 +1,4 @@
-/** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the original image. */
+/** An unshelve is the base file of the snapshot, and a disk with the clusters that differ from the base image. */
 import { receivedOf } from '@quarry/content';
 import { fillFromCopy, openImageFile, type ImageFile } from '@quarry/download';
 import type { RunningDownload } from '@quarry/download/records';
@@ -12,7 +12,7 @@ import { fetchEarly } from './fetch-early.ts';
 import { findChanges, type Changes } from './find-changes.ts';
 import { freeingSpace } from './free-space.ts';
 import { openGlanceFallback, type GlanceFile } from './glance-fallback.ts';
-import type { BackingFile, Originals } from './originals.ts';
+import type { BackingFile, BaseImages } from './base-images.ts';
 import type { DiskPlan } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
 import { HEAD_BYTES, provideBaseFile } from './provide-base-file.ts';
@@ -23,7 +23,7 @@ interface Unshelve extends DiskPlan, Pick<GlanceFile, 'origin'> {
   readonly onNoBase?: () => void;
 }
 
-type DiskDeps = PreparerDeps & { readonly originals: Originals; readonly baseDigests: BaseDigests };
+type DiskDeps = PreparerDeps & { readonly baseImages: BaseImages; readonly baseDigests: BaseDigests };
 type Running = Abortable & { readonly download: RunningDownload };
 type Place = (file: BaseFile, disk: NewDisk) => Promise<void>;
 
@@ -34,9 +34,9 @@ const NO_SOURCE = new Set(['SWARM_NOT_SIGNED', 'IMAGE_UNKNOWN_PARTS', 'IMAGE_CHU
 
 /**
  * Gets the base file and the disk of an unshelve, and gives both to `place`. Resolves to the number of bytes that it
- * has fetched for the snapshot. An original image that the host lacks is a download of its own. If the host's disk
+ * has fetched for the snapshot. A base image that the host lacks is a download of its own. If the host's disk
  * becomes full, the new chunks are deleted: Nova needs the space for its own download.
- * @throws as `Originals.provide`, `provideBaseFile` and `GlanceFallback`
+ * @throws as `BaseImages.provide`, `provideBaseFile` and `GlanceFallback`
  */
 export function placeDisk(deps: DiskDeps, unshelve: Unshelve, place: Place, options: Abortable): Promise<number> {
   return freeingSpace(deps.cache, unshelve.rawImage.manifest, () => fetchAndPlace(deps, unshelve, place, options));
@@ -54,20 +54,20 @@ async function fetchAndPlace(
   const beganMs = deps.clock.now();
   await using snapshot = openImageFile(deps, rawImage);
   const backing = await provideBacking(deps, unshelve, { signal });
-  const original = backing && unshelve.original;
+  const baseImage = backing && unshelve.baseImage;
   const start = { image: image.ref, via: 'unshelve', totalBytes: image.imageBytes, beganMs, signal } as const;
   return await deps.downloads.run(start, async (download) => {
     const { manifest } = rawImage;
     const digests = digestsOfRawImage(manifest, await snapshot.describe(undefined, { signal }));
     const { below, lazyObstacle } = await readBacking(deps, { ...unshelve, digests, backing }, { download, signal });
-    const changes = await findChanges(deps, { manifest, digests }, original, below, { signal });
+    const changes = await findChanges(deps, { manifest, digests }, baseImage, below, { signal });
     const { unchanged, base } = changes;
     const copy = backing?.path;
     const isSpared = copy === undefined ? base && chunksInImage(base.manifest) : chunksInImage(manifest, unchanged);
     await using fallback = openGlanceFallback(deps, { image, origin, isSpared }, { signal });
     download.follow(fallback);
     try {
-      const found = { ...unshelve, original, lazyObstacle, changes, copy };
+      const found = { ...unshelve, baseImage, lazyObstacle, changes, copy };
       await placeChanges({ ...deps, swarm: fallback.swarm }, found, place, { download, signal });
     } catch (error) {
       // Without the spared chunks, the ordinary download would make a store without ranges send the file again.
@@ -84,16 +84,16 @@ async function fetchAndPlace(
  * the second case Nova downloads the base image, and rebases the disk.
  */
 async function provideBacking(
-  { originals, hasSeeder, logger }: DiskDeps,
-  { image, rawImage, original, lazyObstacle, onNoBase }: Unshelve,
+  { baseImages, hasSeeder, logger }: DiskDeps,
+  { image, rawImage, baseImage, lazyObstacle, onNoBase }: Unshelve,
   { signal }: Abortable,
 ): Promise<BackingFile | undefined> {
-  if (!original) return undefined;
+  if (!baseImage) return undefined;
   const below = { snapshot: image.ref, maxBytes: rawImage.manifest.imageBytes, lazyObstacle, signal };
   try {
-    return await originals.provide(original, below);
+    return await baseImages.provide(baseImage, below);
   } catch (error) {
-    if (hasSeeder(original.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
+    if (hasSeeder(baseImage.ref) || !codesOf(error).some((code) => NO_SOURCE.has(code)))
       throw signal.aborted ? error : asErrorOfBaseImage(error);
     onNoBase?.();
     logger.info('cannot get a base image without a seeder, so the disk holds all data', { image: image.ref, error });
@@ -107,12 +107,12 @@ async function readBacking(
   unshelve: Unshelve & { readonly digests: DiskDigests; readonly backing: BackingFile | undefined },
   { download, signal }: Running,
 ): Promise<Pick<Unshelve, 'lazyObstacle'> & { readonly below: DiskDigests }> {
-  const { rawImage, digests, original, backing, lazyObstacle } = unshelve;
-  if (!backing || !original) return { below: [], lazyObstacle };
+  const { rawImage, digests, baseImage, backing, lazyObstacle } = unshelve;
+  if (!backing || !baseImage) return { below: [], lazyObstacle };
   if ('digests' in backing.content) return { below: backing.content.digests, lazyObstacle };
   const path = backing.content.unread;
   const passed = new AbortController();
-  const early = { rawImage, digests, original, path, isWhole: lazyObstacle !== undefined };
+  const early = { rawImage, digests, baseImage, path, isWhole: lazyObstacle !== undefined };
   const fetching = fetchEarly(deps, early, { ...download, signal: AbortSignal.any([signal, passed.signal]) });
   const reading = deps.baseDigests.read(path, { signal }).finally(() => passed.abort());
   await Promise.allSettled([reading, fetching]);
@@ -131,7 +131,7 @@ async function placeChanges(
   place: Place,
   { download, signal }: Running,
 ): Promise<void> {
-  const { image, rawImage, instance, original, changes, copy } = unshelve;
+  const { image, rawImage, instance, baseImage, changes, copy } = unshelve;
   const { data, zeroed, changed, unchanged, base, outsideBase } = changes;
   const { manifest } = rawImage;
   await using snapshot = download.follow(openImageFile(deps, rawImage));
@@ -145,7 +145,7 @@ async function placeChanges(
     await snapshot.fill(selectRanges(manifest, isInHead, changed), { signal });
   }
 
-  const disk = { instance, original: original?.ref, data, zeroed };
+  const disk = { instance, baseImage: baseImage?.ref, data, zeroed };
   const prefill = (whole: ImageFile): Promise<void> =>
     takeFromCopy(deps, whole, { copy, ranges: unchanged }, { signal });
   const wanted = { image, rawImage, lazyObstacle, idle: { arriving: changed, base, copy }, prefill, download };

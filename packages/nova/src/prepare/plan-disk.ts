@@ -22,8 +22,8 @@ export interface DiskPlan {
   /** The raw image of the snapshot, as a seeder has signed it. */
   readonly rawImage: FoundManifest;
   readonly instance: string;
-  /** The image that the snapshot names as its original. Undefined unless Glance lets the caller read it. */
-  readonly original: GlanceImage | undefined;
+  /** The image that the snapshot names as its base image. Undefined unless Glance lets the caller read it. */
+  readonly baseImage: GlanceImage | undefined;
 }
 
 /**
@@ -57,7 +57,7 @@ export async function clearStaleDisks(
 
 /**
  * Finds out how to prepare the disk that Nova is about to create. Rejects with the reason why that is not possible.
- * Nova rebases a disk only in an unshelve, so a disk on the original image is harmful in any other action.
+ * Nova rebases a disk only in an unshelve, so a disk on the base image is harmful in any other action.
  */
 export async function planDisk(
   deps: PreparerDeps,
@@ -65,7 +65,7 @@ export async function planDisk(
   { caller, client, findAllowed, host }: Requester & Pick<BaseOutlook, 'host'>,
   { signal, step }: Abortable & { readonly step: TimedStep },
 ): Promise<DiskPlan> {
-  const { instance = '', original: named } = downloadOf(image);
+  const { instance = '', baseImage: named } = downloadOf(image);
   const details = await step(async (options) => await deps.nova?.show(instance, caller, options));
   const reason = findObstacle(image, details, host);
   if (reason !== undefined || !details) throw new ObstacleError(slowBecause('snapshot', reason ?? ''));
@@ -73,8 +73,8 @@ export async function planDisk(
   if (rawImage.manifest.imageBytes > maxDiskBytesOf(details))
     throw new ObstacleError(slowBecause('snapshot', 'its disk is larger than that of the flavor'));
   // This comes after the wait, because the host keeps the caller's tokens for an image only for some minutes.
-  const original = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
-  return { image, rawImage, instance, original };
+  const baseImage = named === undefined ? undefined : await step((options) => findAllowed(named as ImageRef, options));
+  return { image, rawImage, instance, baseImage };
 }
 
 /**

@@ -15,7 +15,7 @@ import { createBaseDigests } from './base-digests.ts';
 import { downloadOf, findBaseObstacle } from './decide.ts';
 import { createDeclines, type Declines } from './declines.ts';
 import { createHostLoad, type HostLoad } from './host-load.ts';
-import { createOriginals } from './originals.ts';
+import { createBaseImages } from './base-images.ts';
 import { placeDisk } from './place-disk.ts';
 import { clearStaleDisks, planDisk, type DiskPlan, type Requester } from './plan-disk.ts';
 import type { PreparerDeps } from './preparer-deps.ts';
@@ -81,7 +81,7 @@ export function createPreparer(services: PreparerDeps, notes: UnshelveNotes): Pr
 function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, notes: UnshelveNotes) {
   const { placer, observer, clock } = deps;
   const baseDigests = createBaseDigests(deps);
-  const originals = createOriginals({ ...deps, baseDigests });
+  const baseImages = createBaseImages({ ...deps, baseDigests });
   /** Images that get the ordinary download, so that an action that has failed can be repeated. */
   const failures = createRecentFailures(clock);
   /** Nova asks as soon as it has the lock. So the first client counts as Nova, until it is done or stays away. */
@@ -101,7 +101,7 @@ function createPlanner(deps: PreparerDeps, load: HostLoad, declines: Declines, n
           await placer.place({ ...file, request, tokens, disk: newDisk }, placing);
         };
         const { origin } = options;
-        const timed = { ...deps, originals, baseDigests, planMs: counted.timeoutMs() };
+        const timed = { ...deps, baseImages, baseDigests, planMs: counted.timeoutMs() };
         if (disk) {
           const onNoBase = (): void => notes.noteNoBase(image.ref);
           const fetchedBytes = await placeDisk(timed, { ...disk, origin, lazyObstacle, onNoBase }, place, placing);

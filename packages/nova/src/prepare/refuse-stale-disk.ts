@@ -46,7 +46,7 @@ export async function refuseStaleDisk(
 
 /**
  * Whether the disk was never started, and is older than the image. A newer disk belongs to a running unshelve whose
- * original image is an earlier snapshot of the same instance.
+ * base image is an earlier snapshot of the same instance.
  */
 async function isLeftBefore({ disk, consoleLog }: InstanceFiles, { createdAtMs }: GlanceImage): Promise<boolean> {
   if (await exists(consoleLog)) return false;

@@ -14,7 +14,7 @@ import type { NovaConfig } from '../../src/placer/nova-config.ts';
 import { hasReliableCtime } from '../../src/prepare/base-digests.ts';
 
 export const snapshot = '11111111-2222-4333-8444-555555555555';
-export const original = '66666666-7777-4888-9999-aaaaaaaaaaaa';
+export const baseImage = '66666666-7777-4888-9999-aaaaaaaaaaaa';
 export const instance = 'bbbbbbbb-cccc-4ddd-8eee-ffffffffffff';
 export const request = 'req-nova';
 
@@ -114,7 +114,7 @@ function allClustersOf(raw: Buffer): Uint32Array<ArrayBuffer> {
 export function flatDiskOf(raw: Buffer): NewDisk {
   return {
     instance,
-    original: undefined,
+    baseImage: undefined,
     data: allClustersOf(raw),
     zeroed: new Uint32Array(),
     batches: batchesOf(raw),

@@ -6,13 +6,13 @@ import type { Storm } from '../storm.ts';
 
 /** The bytes that hosts need in a storm with shelved snapshots, and the limit for the link of the store. */
 export interface ShelvedBytes {
-  /** One copy of the needed data that no host has: the originals of the snapshots. */
-  readonly originalBytes: number;
+  /** One copy of the needed data that no host has: the base images of the snapshots. */
+  readonly baseImageBytes: number;
   /** The needed data that the shelving hosts have kept. */
   readonly changedBytes: number;
   /** The part of `changedBytes` that dead hosts have shelved. Only real daemons have a second copy of it. */
   readonly lostBytes: number;
-  /** The promise: 1.05 copies of the original and of the lost bytes, and 2 % of the other changed bytes. */
+  /** The promise: 1.05 copies of the base image and of the lost bytes, and 2 % of the other changed bytes. */
   readonly allowedBytes: number;
 }
 
@@ -34,25 +34,26 @@ export function shelvedBytesOf(storm: Storm): ShelvedBytes | undefined {
       images.flatMap(({ runs }) => runs),
       storm.packs,
     );
-  const originals = setsOf(storm.images.filter(({ shelvedOn }) => shelvedOn === undefined));
-  const changed = commonPackSets(needed, minusPackSets(setsOf(shelved), originals));
+  const baseImages = setsOf(storm.images.filter(({ shelvedOn }) => shelvedOn === undefined));
+  const changed = commonPackSets(needed, minusPackSets(setsOf(shelved), baseImages));
   const changedBytes = bytesOf(changed);
   if (changedBytes === 0) return undefined;
   const lostBytes = bytesOf(commonPackSets(changed, fromStore));
-  const originalBytes = bytesOf(fromStore) - lostBytes;
-  const allowedBytes = ALLOWED_COPIES * (originalBytes + lostBytes) + ALLOWED_CHANGED_PART * (changedBytes - lostBytes);
-  return { originalBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
+  const baseImageBytes = bytesOf(fromStore) - lostBytes;
+  const allowedBytes =
+    ALLOWED_COPIES * (baseImageBytes + lostBytes) + ALLOWED_CHANGED_PART * (changedBytes - lostBytes);
+  return { baseImageBytes, changedBytes, lostBytes, allowedBytes: Math.floor(allowedBytes) };
 }
 
 /** Compares the bytes that have left the store, including messages, with the promise. */
 export function describeShelved(shelved: ShelvedBytes, storeBytes: number): string {
-  const { originalBytes, changedBytes, lostBytes, allowedBytes } = shelved;
-  const percentOf = (bytes: number): string => `${((100 * (storeBytes - originalBytes)) / bytes).toFixed(2)} %`;
+  const { baseImageBytes, changedBytes, lostBytes, allowedBytes } = shelved;
+  const percentOf = (bytes: number): string => `${((100 * (storeBytes - baseImageBytes)) / bytes).toFixed(2)} %`;
   const lost = lostBytes > 0 ? `, which is ${percentOf(lostBytes)} of the ${formatBytes(lostBytes)} of dead hosts` : '';
   const verdict = storeBytes <= allowedBytes ? 'within' : 'MORE than';
   return (
     `the store sent ${formatBytes(storeBytes)}, ${verdict} the allowed ${formatBytes(allowedBytes)}: ` +
-    `one copy of the base image (${formatBytes(originalBytes)}), ` +
+    `one copy of the base image (${formatBytes(baseImageBytes)}), ` +
     `and ${percentOf(changedBytes)} of the ${formatBytes(changedBytes)} that guests have changed${lost}`
   );
 }

@@ -61,8 +61,8 @@ export function yieldingTo<T extends Holding>(wanted: Wanted, holdings: readonly
   return wanted.kind === 'image' ? [...ofOthers, ...(own?.rawImages ?? [])] : ofOthers;
 }
 
-/** The image that a snapshot names as its original, while its raw image is being made. */
-export interface Original {
+/** The image that a snapshot names as its base image, while its raw image is being made. */
+export interface BaseImage {
   readonly project: Project;
   readonly isPublic: boolean;
   /** False while it waits for its turn. */
@@ -70,10 +70,10 @@ export interface Original {
 }
 
 /**
- * Whether a snapshot waits for the raw image of its original. Only public chunks are shared between images. In the
+ * Whether a snapshot waits for the raw image of its base image. Only public chunks are shared between images. In the
  * queue of a project it would also wait for other images of users, and the operator's images wait for no user at all.
  */
-export function waitsFor(snapshot: Project, { project, isPublic, isConverting }: Original): boolean {
+export function waitsFor(snapshot: Project, { project, isPublic, isConverting }: BaseImage): boolean {
   if (!isPublic) return false;
   return project === undefined || (snapshot !== undefined && isConverting);
 }

@@ -94,7 +94,7 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
       if (manifest && !refused.has(ref) && !lifecycle.signal.aborted) taskFor(ref, manifest).make(image, mayFetch);
     },
     attempted: async (ref) => await tasks.get(ref)?.making?.ended,
-    awaitOriginal: (image, options) => awaitOriginal(image.baseImage && tasks.get(image.baseImage), image, options),
+    awaitBaseImage: (image, options) => awaitBaseImage(image.baseImage && tasks.get(image.baseImage), image, options),
     needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isMaking: (ref) => tasks.get(ref)?.making !== undefined,
     findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
@@ -103,13 +103,13 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
   };
 }
 
-async function awaitOriginal(
-  original: RawImageTask | undefined,
+async function awaitBaseImage(
+  baseImage: RawImageTask | undefined,
   image: OriginImage,
   options: AbortOptions,
 ): Promise<void> {
-  if (!original?.making) return;
-  const { attempt, ended } = original.making;
-  const isPublic = original.source.domain === publicDomain;
+  if (!baseImage?.making) return;
+  const { attempt, ended } = baseImage.making;
+  const isPublic = baseImage.source.domain === publicDomain;
   if (waitsFor(projectOf(image), { ...attempt, isPublic })) await unlessAborted(ended, options);
 }

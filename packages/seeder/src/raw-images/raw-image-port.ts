@@ -25,11 +25,11 @@ export interface RawImageMaker {
   /** Resolves when the current attempt for this image has ended. */
   attempted(ref: ImageRef): Promise<void>;
   /**
-   * Call it before an image is cut. It waits for the raw image of the image's original (see `waitsFor`). A snapshot
-   * that is cut earlier shares no chunk with a compressed original, so each host would get all of it from the seeder.
+   * Call it before an image is cut. It waits for the raw image of the image's base image (see `waitsFor`). A snapshot
+   * that is cut earlier shares no chunk with a compressed base image, so each host would get all of it from the seeder.
    * Rejects only with the signal's reason.
    */
-  awaitOriginal(image: OriginImage, options: AbortOptions): Promise<void>;
+  awaitBaseImage(image: OriginImage, options: AbortOptions): Promise<void>;
   /** Whether an attempt to make the raw image of this image is queued or runs. False while it waits for a retry. */
   isMaking(ref: ImageRef): boolean;
   /** Why the last attempt for this image has made no raw image. Undefined if none has failed. */

@@ -67,7 +67,7 @@ async function sign(deps: SigningDeps, job: Job): Promise<SignedImage> {
     if (signed) return signed;
   }
   job.progress.isQueued = true;
-  await deps.rawImageMaker?.awaitOriginal(job.image, job);
+  await deps.rawImageMaker?.awaitBaseImage(job.image, job);
   job.progress.isQueued = false;
   let lateError: unknown;
   for (const offer of job.offers ?? []) {

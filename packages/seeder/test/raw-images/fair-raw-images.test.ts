@@ -84,17 +84,17 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
     expect(await seeder.outcome('vm-shelved')).toBe(PUBLISHED);
   });
 
-  test('a snapshot waits only for its own original, and for that of a user only while it is converted', async () => {
+  test('a snapshot waits only for its own base image, and for that of a user only while it is converted', async () => {
     await keepBusy([undefined, 'eve'], 3);
-    const waits = async (original: string | undefined, isOfUser: boolean): Promise<boolean> => {
-      const baseImage = original === undefined ? undefined : imageRef(original);
+    const waits = async (baseName: string | undefined, isOfUser: boolean): Promise<boolean> => {
+      const baseImage = baseName === undefined ? undefined : imageRef(baseName);
       const image = { ref: imageRef('s'), name: 'vm-shelved', baseImage, isOfUser, owner: 'alice' } as OriginImage;
-      const waiting = seeder.maker().awaitOriginal(image, {});
+      const waiting = seeder.maker().awaitBaseImage(image, {});
       return await Promise.race([waiting.then(() => false), new Promise<boolean>((end) => setImmediate(end, true))]);
     };
-    const originals = [undefined, 'unknown', 'operator-3', 'eve-1', 'eve-2'];
-    expect(await Promise.all(originals.map((name) => waits(name, true)))).toEqual([false, false, true, true, false]);
-    expect(await Promise.all(originals.map((name) => waits(name, false)))).toEqual([false, false, true, false, false]);
+    const baseImages = [undefined, 'unknown', 'operator-3', 'eve-1', 'eve-2'];
+    expect(await Promise.all(baseImages.map((name) => waits(name, true)))).toEqual([false, false, true, true, false]);
+    expect(await Promise.all(baseImages.map((name) => waits(name, false)))).toEqual([false, false, true, false, false]);
   });
 
   test('a conversion of a user gives its room to a raw image of the operator', async () => {

@@ -184,11 +184,11 @@ describeWith(['Landlock'], 'a qemu-img that hangs', () => {
   });
 });
 
-test('a snapshot can wait until the raw image of its original exists, or has failed', async () => {
+test('a snapshot can wait until the raw image of its base image exists, or has failed', async () => {
   await seeder.seed('a', noise(1), { format: 'raw' });
   await seeder.seed('b', qcow2(), { format: 'raw' });
   const snapshot = { ref: imageRef('s'), name: 's', imageBytes: 1, hash: undefined, format: 'qcow2', version: '' };
-  for (const name of ['a', 'b']) await seeder.maker().awaitOriginal({ ...snapshot, baseImage: imageRef(name) }, {});
+  for (const name of ['a', 'b']) await seeder.maker().awaitBaseImage({ ...snapshot, baseImage: imageRef(name) }, {});
   expect(seeder.maker().isMaking(imageRef('a'))).toBe(false);
   expect(await seeder.rawImageOf('a')).toBeDefined();
   expect(await seeder.rawImageOf('b')).toBeUndefined();

@@ -25,8 +25,8 @@ afterEach(async () => {
 });
 
 test('the raw image of a snapshot caches nothing, and reads only the header, the tables and the first chunk', async () => {
-  await seeder.seed('original', writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(0, 1, 2, 3) }));
-  expect(await seeder.outcome('original')).toBe(PUBLISHED);
+  await seeder.seed('baseImage', writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(0, 1, 2, 3) }));
+  expect(await seeder.outcome('baseImage')).toBe(PUBLISHED);
   const reads = vi.spyOn(seeder.cache, 'readChunks');
   const file = writeQcow2({ virtualBytes: 20 * CHUNK, clusters: clustersAt(9, 0, 2, 7, 8, 19), zeroed: [8] });
   const { manifest } = await seeder.seed('vm-shelved', file, { format: 'qcow2', domain: domain('project:a') });

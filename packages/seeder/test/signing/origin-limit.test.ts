@@ -14,7 +14,7 @@ function putImage(origin: ReturnType<typeof createMemoryOrigin>, name: string) {
   return origin.describe(imageRef(name));
 }
 
-test.for(['a slot', 'bytes', 'the raw image of its original', 'a silent origin'])(
+test.for(['a slot', 'bytes', 'the raw image of its base image', 'a silent origin'])(
   'an image that waits counts as progress, unless the origin is silent: %s',
   async (cause) => {
     const reached = Promise.withResolvers<void>();
@@ -24,7 +24,7 @@ test.for(['a slot', 'bytes', 'the raw image of its original', 'a silent origin']
       reached.resolve();
       await gate.promise;
     };
-    const rawImageMaker: Partial<RawImageMaker> = { awaitOriginal: () => waitFor('the raw image of its original') };
+    const rawImageMaker: Partial<RawImageMaker> = { awaitBaseImage: () => waitFor('the raw image of its base image') };
     const { signing } = createTestSeeder({ rawImageMaker: rawImageMaker as RawImageMaker });
     const files = createMemoryOrigin();
     const open: typeof files.open = async function* open(image, options) {

@@ -88,9 +88,9 @@ test('an offer needs room only for its new chunks', async () => {
   const { glance, watcher, ask, addHost } = await startGlanceSeeder(() => ({ cacheMaxBytes: 8 * CHUNK_BYTES }));
   const host = addHost();
   const disk = Buffer.concat(diskChunks(6, 1));
-  const original = glance.add(disk, PUBLIC);
-  await trueOffer(host, { ...original, domain: publicDomain }, disk);
-  await ask({ kind: 'await', key: original });
+  const baseImage = glance.add(disk, PUBLIC);
+  await trueOffer(host, { ...baseImage, domain: publicDomain }, disk);
+  await ask({ kind: 'await', key: baseImage });
   await idle(watcher);
   const changed = Buffer.concat([disk, ...diskChunks(1, 2)]);
   const key = glance.add(changed);

@@ -19,10 +19,10 @@ async function play(name: string, options: Partial<ExpandOptions>, more: StormFa
 }
 
 describe('when hosts unshelve what other hosts have shelved', () => {
-  test('100 hosts need 1.1 T*, and the store sends the original and 2 % of the changes at most', async () => {
+  test('100 hosts need 1.1 T*, and the store sends the base image and 2 % of the changes at most', async () => {
     const { report, shelved } = await play('shelved', { nodes: 100 });
     const changedBytes = 100 * (123 + 205 + 328) * MIB;
-    expect(shelved).toMatchObject({ originalBytes: 901 * MIB, changedBytes, lostBytes: 0 });
+    expect(shelved).toMatchObject({ baseImageBytes: 901 * MIB, changedBytes, lostBytes: 0 });
     expect(report.originBytes).toBeLessThan(1.05 * 901 * MIB + 0.02 * changedBytes);
     expect(report.ratio).toBeGreaterThan(1);
     expect(report.ratio).toBeLessThan(1.1);

@@ -13,7 +13,7 @@ import { daemonEnvironment, daemonFlags } from '../toolkit/start-daemon.ts';
 
 /**
  * The same contestant, but an unshelve ends when the disk of the instance is ready, and that disk becomes its file.
- * Like Nova, a host downloads the snapshot, and then its original image unless `_base` has it. Quarry prepares disks
+ * Like Nova, a host downloads the snapshot, and then its base image unless `_base` has it. Quarry prepares disks
  * and base files (docs/how-it-works.md). Otherwise qemu-img converts each download.
  */
 export function untilDisk(contestant: Contestant): Contestant {
@@ -23,14 +23,14 @@ export function untilDisk(contestant: Contestant): Contestant {
       const { storm, network, images, signal } = stage;
       const downloads = downloadsOf(stage);
       const placers = createPlacers(stage);
-      const originals = new Set(images.files.flatMap(({ original }) => original ?? []));
+      const baseImages = new Set(images.files.flatMap(({ baseImage }) => baseImage ?? []));
       for (const host of storm.hosts.keys())
         await mkdir(join(instancesPath(stage, host), '_base'), { recursive: true });
       const inner = { ...stage, storm: { ...storm, unshelves: downloads }, nodeFlags: placers.nodeFlags };
       const attempt = await contestant.prepare(inner);
       const cache = createImageCache(stage, attempt, downloads);
       for (const host of storm.hosts.keys())
-        for (const image of originals)
+        for (const image of baseImages)
           if (hasRuns(storm, host, storm.images[image]?.runs ?? [])) await cache.add(host, image);
       signal.throwIfAborted();
       return {
@@ -39,10 +39,10 @@ export function untilDisk(contestant: Contestant): Contestant {
         async unshelve({ host, image }, file, options) {
           const running = { ...options, prefix: placeOf(network, host).prefix };
           const { base, disk = `${file}.disk` } = await cache.fetch(host, image, options);
-          const original = images.files[image]?.original;
-          const fetchOriginal =
-            original === undefined ? undefined : async () => (await cache.fetch(host, original, options)).base;
-          await makeDisk({ base, disk, fetchOriginal }, running);
+          const baseImage = images.files[image]?.baseImage;
+          const fetchBaseImage =
+            baseImage === undefined ? undefined : async () => (await cache.fetch(host, baseImage, options)).base;
+          await makeDisk({ base, disk, fetchBaseImage }, running);
           await link(disk, file);
         },
         async account(options) {
@@ -83,10 +83,10 @@ function createImageCache(stage: Stage, attempt: Attempt, downloads: readonly St
   let count = 0;
 
   const download = async (host: number, image: number, options: Abortable): ReturnType<ImageCache['fetch']> => {
-    const { name = '', original, md5 } = images.files[image] ?? {};
+    const { name = '', baseImage, md5 } = images.files[image] ?? {};
     const base = pathOf(host, image);
     const file = join(stage.directory, `download-${(count += 1)}`);
-    const disk = original === undefined ? undefined : join(instancesPath(stage, host), instanceOf(name), 'disk');
+    const disk = baseImage === undefined ? undefined : join(instancesPath(stage, host), instanceOf(name), 'disk');
     if (disk !== undefined) {
       await mkdir(dirname(disk), { recursive: true });
       await writeFile(`${disk}.info`, JSON.stringify({ [disk]: 'qcow2' }));

@@ -24,7 +24,7 @@ export interface DemoCloud {
   readonly seeder: RunningDaemon;
   readonly hosts: readonly DemoHost[];
   /** The public image in Glance. */
-  readonly originalId: string;
+  readonly baseImageId: string;
   /** Bytes of images that Glance has sent so far, to hosts and to the seeder. */
   readonly storeBytes: () => number;
 }
@@ -38,7 +38,7 @@ interface CloudPlan {
   /** The `quarry` program. */
   readonly script: string;
   readonly directory: string;
-  readonly original: MadeImage;
+  readonly baseImage: MadeImage;
   readonly hosts: number;
   readonly linkBytesPerSecond: number;
   readonly signal: AbortSignal;
@@ -61,7 +61,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
   const keyFile = join(directory, 'cluster.key');
   await runToEnd(nodeCommand(script, 'key', keyFile), { signal });
   const { port: glancePort, storeBytes } = await startGlance(join(directory, 'glance'), token, lifecycle);
-  const originalId = await createImageClient(urlOf(glancePort), token).publish(plan.original, { signal });
+  const baseImageId = await createImageClient(urlOf(glancePort), token).publish(plan.baseImage, { signal });
 
   const controlPort = await findFreePort();
   const dataPort = await findFreePort();
@@ -106,7 +106,7 @@ export async function startDemoCloud(plan: CloudPlan, lifecycle: Lifecycle): Pro
     return statuses.every(({ members }) => members > hosts.length) ? undefined : 'The nodes did not find each other.';
   });
   const glance = createImageClient(urlOf(linkedGlance), token);
-  return { glance, seeder, hosts, originalId, storeBytes };
+  return { glance, seeder, hosts, baseImageId, storeBytes };
 }
 
 /** Starts an empty Glance. */

@@ -59,12 +59,12 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
     note(`Starting a small Glance with a seeder, and ${HOSTS} compute hosts …`);
     const count = HOSTS * INSTANCES_PER_HOST;
     const made = await makeImages({ dir: join(directory, 'disks'), seed: 1, baseBytes, snapshots: count, signal });
-    const [original, ...disks] = made as [MadeImage, ...MadeImage[]];
-    const plan = { script, directory, original, hosts: HOSTS, linkBytesPerSecond, signal };
+    const [baseImage, ...disks] = made as [MadeImage, ...MadeImage[]];
+    const plan = { script, directory, baseImage, hosts: HOSTS, linkBytesPerSecond, signal };
     const stage: Stage = { ...display, ...(await startDemoCloud(plan, lifecycle)), signal };
 
     note(`Each host starts ${INSTANCES_PER_HOST} instances of one public image, and shelves them …`);
-    await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.originalId, '/dev/null', { signal })));
+    await Promise.all(stage.hosts.map(({ gateway }) => gateway.download(stage.baseImageId, '/dev/null', { signal })));
     const bytesBefore = stage.storeBytes();
     const snapshots = await shelveAll(stage, disks);
     const eveningBytes = stage.storeBytes() - bytesBefore;
@@ -87,12 +87,12 @@ export async function runDemo(display: DemoDisplay, options: DemoOptions): Promi
 
 /** Resolves when the seeder has signed all snapshots. In a cloud, that happens long before the unshelve. */
 async function shelveAll(stage: Stage, disks: readonly MadeImage[]): Promise<readonly Snapshot[]> {
-  const { hosts, seeder, originalId, signal } = stage;
+  const { hosts, seeder, baseImageId, signal } = stage;
   const snapshots: Snapshot[] = [];
   const shelveOn = async ({ gateway }: DemoHost, index: number): Promise<void> => {
     const target = hosts[(index + 1) % HOSTS] as DemoHost;
     for (const disk of disks.filter((_, number) => number % HOSTS === index))
-      snapshots.push({ ...disk, target, id: await gateway.shelve(disk, originalId, { signal }) });
+      snapshots.push({ ...disk, target, id: await gateway.shelve(disk, baseImageId, { signal }) });
   };
   await Promise.all(hosts.map(shelveOn));
   await pollUntilSolved({ clock, signal }, SIGNING, async () => {

@@ -16,7 +16,7 @@ export interface ImageClient {
   /** Uploads a public qcow2 image, and resolves to its id. */
   publish(image: ImageFile, options: UploadOptions): Promise<string>;
   /** Uploads the qcow2 snapshot of an instance, and resolves to its id. */
-  shelve(disk: ImageFile, originalId: string, options: UploadOptions): Promise<string>;
+  shelve(disk: ImageFile, baseImageId: string, options: UploadOptions): Promise<string>;
   download(id: string, file: string, options: SendOptions): Promise<void>;
   delete(id: string, options: Abortable): Promise<void>;
 }
@@ -82,7 +82,7 @@ export function createImageClient(url: string, token: string): ImageClient {
       const body = { type: 'application/json', json: { name, visibility: 'public' } };
       return upload({ method: 'POST', path: '/v2/images', body }, path, options);
     },
-    shelve: ({ name, path }, originalId, options) => upload(createImageRequest(name, originalId), path, options),
+    shelve: ({ name, path }, baseImageId, options) => upload(createImageRequest(name, baseImageId), path, options),
     async download(id, file, options) {
       const action = beginAction(file);
       for (const request of unshelveRequests(id)) await send(request, action, options);

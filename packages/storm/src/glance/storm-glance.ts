@@ -53,12 +53,12 @@ export async function startStormGlance(stage: Site): Promise<StormGlance> {
     token: randomUUID(),
     storeDirectory,
     readDelayMs: storm.origin.readDelayMs,
-    images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, original }, image) => {
+    images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, baseImage }, image) => {
       const id = ids.get(image);
       if (id === undefined) return [];
-      const isPublic = visibility[image] === 'public' || images.files.some((file) => file.original === image);
+      const isPublic = visibility[image] === 'public' || images.files.some((file) => file.baseImage === image);
       const qcow2 = md5 !== undefined && { format: 'qcow2', md5 };
-      const properties = original === undefined ? {} : snapshotProperties(name, ids.get(original));
+      const properties = baseImage === undefined ? {} : snapshotProperties(name, ids.get(baseImage));
       return [{ id, name, path, sizeBytes, sha512, ...qcow2, properties, visibility: isPublic ? 'public' : 'private' }];
     }),
   };

@@ -6,11 +6,11 @@ import { zstdCompress } from 'node:zlib';
 import type { Abortable } from '@quarry/runtime';
 
 export interface ChunkCount {
-  /** Number of different chunks of 64 KiB that the original lacks. Zeros do not count. */
+  /** Number of different chunks of 64 KiB that the base image lacks. Zeros do not count. */
   readonly own: number;
   /** Size of these chunks after zstd at level 3, which saves more than the level 1 of Quarry. */
   readonly compressedBytes: number;
-  /** The chunks of the original that the file has too, by their numbers, in ascending order. */
+  /** The chunks of the base image that the file has too, by their numbers, in ascending order. */
   readonly shared: readonly number[];
 }
 
@@ -24,7 +24,7 @@ const COMPRESSED_TOGETHER = 64;
 
 export async function countChunks(
   path: string,
-  original: ChunkIndex | undefined,
+  baseImage: ChunkIndex | undefined,
   options: Abortable,
 ): Promise<{ readonly count: ChunkCount; readonly index: ChunkIndex }> {
   const index = new Map<string, number>();
@@ -39,7 +39,7 @@ export async function countChunks(
       const chunk = block.subarray(at, at + CHUNK_BYTES);
       if (chunk.equals(ZEROS)) continue;
       const digest = createHash('sha1').update(chunk).digest('base64');
-      const known = original?.get(digest);
+      const known = baseImage?.get(digest);
       if (known !== undefined) shared.add(known);
       if (known !== undefined || index.has(digest)) continue;
       index.set(digest, index.size);

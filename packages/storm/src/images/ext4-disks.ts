@@ -7,7 +7,7 @@ import { StormError } from '../storm-error.ts';
 import { findCommand, runToEnd } from '../toolkit/processes.ts';
 import { addRepeats, PARTITION_AT, randomData, SECTOR_BYTES, writePartitionTable } from './guest-data.ts';
 
-export interface OriginalDisk {
+export interface BaseImageDisk {
   readonly path: string;
   /** Paths in the file system. */
   readonly files: readonly string[];
@@ -33,10 +33,10 @@ const LARGEST_FILE = 1 / 16;
 const METADATA_CHUNKS = 8;
 
 /** Makes a partitioned disk with `dataBytes` in files, and room for `freeBytes` more. */
-export async function makeOriginalDisk(
+export async function makeBaseImageDisk(
   path: string,
   { dataBytes, freeBytes, ...options }: DiskOptions & { readonly dataBytes: number; readonly freeBytes: number },
-): Promise<OriginalDisk> {
+): Promise<BaseImageDisk> {
   const tree = `${path}.files`;
   const files = await writeFiles(tree, dataBytes, createGuest(options));
   const partitionBytes = EMPTY_BYTES + 2 ** 20 * Math.ceil((1.5 * (dataBytes + freeBytes)) / 2 ** 20);
@@ -64,14 +64,14 @@ export async function makeOriginalDisk(
  * one overwritten block each. The guest also reads and deletes some files.
  */
 export async function makeChangedDisk(
-  original: OriginalDisk,
+  baseImage: BaseImageDisk,
   path: string,
   { chunks, ...options }: DiskOptions & { readonly chunks: number },
 ): Promise<void> {
   const guest = createGuest(options);
   const any = <T>(list: readonly T[]): T | undefined => list[Math.floor(guest.random.next() * list.length)];
   const half = Math.max(1, Math.round((chunks - METADATA_CHUNKS) / 2));
-  await runToEnd(['cp', '--sparse=always', original.path, path], options);
+  await runToEnd(['cp', '--sparse=always', baseImage.path, path], options);
   {
     await using disk = await open(path, 'r+');
     for (let left = half; left > 0; left -= 1)
@@ -79,15 +79,15 @@ export async function makeChangedDisk(
         guest.data(BLOCK_BYTES),
         0,
         BLOCK_BYTES,
-        PARTITION_AT + BLOCK_BYTES * (any(original.blocks) ?? 0),
+        PARTITION_AT + BLOCK_BYTES * (any(baseImage.blocks) ?? 0),
       );
   }
   const tree = `${path}.files`;
   const files = await writeFiles(tree, half * limits.fixedChunkBytes, guest);
   const commands = [
     ...files.flatMap((file, index) => [`cd ${dirname(file)}`, `write "${join(tree, file)}" new-${index}`]),
-    ...files.map(() => `set_inode_field ${any(original.files)} atime @${2e9 - options.number}`),
-    `rm ${any(original.files)}`,
+    ...files.map(() => `set_inode_field ${any(baseImage.files)} atime @${2e9 - options.number}`),
+    `rm ${any(baseImage.files)}`,
   ];
   await debugfs(path, commands, options);
   await rm(tree, { recursive: true });

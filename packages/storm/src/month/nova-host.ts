@@ -82,16 +82,16 @@ export class NovaHost {
   }
 
   /** Resolves to whether Quarry has prepared the disk. Nova deletes the snapshot. */
-  async unshelve(name: string, snapshot: GlanceImage, original: GlanceImage): Promise<boolean> {
+  async unshelve(name: string, snapshot: GlanceImage, baseImage: GlanceImage): Promise<boolean> {
     const disk = await this.#createDirectory(name);
     const base = await this.#fetch(snapshot);
     const isPrepared = existsSync(disk);
     // With an empty name, the rebase makes a disk that holds all its data.
-    const fetchOriginal = async (): Promise<string> =>
-      original.isDeleted && !existsSync(basePathOf(this.#instancesPath, original.id))
+    const fetchBaseImage = async (): Promise<string> =>
+      baseImage.isDeleted && !existsSync(basePathOf(this.#instancesPath, baseImage.id))
         ? ''
-        : await this.#fetch(original);
-    await makeDisk({ base, disk, fetchOriginal }, this.#options);
+        : await this.#fetch(baseImage);
+    await makeDisk({ base, disk, fetchBaseImage }, this.#options);
     await this.images.delete(snapshot.id, this.#options);
     return isPrepared;
   }

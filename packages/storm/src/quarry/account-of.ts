@@ -30,13 +30,13 @@ export async function accountOf(
       return ended.filter(({ beganAtMs }) => beganAtMs >= startMs).map((fetch) => ({ ...fetch, host }));
     }),
   );
-  // The chunks that a host has of an original image were counted with the snapshot that it got before.
-  const originals = new Set(images.files.map(({ original }) => glance.id(original ?? -1)));
+  // The chunks that a host has of a base image were counted with the snapshot that it got before.
+  const baseImages = new Set(images.files.map(({ baseImage }) => glance.id(baseImage ?? -1)));
   const sourcesOf = (some: readonly { readonly image: string; readonly bytesBySource: HostSources }[]): HostSources => {
     const sources = { local: 0, peer: 0, seeder: 0, origin: 0 };
     for (const { image, bytesBySource } of some)
       for (const source of Object.keys(sources) as (keyof HostSources)[])
-        if (source !== 'local' || !originals.has(image)) sources[source] += bytesBySource[source];
+        if (source !== 'local' || !baseImages.has(image)) sources[source] += bytesBySource[source];
     return sources;
   };
 

@@ -16,14 +16,14 @@ describeWith(['qemu-utils'], 'the disk of an instance in a storm', () => {
     const directory = await mkdtemp(join(tmpdir(), 'quarry-disk-'));
     try {
       const at = (name: string): string => join(directory, name);
-      const files = { base: at('snapshot'), disk: at('disk'), original: at('original') };
+      const files = { base: at('snapshot'), disk: at('disk'), baseImage: at('baseImage') };
       const bytes = randomBytes(2 ** 20);
-      await writeFile(files.original, bytes);
+      await writeFile(files.baseImage, bytes);
       bytes.fill(1, 2 ** 18, 2 ** 19);
       await writeFile(at('copy'), bytes);
       await qemuImg('convert', '-f', 'raw', '-O', 'qcow2', at('copy'), `${files.base}.part`);
       await acceptDownload(files.base, { isQcow2: true }, { signal });
-      await makeDisk({ ...files, fetchOriginal: async () => files.original }, { signal });
+      await makeDisk({ ...files, fetchBaseImage: async () => files.baseImage }, { signal });
       await rm(files.base);
       expect((await qemuImg('compare', '-F', 'raw', files.disk, at('copy'))).stdout).toContain('identical');
     } finally {

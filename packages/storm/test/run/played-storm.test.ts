@@ -12,28 +12,28 @@ const TABLES = 5;
 function play(name: string, change = (file: SourceImage): SourceImage => file): Parameters<typeof boundFor>[0] {
   const storm = expandScenario(loadScenario(name), { seed: 1, nodes: 6, scale: 1 / 64 });
   const files = storm.images.map(({ name, runs }, image) => {
-    const original = baseOf(storm, image);
+    const baseImage = baseOf(storm, image);
     const raw = { name, path: name, sha512: '', sizeBytes: CHUNK * chunksOf(runs) };
-    return change(original === undefined ? raw : { ...raw, original, sizeBytes: raw.sizeBytes + TABLES * CHUNK });
+    return change(baseImage === undefined ? raw : { ...raw, baseImage, sizeBytes: raw.sizeBytes + TABLES * CHUNK });
   });
   return { storm: withFiles(storm, files), images: { files, countWrongBytes: async () => 0 }, until: 'disk' };
 }
 
-test('hosts that have nothing download the original too, and it is unique once', () => {
+test('hosts that have nothing download the base image too, and it is unique once', () => {
   const played = play('distinct-snapshots');
   expect(downloadsOf(played)).toHaveLength(12);
   expect(describePlayed(played).join()).toContain('the hosts have no image data');
   expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * (231 + 6 * (26 + TABLES)));
 });
 
-test('hosts that have the original download only snapshots', () => {
+test('hosts that have the base image download only snapshots', () => {
   const played = play('warm-base');
   expect(downloadsOf(played)).toEqual(played.storm.unshelves);
   expect(describePlayed(played).join()).toContain('6 hosts have');
   expect(boundFor(played, 'quarry').uniqueBytes).toBe(CHUNK * 6 * (26 + TABLES));
 });
 
-test('only the original is unique if other hosts have shelved the snapshots', () => {
+test('only the base image is unique if other hosts have shelved the snapshots', () => {
   expect(boundFor(play('shelved'), 'quarry').uniqueBytes).toBe(CHUNK * 256);
 });
 

@@ -1,6 +1,6 @@
 /**
- * The changed data of a snapshot is on one node, and one host needs it. Any host can relay the original, but only that
- * node can send these segments. So they come first. Otherwise a mass unshelve would end with a few busy uplinks.
+ * The changed data of a snapshot is on one node, and one host needs it. Any host can relay the base image, but only
+ * that node can send these segments. So they come first. Otherwise a mass unshelve would end with a few busy uplinks.
  */
 import { STREAMS, isFree, trusts } from './model.ts';
 import type { Choice, Host, Need, Stream } from './model.ts';

@@ -117,7 +117,7 @@ function observerOf({ base, images, metrics }: NovaNode, use: NovaUse): Preparer
     placedBase(described, { isLazy, durationMs, fetchedBytes }) {
       const { ref: image } = described;
       const kind = isLazy ? 'lazy' : 'whole';
-      use.noteDownload(image); // no client asks for the original image of a prepared disk
+      use.noteDownload(image); // no client asks for the base image of a prepared disk
       labels.note(image, described);
       noteRequested(image);
       logger.info('placed a base file', { audit: true, image, kind, fetchedBytes, durationMs });

@@ -1,4 +1,4 @@
-/** The original images of unshelved instances, as the backing files of their disks. */
+/** The base images of unshelved instances, as the backing files of their disks. */
 import type { ImageRef } from '@quarry/content';
 import { openImageFile, type FoundManifest } from '@quarry/download';
 import { lazyRawPath, novaLazyDirectory } from '@quarry/files/protocol';
@@ -23,7 +23,7 @@ export interface BackingFile {
   readonly path: string | undefined;
 }
 
-export interface Originals {
+export interface BaseImages {
   /**
    * Adds the base file of an image if the host lacks it, and describes that file. Calls for one image that overlap
    * share this work. Rejects with the reason why no disk can lie on the image.
@@ -31,7 +31,7 @@ export interface Originals {
   provide(image: GlanceImage, options: ProvideOptions): Promise<BackingFile>;
 }
 
-type OriginalsDeps = PreparerDeps & { readonly baseDigests: BaseDigests };
+type BaseImagesDeps = PreparerDeps & { readonly baseDigests: BaseDigests };
 
 interface FileOptions extends Abortable {
   /** Size of the disk, which the flavor can hold. A user can name any image, so a larger one is not fetched or read. */
@@ -60,7 +60,7 @@ function checkSize(rawBytes: number, { maxBytes }: FileOptions): void {
 /** Pause between two looks while Nova has the lock of the image. */
 const LOCKED_PAUSE_MS = 200;
 
-export function createOriginals(deps: OriginalsDeps): Originals {
+export function createBaseImages(deps: BaseImagesDeps): BaseImages {
   const flights = createSingleFlight<BackingFile>();
   const waiting = new Set<ImageRef>();
   const share = async (image: GlanceImage, options: FileOptions): Promise<BackingFile> => {
@@ -84,10 +84,10 @@ export function createOriginals(deps: OriginalsDeps): Originals {
   };
 }
 
-async function provide(deps: OriginalsDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
+async function provide(deps: BaseImagesDeps, image: GlanceImage, options: FileOptions): Promise<BackingFile> {
   const { placer, clock } = deps;
   for (let hasAdded = false; ; ) {
-    const state = await placer.lookAtOriginal({ image: image.ref, diskFormat: image.diskFormat }, options);
+    const state = await placer.lookAtBaseImage({ image: image.ref, diskFormat: image.diskFormat }, options);
     if (state.kind === 'file') return await describeFile(deps, state.path);
     if (state.kind === 'lazy') return await describeLazyFile(deps, image, state.name, options);
     if (state.kind === 'locked') await clock.sleep(LOCKED_PAUSE_MS, options);
@@ -115,13 +115,13 @@ async function add(deps: PreparerDeps, image: GlanceImage, options: FileOptions)
   if (isAdded) observer.placedBase(image, { ...provided, durationMs: clock.now() - startedAtMs });
 }
 
-async function describeFile({ baseDigests }: OriginalsDeps, path: string): Promise<BackingFile> {
+async function describeFile({ baseDigests }: BaseImagesDeps, path: string): Promise<BackingFile> {
   const stats = await statBase(path);
   return { path, rawBytes: Number(stats.size), content: baseDigests.recall(stats) ?? { unread: path } };
 }
 
 async function describeLazyFile(
-  deps: OriginalsDeps,
+  deps: BaseImagesDeps,
   image: GlanceImage,
   name: string,
   options: FileOptions,
