@@ -75,9 +75,9 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 /**
  * Selects community images that give up `missingBytes` of a full cache for `wanted`: the oldest ones of the project that
  * has the most. A project gives way only to public images, and to projects that would still have less. So two projects
- * never displace each other in turn. Returns no image if that frees too little.
+ * never evict each other in turn. Returns no image if that frees too little.
  */
-export function displacedBy(
+export function evictedFor(
   wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,
   missingBytes: number,
   images: readonly WatchedImage[],
@@ -93,14 +93,14 @@ export function displacedBy(
   }
   const project = shareOwnerOf(wanted);
   const ownBytes = project === undefined ? 0 : (shares.get(project)?.bytes ?? 0) + wanted.imageBytes;
-  const displaced: WatchedImage[] = [];
+  const evicted: WatchedImage[] = [];
   for (let freedBytes = 0; freedBytes < missingBytes; ) {
     const largest = shares.values().reduce((a, b) => (b.bytes > a.bytes ? b : a), { bytes: 0, images: [] });
     const image = largest.bytes > ownBytes ? largest.images.shift() : undefined;
     if (!image) return [];
-    displaced.push(image);
+    evicted.push(image);
     largest.bytes -= image.imageBytes;
     freedBytes += image.imageBytes;
   }
-  return displaced;
+  return evicted;
 }

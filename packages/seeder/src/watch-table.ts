@@ -6,7 +6,7 @@
 import { publicDomain } from '@quarry/content';
 import type { ImageRef } from '@quarry/content';
 import { findAbsent, type SuspendedDeletion } from './absent-images.ts';
-import { displacedBy, followsBase, shareOwnerOf } from './fair-share.ts';
+import { evictedFor, followsBase, shareOwnerOf } from './fair-share.ts';
 import { createImageIndex, type ImageIndex } from './image-index.ts';
 import { afterFailure, afterLateOffer, afterPostponement, evaluated, MAX_ATTEMPTS, queuedWith } from './image-stage.ts';
 import type { Postponement, ReadFailure } from './image-stage.ts';
@@ -83,7 +83,7 @@ export interface WatchTable {
    */
   postponed(ref: ImageRef, why: Postponement): readonly ImageRef[];
   /** Postpones the community images that give up `missingBytes` for data of the operator, and returns them. */
-  displace(missingBytes: number, reason: string): readonly ImageRef[];
+  evict(missingBytes: number, reason: string): readonly ImageRef[];
   dropped(ref: ImageRef): void;
   /** Queues failed and postponed images again, and returns their number. */
   retryFailed(wallMs: number): number;
@@ -195,7 +195,7 @@ export function createWatchTable(initial: WatchState, policy: WatchPolicy): Watc
       );
     },
     postponed: (ref, why) => postpone(index, ref, why),
-    displace: (bytes, reason) => displace(index, OF_OPERATOR, bytes, reason),
+    evict: (bytes, reason) => evict(index, OF_OPERATOR, bytes, reason),
     dropped: index.delete,
     retryFailed(wallMs) {
       let count = 0;
@@ -247,15 +247,15 @@ function defer(index: ImageIndex, ref: ImageRef, wallMs: number): void {
 function postpone(index: ImageIndex, ref: ImageRef, why: Postponement): readonly ImageRef[] {
   const known = index.queued.get(ref);
   if (!known) return [];
-  // A private image needs its room for minutes. The displaced image would then be read again.
-  const displaced = isPrivate(known) ? [] : displace(index, known, why.missingBytes ?? 0, why.reason);
+  // A private image needs its room for minutes. The evicted image would then be read again.
+  const evicted = isPrivate(known) ? [] : evict(index, known, why.missingBytes ?? 0, why.reason);
   const postponed = afterPostponement(known, why);
-  index.put(displaced.length === 0 ? postponed : { ...known, minRoomBytes: postponed.minRoomBytes });
-  return displaced;
+  index.put(evicted.length === 0 ? postponed : { ...known, minRoomBytes: postponed.minRoomBytes });
+  return evicted;
 }
 
-function displace(index: ImageIndex, wanted: Parameters<typeof displacedBy>[0], bytes: number, reason: string) {
-  const displaced = displacedBy(wanted, bytes, [...index.all.values()]);
-  for (const image of displaced) index.put({ ...image, stage: 'skipped', reason, attempts: 0 });
-  return displaced.map(({ ref }) => ref);
+function evict(index: ImageIndex, wanted: Parameters<typeof evictedFor>[0], bytes: number, reason: string) {
+  const evicted = evictedFor(wanted, bytes, [...index.all.values()]);
+  for (const image of evicted) index.put({ ...image, stage: 'skipped', reason, attempts: 0 });
+  return evicted.map(({ ref }) => ref);
 }

@@ -37,8 +37,8 @@ export function createCacheBudget(
     readonly clock: Clock;
     readonly logger: Logger;
     readonly readRoom: () => Promise<DiskRoom>;
-    /** See `PinService.giveWay`. */
-    readonly giveWay?: (allowedBytes: number) => Promise<void>;
+    /** See `PinService.makeRoom`. */
+    readonly makeRoom?: (allowedBytes: number) => Promise<void>;
     readonly cacheLoss?: (() => AbortSignal) | undefined;
   },
   limits: CacheLimits,
@@ -55,7 +55,7 @@ export function createCacheBudget(
     // With `only`, the cache keeps the packs of weak pins.
     if (hasDiskRoom && clock.now() < decidedAtMs)
       return await cache.evict(0, { only: new Set(cache.evictable(allowed)) });
-    await deps.giveWay?.(allowed);
+    await deps.makeRoom?.(allowed);
     return await cache.evict(allowed);
   };
 

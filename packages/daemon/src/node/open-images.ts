@@ -54,9 +54,9 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const { token, ...sources } = openSources(base, cluster, lifecycle);
   const { glance } = sources;
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.cacheDirectory);
-  const giveWay = (allowedBytes: number): Promise<void> => pinning.pins.giveWay(allowedBytes);
+  const makeRoom = (allowedBytes: number): Promise<void> => pinning.pins.makeRoom(allowedBytes);
   const cacheBudget = createCacheBudget(
-    { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readRoom, giveWay },
+    { ...base, cache: disk.cache, cacheLoss: disk.cacheLoss, metrics: cluster.metrics, readRoom, makeRoom },
     config.cache,
   );
   lifecycle.onClose('the cache budget', () => cacheBudget.close());

@@ -40,7 +40,7 @@ const KEEP_REFUSAL_MS = 60_000;
 const RENEWAL_GRACE_MS = 3_600_000;
 const OUTLIVED_EVERY_MS = 3_600_000;
 const DELETED = 'the image was deleted';
-const GAVE_WAY = 'this host needed the disk space';
+const EVICTED = 'this host needed the disk space';
 
 /**
  * Laws:
@@ -146,9 +146,9 @@ export class PinService {
    * Call it before the cache evicts packs, so that it may take `allowedBytes`. The cache cannot evict the packs of a
    * running download. So weak downloads end if the pins alone take too much.
    */
-  async giveWay(allowedBytes: number): Promise<void> {
+  async makeRoom(allowedBytes: number): Promise<void> {
     if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;
-    await this.#endAll(({ pin, state }) => ownerRules[pin.owner].isWeak && state === 'filling', GAVE_WAY);
+    await this.#endAll(({ pin, state }) => ownerRules[pin.owner].isWeak && state === 'filling', EVICTED);
   }
 
   /** Resolves to a status only if the request is refused at once. */
@@ -243,7 +243,7 @@ export class PinService {
       const present = this.#deps.cache.present(pack);
       // A seeder keeps the descriptor of an evicted pack.
       const isEvicted = !present || (this.#deps.isSeeder && isEmpty(present));
-      if (isEvicted) void this.#end(running, GAVE_WAY);
+      if (isEvicted) void this.#end(running, EVICTED);
       else if (running.state === 'complete') running.start();
     }
   }

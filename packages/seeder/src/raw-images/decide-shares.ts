@@ -32,7 +32,7 @@ export interface Wanted {
 /**
  * Returns the holdings whose raw images give way to `wanted`, in the order in which they do: always the largest raw
  * image of the project that holds the most. A project gives way to the operator, and to projects that would still hold
- * less, so two projects never displace each other in turn. Last, raw images give way to an image of their own owner.
+ * less, so two projects never evict each other in turn. Last, raw images give way to an image of their own owner.
  * The operator's raw images give way to nothing else.
  */
 export function yieldingTo<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {

@@ -14,7 +14,7 @@ import { findWithoutRawImage, forgetStale } from './own-raw-images.ts';
 import type { ProvideRawImageDeps } from './provide-raw-image.ts';
 import type { RawImageMaker, RawImageObstacle } from './raw-image-port.ts';
 import { createRawImageSpace } from './raw-image-space.ts';
-import type { DisplaceImages, RawImageSpaceDeps } from './raw-image-space.ts';
+import type { EvictImages, RawImageSpaceDeps } from './raw-image-space.ts';
 import { RawImageTask, type TaskOwner } from './raw-image-task.ts';
 
 export interface RawImageMakerDeps extends ProvideRawImageDeps, Omit<RawImageSpaceDeps, 'cache'> {
@@ -35,12 +35,12 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
   const tasks = new Map<ImageRef, RawImageTask>();
   const refused = new Map<ImageRef, ManifestId>();
   const running = new Set<Promise<void>>();
-  let displaceImages: DisplaceImages | undefined;
+  let evictImages: EvictImages | undefined;
   const space = createRawImageSpace(
     deps,
     () => Array.from(tasks.values(), (task) => task.holder()),
     () => [...tasks.values()].flatMap(({ making }) => making?.attempt ?? []),
-    async (missingBytes) => await displaceImages?.(missingBytes),
+    async (missingBytes) => await evictImages?.(missingBytes),
   );
 
   const background = (work: Promise<void>): void => {
@@ -98,8 +98,8 @@ export function openRawImageMaker(deps: RawImageMakerDeps, lifecycle: Lifecycle)
     needsHosts: (ref) => tasks.get(ref)?.needsHosts() === true,
     isMaking: (ref) => tasks.get(ref)?.making !== undefined,
     findObstacle: (ref) => (refused.has(ref) ? REFUSED : tasks.get(ref)?.obstacle),
-    giveWay: (imageBytes, ownership) => space.giveWay(imageBytes, projectOf(ownership)),
-    onNoRoom: (displace) => void (displaceImages = displace),
+    makeRoom: (imageBytes, ownership) => space.makeRoom(imageBytes, projectOf(ownership)),
+    onNoRoom: (evict) => void (evictImages = evict),
   };
 }
 

@@ -1,7 +1,7 @@
 import type { ImageRef, Manifest, OriginImage, PackReference, SeederObstacle } from '@quarry/content';
 import type { AbortOptions } from '@quarry/runtime';
 import type { Ownership } from './decide-shares.ts';
-import type { DisplaceImages } from './raw-image-space.ts';
+import type { EvictImages } from './raw-image-space.ts';
 
 /** Hosts get the reason, so it has nothing from the content of the image. */
 export interface RawImageObstacle {
@@ -39,7 +39,7 @@ export interface RawImageMaker {
    * room. If the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still
    * give way.
    */
-  giveWay(imageBytes: number, ownership: Ownership): Promise<number>;
+  makeRoom(imageBytes: number, ownership: Ownership): Promise<number>;
   /** Sets the function that is called for a raw image of the operator, if the raw images of users free too little. */
-  onNoRoom(displace: DisplaceImages): void;
+  onNoRoom(evict: EvictImages): void;
 }

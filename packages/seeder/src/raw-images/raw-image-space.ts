@@ -18,11 +18,11 @@ export interface RawImageSpaceDeps {
 /**
  * Frees this many bytes of the cache if it can, at the cost of users' images. It must not wait for the raw image maker.
  */
-export type DisplaceImages = (missingBytes: number) => Promise<void>;
+export type EvictImages = (missingBytes: number) => Promise<void>;
 
 export interface Holder extends Holding {
   /** Deletes the raw image, or ends its conversion. Resolves when the space is free. */
-  giveWay(): Promise<void>;
+  evict(): Promise<void>;
 }
 
 /** A conversion that may take space. */
@@ -38,8 +38,8 @@ export interface RawImageSpace {
    * @throws SeederError SEEDER_NO_ROOM; the signal's reason
    */
   reserve(reserver: Reserver, space: NeededSpace, options: Abortable): Promise<void>;
-  /** As `RawImageMaker.giveWay`. */
-  giveWay(imageBytes: number, project: Project): Promise<number>;
+  /** As `RawImageMaker.makeRoom`. */
+  makeRoom(imageBytes: number, project: Project): Promise<number>;
 }
 
 /** `holders` lists all seeded images, and `reservers` the conversions that wait or run. */
@@ -47,7 +47,7 @@ export function createRawImageSpace(
   deps: RawImageSpaceDeps,
   holders: () => readonly Holder[],
   reservers: () => readonly Reserver[],
-  displaceImages: DisplaceImages,
+  evictImages: EvictImages,
 ): RawImageSpace {
   const reserving = createSemaphore(1);
   const reservations = (): readonly NeededSpace[] => reservers().flatMap(({ reserved }) => reserved ?? []);
@@ -79,8 +79,8 @@ export function createRawImageSpace(
     missingBytes -= yieldingBytes;
     // Another conversion of the operator will free its temporary files, which may be enough.
     const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
-    if (missingBytes > 0 && project === undefined && isAlone) await displaceImages(missingBytes);
-    await displace(findYielding(), () => missingForRawImage(space));
+    if (missingBytes > 0 && project === undefined && isAlone) await evictImages(missingBytes);
+    await evict(findYielding(), () => missingForRawImage(space));
     if ((await missingForRawImage(space)) <= 0) return;
     const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
     throw new SeederError('SEEDER_NO_ROOM', message);
@@ -93,21 +93,21 @@ export function createRawImageSpace(
         await makeRoom(reserver.project, space);
         reserver.reserved = space;
       }, options),
-    giveWay: (imageBytes, project) =>
-      displace(yieldingTo({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
+    makeRoom: (imageBytes, project) =>
+      evict(yieldingTo({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
   };
 }
 
 /**
  * Lets raw images give way until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
  */
-async function displace(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
+async function evict(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
   let leftBytes = sumOf(yielding, ({ rawImageBytes }) => rawImageBytes);
   for (const holder of yielding) {
     const missingBytes = await findMissingBytes();
     if (missingBytes <= 0 || missingBytes > leftBytes) break;
     leftBytes -= holder.rawImageBytes;
-    await holder.giveWay();
+    await holder.evict();
   }
   return leftBytes;
 }

@@ -133,7 +133,7 @@ export class RawImageTask {
     const ownBytes = (sets ?? []).reduce((sum, set) => sum + countChunks(set) * limits.fixedChunkBytes, 0);
     const { temporaryBytes = 0, cachedBytes = 0 } = making?.attempt.reserved ?? {};
     const rawImageBytes = (ownBytes > NEGLIGIBLE_BYTES ? ownBytes : 0) + temporaryBytes + cachedBytes;
-    return { project: this.#project(), imageBytes: source.imageBytes, rawImageBytes, giveWay: () => this.#giveWay() };
+    return { project: this.#project(), imageBytes: source.imageBytes, rawImageBytes, evict: () => this.#evict() };
   }
 
   #project(): Project {
@@ -208,7 +208,7 @@ export class RawImageTask {
     if (this.#keepers === 0 && !this.#wanted) this.end();
   }
 
-  async #giveWay(): Promise<void> {
+  async #evict(): Promise<void> {
     const deps = this.#deps;
     this.making?.stopping.abort(new SeederError('SEEDER_NO_ROOM', 'another image needs the room in the cache'));
     await this.making?.ended;

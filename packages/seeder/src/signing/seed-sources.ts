@@ -84,7 +84,7 @@ export function createSeeding(deps: SeedDeps): Seeding {
     const { origin, ref } = source;
     const image = await origin.describe(imageRef(ref), { signal });
     deps.labels.note(image.ref, image);
-    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.giveWay(image.imageBytes, image);
+    if (!(await catalog.findRecords(image.ref)).length) await deps.rawImageMaker?.makeRoom(image.imageBytes, image);
     const begunMs = clock.now();
     const { manifest, newBytes } = await signing.signImage(origin, image, {
       signal,

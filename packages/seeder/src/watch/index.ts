@@ -5,4 +5,4 @@ export { createSeedService } from './seed-service.ts';
 export type { SeedServiceDeps } from './seed-service.ts';
 export { createWatcher } from './watcher.ts';
 export type { Watcher, WatcherDeps } from './watcher.ts';
-export { displaceImages } from './displace-images.ts';
+export { evictImages } from './evict-images.ts';

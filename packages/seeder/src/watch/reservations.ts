@@ -58,7 +58,7 @@ async function makeRoom(
   if (sparedPart === 0 && neededBytes <= (await deps.freeBytes())) return;
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   await deliveries.endFinished();
-  const rawImageBytes = isKept ? ((await deps.rawImageMaker?.giveWay(neededBytes, image)) ?? 0) : 0;
+  const rawImageBytes = isKept ? ((await deps.rawImageMaker?.makeRoom(neededBytes, image)) ?? 0) : 0;
   if (await evictFor(deps, neededBytes, sparedPart)) return;
   const { missingBytes } = await measure(deps, neededBytes, sparedPart);
   // No user may keep an image of the operator out. A host then reads the rest of its image from the store.

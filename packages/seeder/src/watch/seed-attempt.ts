@@ -50,7 +50,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
     if (error.code === 'SEEDER_NOT_NEEDED' && table.find(ref) !== image) return false;
     const { missingBytes, minRoomBytes } = error.details as Partial<Record<string, number>>;
     const why = { reason: error.message, missingBytes, minRoomBytes, wallMs: clock.wallMs() };
-    for (const displaced of table.postponed(ref, why)) seedService.letGo(displaced);
+    for (const evicted of table.postponed(ref, why)) seedService.letGo(evicted);
     if (error.code === 'SEEDER_NO_ROOM' && clock.now() - warnedAtMs >= FULL_WARNING_MS) {
       warnedAtMs = clock.now();
       logger.warn('image not seeded', { image: ref, name, error });

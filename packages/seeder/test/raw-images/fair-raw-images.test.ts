@@ -1,4 +1,4 @@
-// No user delays or displaces the raw images of others. The tests count order and bytes, not seconds.
+// No user delays or evicts the raw images of others. The tests count order and bytes, not seconds.
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,7 +10,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { yieldingTo } from '../../src/raw-images/decide-shares.ts';
 import type { Holding } from '../../src/raw-images/decide-shares.ts';
-import { displaceImages } from '../../src/watch/displace-images.ts';
+import { evictImages } from '../../src/watch/evict-images.ts';
 import { createWatchTable, emptyState, selectAll } from '../../src/index.ts';
 import type { WatchedImage } from '../../src/index.ts';
 import { listedImage } from '../support.ts';
@@ -106,18 +106,18 @@ describeWith(['Landlock'], 'while qemu-img never ends', () => {
 });
 
 describe('in a full cache', () => {
-  test('no image of a user displaces a raw image of the operator or of a smaller project', async () => {
+  test('no image of a user evicts a raw image of the operator or of a smaller project', async () => {
     await seedAndConvert('of-operator', 1);
     await seedAndConvert('of-alice', 2, 'alice');
     for (const seed of [3, 4]) await seedAndConvert(`of-eve-${seed}`, seed, 'eve');
     seeder.limits.maxBytes = seeder.cache.usage().cachedBytes;
     const eve = { isOfUser: true, owner: 'eve' };
-    expect(await seeder.maker().giveWay(3 * BYTES, eve)).toBe(2 * BYTES);
-    expect(await seeder.maker().giveWay(2 * BYTES, eve)).toBe(0);
+    expect(await seeder.maker().makeRoom(3 * BYTES, eve)).toBe(2 * BYTES);
+    expect(await seeder.maker().makeRoom(2 * BYTES, eve)).toBe(0);
     expect(await withRawImages('of-operator', 'of-alice', 'of-eve-3', 'of-eve-4')).toEqual(['of-operator', 'of-alice']);
   });
 
-  test('a raw image of the operator displaces the raw images of users first, and then their images', async () => {
+  test('a raw image of the operator evicts the raw images of users first, and then their images', async () => {
     const image = await seeder.seed('of-eve', noise(1), { format: 'raw', owner: 'eve' });
     expect(await seeder.outcome('of-eve')).toBe(PUBLISHED);
     const table = createWatchTable(emptyState, selectAll);
@@ -125,7 +125,7 @@ describe('in a full cache', () => {
     table.list([listed], { isWhole: true, wallMs: 1 });
     table.seeded(table.find(listed.ref) as WatchedImage, 1);
     const seedService = { letGo: () => image.release() };
-    seeder.maker().onNoRoom((bytes) => displaceImages({ cache: seeder.cache, table, seedService }, bytes));
+    seeder.maker().onNoRoom((bytes) => evictImages({ cache: seeder.cache, table, seedService }, bytes));
     seeder.limits.maxBytes = 3 * BYTES;
     await seedAndConvert('first', 2);
     expect([await withRawImages('of-eve', 'first'), table.find(listed.ref)?.stage]).toEqual([['first'], 'seeded']);
@@ -137,7 +137,7 @@ describe('in a full cache', () => {
     ]);
   });
 
-  test('a raw image that was displaced never displaces the one that took its place', () => {
+  test('a raw image that was evicted never evicts the one that took its place', () => {
     const bytes = fc.integer({ min: 1, max: 20 });
     const holding = fc.record({
       project: fc.constantFrom(undefined, 'a', 'b', 'c'),

@@ -114,8 +114,8 @@ test('a raw image gives way to an image that then fits, and comes back when ther
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
-  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().giveWay(imageBytes, {})).toBe(BYTES);
-  expect(await seeder.maker().giveWay(BYTES, {})).toBe(0);
+  for (const imageBytes of [0.5 * BYTES, 2 * BYTES]) expect(await seeder.maker().makeRoom(imageBytes, {})).toBe(BYTES);
+  expect(await seeder.maker().makeRoom(BYTES, {})).toBe(0);
   expect(await seeder.outcome('a')).toContain('the cache is full');
   expect([await seeder.rawImageOf('a'), seeder.cache.usage().cachedBytes]).toEqual([undefined, BYTES]);
   await seeder.clock.advance(1000);
@@ -126,7 +126,7 @@ test('a raw image does not take back the room of an image that is still being re
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
-  await seeder.maker().giveWay(BYTES, {});
+  await seeder.maker().makeRoom(BYTES, {});
   expect(await seeder.outcome('a')).toContain('the cache is full');
   seeder.limits.arrivingBytes = BYTES;
   await seeder.clock.advance(1000);

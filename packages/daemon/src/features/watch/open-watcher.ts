@@ -14,7 +14,7 @@ import {
   selectAll,
 } from '@quarry/seeder';
 import type { WatchState } from '@quarry/seeder';
-import { displaceImages, createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
+import { evictImages, createSeedService, createWatcher, listGlance, listOrigin } from '@quarry/seeder/watch';
 import type { SeedServiceDeps, Watcher, WatcherDeps } from '@quarry/seeder/watch';
 import { readWatchRules } from '../../config/watch-rules.ts';
 import type { Config } from '../../config/config.ts';
@@ -46,7 +46,7 @@ export async function openWatcher(
   const table = createWatchTable(await file.load(), policy);
   const rate = createRateLimit(clock, watch.bytesPerSecond);
   const seedService = createSeedService({ ...deps, rate });
-  deps.rawImageMaker?.onNoRoom((bytes) => displaceImages({ cache: deps.cache, table, seedService }, bytes));
+  deps.rawImageMaker?.onNoRoom((bytes) => evictImages({ cache: deps.cache, table, seedService }, bytes));
   const lister = glance ? listGlance(glance, deps.skipped) : listOrigin(origin, deps.skipped);
   // Without copies on hosts, the free room of this seeder is the only place for a shelved snapshot.
   const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;

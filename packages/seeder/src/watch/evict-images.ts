@@ -2,9 +2,9 @@ import type { PackCache } from '@quarry/content';
 import type { WatchTable } from '../watch-table.ts';
 import type { SeedService } from './seed-service.ts';
 
-interface DisplaceDeps {
+interface EvictDeps {
   readonly cache: Pick<PackCache, 'evict'>;
-  readonly table: Pick<WatchTable, 'displace'>;
+  readonly table: Pick<WatchTable, 'evict'>;
   readonly seedService: Pick<SeedService, 'letGo'>;
 }
 
@@ -14,11 +14,11 @@ const REASON = 'the cache is full, and the raw image of a public image needs the
  * Frees `missingBytes` for a raw image of the operator: first from data that nothing keeps, then from community
  * images. Does nothing if both free too little.
  */
-export async function displaceImages({ cache, table, seedService }: DisplaceDeps, missingBytes: number): Promise<void> {
+export async function evictImages({ cache, table, seedService }: EvictDeps, missingBytes: number): Promise<void> {
   const { keptBytes, protectedBytes } = await cache.evict(Infinity); // evicts nothing
   const ofUsersBytes = missingBytes - (keptBytes - protectedBytes);
-  const displaced = table.displace(ofUsersBytes, REASON);
-  if (ofUsersBytes > 0 && displaced.length === 0) return;
-  for (const ref of displaced) seedService.letGo(ref);
+  const evicted = table.evict(ofUsersBytes, REASON);
+  if (ofUsersBytes > 0 && evicted.length === 0) return;
+  for (const ref of evicted) seedService.letGo(ref);
   await cache.evict(Math.max(0, keptBytes - missingBytes));
 }
