@@ -12,7 +12,7 @@ import { packFile } from './cache-directory.ts';
 /** Finds the chunks of packs in files. The bytes may be damaged. */
 export interface RawReader {
   /**
-   * Reads the stored bytes from the first chunk of the run on, even if they are not marked as present. Returns their
+   * Reads the cached bytes from the first chunk of the run on, even if they are not marked as present. Returns their
    * number.
    */
   readRaw(pack: KnownPack, descriptor: PackDescriptor, run: ChunkRun, into: Uint8Array): Promise<number>;

@@ -1,6 +1,6 @@
 /**
  * gateway: Glance's image API for Nova on this host. Requests are passed on to Glance. Downloads come from
- * the node, uploads are stored as they pass, and images deleted in Glance are forgotten. Uses only ports.
+ * the node, uploads are cached as they pass, and images deleted in Glance are forgotten. Uses only ports.
  *   create-gateway      routes each request. `forward.ts` passes it on, `exchange.ts` has what handlers receive
  *   create-server       the HTTP server, and its timeouts
  *   read/               answers downloads. Start at `serve-file.ts`

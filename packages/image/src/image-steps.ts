@@ -88,7 +88,7 @@ export async function* imageSteps(
     for (let chunk = first; chunk < first + count && at < to; chunk += 1) {
       const bytes = chunkLength(descriptor, chunk);
       if (at + bytes > from) {
-        // Steps end between pieces, so that a piece from the origin is stored with one write.
+        // Steps end between pieces, so that a piece from the origin is cached with one write.
         const together = chunk % descriptor.chunksPerPiece === 0 ? pieceBytes(descriptor, chunk, first + count) : bytes;
         if (length > 0 && length + together > imageDefaults.stepBytes) yield takeStep();
         if (length === 0) start = at;

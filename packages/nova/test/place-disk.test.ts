@@ -297,8 +297,8 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
   });
 
   test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the base image in the cache is %s', async (format) => {
-    writeFileSync(pathOf('baseImage.raw'), baseImageOf(3 * MIB, 7));
-    qemuImg('convert', '-f', 'raw', '-O', format, 'baseImage.raw', host.base(baseImageId));
+    writeFileSync(pathOf('base.raw'), baseImageOf(3 * MIB, 7));
+    qemuImg('convert', '-f', 'raw', '-O', format, 'base.raw', host.base(baseImageId));
     await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);
     expect(existsSync(host.disk)).toBe(false);
   });

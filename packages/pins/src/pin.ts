@@ -10,7 +10,7 @@ export interface OwnerRules {
   readonly requester: 'none' | 'trusted' | 'member';
   /** Whether all trusted hosts share one pin. Otherwise each requester has its own. */
   readonly isShared: boolean;
-  /** A weak pin gives way: a full cache evicts its packs after all others, and the pin then ends. */
+  /** A full cache evicts the packs of a weak pin after all others, and the pin then ends. */
   readonly isWeak: boolean;
   /** Whether the pin keeps its packs when the image is deleted. */
   readonly outlivesImage: boolean;

@@ -207,7 +207,7 @@ describe('space', () => {
     expect(node.pins().list()).toMatchObject([{ owner: 'operator' }]);
   });
 
-  test('a running copy gives way if the pins alone take too much, and its requester learns why', async () => {
+  test('a running copy is evicted if the pins alone take too much, and its requester learns why', async () => {
     const { seeder, node, run } = await start();
     node.state.beforeFetch = hang;
     await seeder.request(node, { add: [wanted('prefetch', web)] });

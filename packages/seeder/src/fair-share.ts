@@ -74,8 +74,8 @@ export function isBefore(a: WatchedImage, b: WatchedImage, { running, lastTurn }
 
 /**
  * Selects community images that give up `missingBytes` of a full cache for `wanted`: the oldest ones of the project that
- * has the most. A project gives way only to public images, and to projects that would still have less. So two projects
- * never evict each other in turn. Returns no image if that frees too little.
+ * has the most. A project's images are evicted only for public images, and for projects that would still have less.
+ * So two projects never evict each other in turn. Returns no image if that frees too little.
  */
 export function evictedFor(
   wanted: Pick<WatchedImage, 'visibility' | 'owner' | 'imageBytes'>,

@@ -93,7 +93,7 @@ export interface PackCache {
   pin(packs: Iterable<PackId>, reason: string, options?: { readonly isWeak: boolean }): Promise<void>;
   unpin(reason: string): Promise<void>;
   pins(): Promise<ReadonlyMap<string, readonly PackId[]>>;
-  /** Evicts the least recently used packs until at most `maxBytes` are stored. */
+  /** Evicts the least recently used packs until at most `maxBytes` are cached. */
   evict(maxBytes: number, options?: AbortOptions & EvictionOptions): Promise<EvictionReport>;
   /** The packs that `evict` would remove now. */
   evictable(maxBytes: number): readonly PackId[];
@@ -207,7 +207,7 @@ export interface EvictionOptions {
 export interface EvictionReport {
   readonly evictedPacks: number;
   readonly evictedBytes: number;
-  /** Stored bytes after the eviction, and how many of them cannot be evicted because they are pinned or referenced. */
+  /** Cached bytes after the eviction, and how many of them cannot be evicted because they are pinned or referenced. */
   readonly keptBytes: number;
   readonly protectedBytes: number;
 }

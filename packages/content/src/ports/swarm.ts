@@ -18,7 +18,7 @@ export type BytesBySource = Readonly<Record<SourceKind, number>>;
 
 /**
  * The other hosts. Rules for every implementation:
- * - Data with a wrong digest or signature is never returned or stored. The peer that sent it is banned, and another
+ * - Data with a wrong digest or signature is never returned or cached. The peer that sent it is banned, and another
  *   peer is asked.
  * - `find…` resolves to undefined if no host that it asks has the data.
  * - All calls reject with the signal's reason when it aborts.

@@ -79,7 +79,7 @@ export function createImageLifecycle(deps: ImageLifecycleDeps): ImageLifecycle {
     const keepsPublic = why !== 'purged' || deleted.every(({ domain }) => domain !== publicDomain);
     let packs = 0;
     let bytes = 0;
-    // A pin may have stored the raw image since the records were read.
+    // A pin may have cached the raw image since the records were read.
     for (const one of rawImageRef ? [image, rawImageRef] : [image]) {
       const removed = await removeImage({ cache, catalog }, one, { which: goes, keepsPublic });
       packs += removed.packs.length;

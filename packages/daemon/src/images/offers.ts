@@ -121,7 +121,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
  */
 function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
-  // Only the raw image of a raw image has the size, and the bytes, of the file in Glance.
+  // A raw image has the size and the bytes of Glance's file only if that has the format raw.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));

@@ -98,7 +98,7 @@ type SwarmListener = Pick<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onSpread'
 export interface FetchListener extends SwarmListener {
   /** Called with the number of further bytes received. Those of the origin include bytes that it sends on the way. */
   readonly onBytes?: ((bytes: number, isOrigin?: boolean) => void) | undefined;
-  /** Called when the fetch begins, and when chunks were stored. */
+  /** Called when the fetch begins, and when chunks were cached. */
   readonly onCounts?: ((counts: Readonly<ChunkCounts>) => void) | undefined;
 }
 

@@ -31,7 +31,7 @@ interface Assignment extends PromiseWithResolvers<void> {
 
 /** Time after which an unused request frees its slot in the limit. Other reads could wait for it for ever. */
 const IDLE_MS = 3000;
-/** Maximum number of writes that wait for the disk. Further chunks of a direct read are not stored. */
+/** Maximum number of writes that wait for the disk. Further chunks of a direct read are not cached. */
 const MAX_WRITES = 16;
 const REPLANNED = new Error('other chunks are needed from Glance');
 

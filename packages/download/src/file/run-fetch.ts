@@ -28,7 +28,7 @@ export interface RunFetchDeps {
 }
 
 export interface RunFetchOptions extends Omit<NonNullable<Parameters<Swarm['fetch']>[1]>, 'onProgress'> {
-  /** Called at the start, and when chunks were stored. */
+  /** Called at the start, and when chunks were cached. */
   readonly onCounts: (counts: ChunkCounts) => void;
 }
 

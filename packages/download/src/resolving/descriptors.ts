@@ -3,7 +3,7 @@ import { createSemaphore, type Clock, type Logger, type Random, type AbortOption
 import { ImageError, cacheFailure } from '@quarry/image';
 import { retryUntilFound } from './find-image.ts';
 
-/** Maximum number of descriptors that are requested or stored at once. */
+/** Maximum number of descriptors that are requested or cached at once. */
 const MAX_CONCURRENT = 8;
 
 /**

@@ -44,7 +44,7 @@ export interface IngestOptions {
   /** Whether the data is synced to disk before the image is published. Default true. */
   readonly isDurable?: boolean;
   /**
-   * Called when the whole image is stored and hashed, before it is published. If it rejects, the ingest rejects with
+   * Called when the whole image is cached and hashed, before it is published. If it rejects, the ingest rejects with
    * the same error, and nothing of the image remains.
    */
   readonly confirm?: (() => Promise<void>) | undefined;

@@ -1,4 +1,4 @@
-/** Makes the raw images that need chunks of their own: with qemu-img, or by cutting a raw image at other boundaries. */
+/** Makes the raw images that need chunks of their own: with qemu-img, or by cutting a raw file at other boundaries. */
 import { mkdir, mkdtemp, open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { rawImageRef, imageRef, SIGNATURE_BYTES } from '@quarry/content';

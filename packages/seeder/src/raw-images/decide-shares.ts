@@ -30,10 +30,10 @@ export interface Wanted {
 }
 
 /**
- * Returns the holdings whose raw images give way to `wanted`, in the order in which they do: always the largest raw
- * image of the project that holds the most. A project gives way to the operator, and to projects that would still hold
- * less, so two projects never evict each other in turn. Last, raw images give way to an image of their own owner.
- * The operator's raw images give way to nothing else.
+ * Returns the holdings whose raw images are evicted for `wanted`, in order: always the largest one of the project that
+ * holds the most. A project loses raw images to the operator, and to projects that would still hold less, so two
+ * projects never evict each other in turn. Last, raw images are evicted for an image of their own owner. Those of the
+ * operator are evicted for nothing else.
  */
 export function yieldingTo<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
   const shares = Array.from(

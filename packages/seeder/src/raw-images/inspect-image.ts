@@ -51,7 +51,7 @@ export function inspectImage(head: Buffer, declared: string | undefined): string
 }
 
 /**
- * Nova receives a raw image as a raw image, and inspects it as one. Without Quarry it would not look at the partition
+ * Nova inspects the raw image like any file of the format raw. Without Quarry it would not look at the partition
  * table or at an ISO signature inside another format, and would start the instance.
  * @throws SeederError SEEDER_IMAGE_REFUSED
  */

@@ -22,7 +22,7 @@ export interface ProvideRawImageDeps extends ConvertRawImageDeps, OwnRawImagesDe
     rawImage: ImageKey & { readonly domain: Domain },
     options: Abortable & { readonly needsChunks: boolean },
   ) => Promise<Manifest | undefined>;
-  /** The cache as if it had all chunks. Those that it lacks come from hosts, and are not stored. */
+  /** The cache as if it had all chunks. Those that it lacks come from hosts, and are not cached. */
   readonly withHosts?: (domain: Domain, options: Abortable) => RawImageSource['cache'];
 }
 

@@ -37,7 +37,7 @@ export interface RawImageMaker {
   /**
    * Deletes raw images until an image of this size and owner fits into the cache. They are made again when there is
    * room. If the image would not fit without them, they stay. Resolves to an upper bound of the bytes that could still
-   * give way.
+   * be evicted.
    */
   makeRoom(imageBytes: number, ownership: Ownership): Promise<number>;
   /** Sets the function that is called for a raw image of the operator, if the raw images of users free too little. */

@@ -1,4 +1,4 @@
-/** Finds room for conversions and for images. Raw images give way as `yieldingTo` decides. */
+/** Finds room for conversions and for images. It evicts raw images as `yieldingTo` decides. */
 import type { PackCache } from '@quarry/content';
 import { createSemaphore, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
@@ -99,7 +99,7 @@ export function createRawImageSpace(
 }
 
 /**
- * Lets raw images give way until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
+ * Evicts raw images until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
  */
 async function evict(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
   let leftBytes = sumOf(yielding, ({ rawImageBytes }) => rawImageBytes);

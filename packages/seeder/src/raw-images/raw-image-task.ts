@@ -59,7 +59,7 @@ export class RawImageTask {
   #keepers = 0;
   /** Set from `make` until an attempt needs no retry. */
   #wanted: { readonly mayFetch: boolean } | undefined;
-  /** Stays after a loss of chunks, so that the others need not be stored again. */
+  /** Stays after a loss of chunks, so that the others need not be cached again. */
   #rawImageReference: PackReference | undefined;
   /** Number of failures and losses. */
   #setbacks = 0;

@@ -16,7 +16,7 @@ const MAX_MANIFESTS = 3;
 
 /**
  * Yields the signed manifests of an image: first those on this seeder, then those in the cluster. A host can have one
- * that this seeder has signed before it lost its cache. The descriptors of each are stored, and its packs stay until
+ * that this seeder has signed before it lost its cache. The descriptors of each are cached, and its packs stay until
  * the next one is requested.
  */
 export async function* signedManifests(
@@ -103,7 +103,10 @@ export function isComplete({ cache }: Pick<AdoptDeps, 'cache'>, manifest: Manife
   return isAllPresent(cache, manifest, { from: 0, to: manifest.imageBytes });
 }
 
-/** Signs a manifest whose descriptors are stored. Its chunks, as far as the cache has them, are on the disk before the record is. */
+/**
+ * Signs a manifest whose descriptors are cached. Its chunks, as far as the cache has them, are on the disk before the
+ * record is.
+ */
 export async function signManifest(
   { cache, catalog, signer, clock }: AdoptDeps,
   { ref, imageBytes, hash, domain }: WantedImage,

@@ -29,7 +29,7 @@ function badOffer(reason: string): SeederError {
 }
 
 /**
- * `image` is what the origin states. The raw image of a raw image has the bytes of that image, so it is an offer too.
+ * `image` is what the origin states. If its format is raw, its raw image has the same bytes, and is an offer too.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; the signal's reason
  */
 export async function requestOffered(
@@ -50,7 +50,7 @@ export async function requestOffered(
 
 /**
  * Checks the packs of an offered manifest, and caches their descriptors. Resolves to false if it names public packs of
- * other images that the seeder does not know. Some descriptors may be stored then, and after an error.
+ * other images that the seeder does not know. Some descriptors may be cached then, and after an error.
  * @throws SeederError SEEDER_BAD_OFFER, SEEDER_LATE_OFFER; ContentError CONTENT_MALFORMED; the signal's reason
  */
 export async function addOfferedPacks(

@@ -1,4 +1,5 @@
-// Nova inspects a raw image as a raw image. The seeder must refuse the tables that Nova would refuse, and no others.
+// Nova inspects a raw image like any file of the format raw. The seeder must refuse the tables that Nova would refuse,
+// and no others.
 import { expect, test } from 'vitest';
 import { inspectConverted } from '../../src/raw-images/inspect-image.ts';
 

@@ -1,4 +1,5 @@
-// Raw images need no qemu-img. test/integration/raw-image-oracle.test.ts compares the other formats with Nova.
+// Images of the format raw need no qemu-img. test/integration/raw-image-oracle.test.ts compares the other formats with
+// Nova.
 import { mkdtemp, readdir, readFile, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -110,7 +111,7 @@ test('a raw image that loses a chunk is made again', async () => {
   await expectRawImage('a', noise(1));
 });
 
-test('a raw image gives way to an image that then fits, and comes back when there is room', async () => {
+test('a raw image is evicted for an image that then fits, and comes back when there is room', async () => {
   seeder.limits.maxBytes = 2.5 * BYTES;
   await seeder.seed('a', noise(1), { format: 'raw' });
   await expectRawImage('a', noise(1));
@@ -154,7 +155,7 @@ test('a refusal is logged once with its reason', async () => {
   expect(seeder.lines).toHaveLength(2);
 });
 
-test('without qemu-img there is one warning, and raw images still get their raw images', async () => {
+test('without qemu-img there is one warning, and images of the format raw still get their raw images', async () => {
   vi.stubEnv('PATH', root);
   for (const name of ['a', 'b']) await seeder.seed(name, qcow2(), { format: 'qcow2' });
   expect(await seeder.outcome('a')).toContain('cannot run qemu-img');

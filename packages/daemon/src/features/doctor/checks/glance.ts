@@ -170,7 +170,7 @@ export async function checkOrigin({ config, clock }: ExaminedHost): Promise<read
     return [ok(`the image directory ${path} is readable (${names.length} entries)`)];
   } catch (cause) {
     if (isTimeout(cause)) {
-      const message = `the image directory ${path} does not answer, so this host sends only what it has stored`;
+      const message = `the image directory ${path} does not answer, so this host sends only what it has cached`;
       return [warning(message, 'Check its file server or its disk.')];
     }
     const code = errorCode(cause) ?? String(cause);
