@@ -1,3 +1,8 @@
+/**
+ * network: connections between hosts, on libp2p with Noise. It carries messages, and does not know what they mean.
+ * `network.ts` is the port, and `libp2p-network.ts` implements it. A host needs a certificate that the cluster key has
+ * signed (`credentials.ts`), and gets one for a join token (`join-exchange.ts`).
+ */
 export * from './messages.ts';
 export type * from './network.ts';
 export {

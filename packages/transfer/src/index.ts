@@ -16,6 +16,15 @@
  *   host-limits         the limits that the first thread keeps for all of them
  * Compression
  *   compression-choice  decides it from the speeds that `pace` averages. `thread/frames` calls zstd
+ *
+ * An idle daemon has one transfer thread. Above about 32 MiB/s it starts one for each stream, up to four. The further
+ * threads end a minute after the load.
+ * - A new stream or connection goes to the thread with the fewest streams. Urgent reads stay on the first one.
+ * - The first thread has the data port, and passes a new connection on before its handshake. A TLS connection cannot
+ *   move later, so a busy thread closes it between two answers.
+ * - Each limit exists once. The first thread keeps those on bytes, handshakes and probes. The main thread counts the
+ *   connections and the urgent answers of each peer.
+ * - Any thread can relay a segment that another one still receives.
  */
 export { createTransfer } from './create-transfer.ts';
 export type * from './transfer-service.ts';

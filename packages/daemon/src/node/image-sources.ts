@@ -6,7 +6,7 @@ import { readFile, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { imageRef } from '@quarry/content';
 import type { ImageRef, Origin, SkippedItem } from '@quarry/content';
-import type { ScanDeps, ScanSource } from '@quarry/dedup/scan';
+import type { ScanDeps, ScanSource } from '@quarry/dedup';
 import { createCompute } from '@quarry/image';
 import {
   authorityFileOf,

@@ -1,4 +1,16 @@
-/** Gives each image one manifest, and signs it. Start at `sign-image.ts`. */
+/**
+ * Gives each image one manifest, and signs it. Start at `sign-image.ts`.
+ *
+ * A seeder signs the first of these that it finds: a manifest that a seeder has signed already, the offer of the host
+ * that has uploaded the image, or its own cut of the bytes in Glance. For the last two it compares the whole image with
+ * Glance's hash, once for the cluster.
+ *
+ * A signature needs no room. The seeder reads the chunks that it lacks from hosts into memory (`host-reads.ts`).
+ *
+ * After a new cluster key, each old record on a host is an offer. If it names public packs that this seeder has not
+ * made, the seeder cuts the offered bytes itself (`cut-offer.ts`). If a host still reads the manifest of a lost seeder,
+ * the seeder copies its chunks into those packs (`restore-manifest.ts`).
+ */
 export { adoptRawImage } from './adopt-manifest.ts';
 export { withHosts } from './host-reads.ts';
 export { openRestorer, type Restorer } from './restore-manifest.ts';

@@ -1,7 +1,7 @@
-/** `quarry compact`: the command for `@quarry/dedup/compact`. It needs no daemon and no settings. */
+/** `quarry compact`: the command for `@quarry/dedup`. It needs no daemon and no settings. */
 import { stat } from 'node:fs/promises';
 import { resolve } from 'node:path';
-import type { CompactReport } from '@quarry/dedup/compact';
+import type { CompactReport } from '@quarry/dedup';
 import { counted, errorCode, formatBytes } from '@quarry/runtime';
 import { CliError, rateOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
@@ -39,7 +39,7 @@ async function runCompact(
 ): Promise<void> {
   const bytesPerSecond = rateOption('--rate', flags.rate);
   await checkIsDirectory(given);
-  const { compactDirectory } = await import('@quarry/dedup/compact');
+  const { compactDirectory } = await import('@quarry/dedup');
   stopLater(SAVE_MS);
   const report = await compactDirectory(clock, resolve(given), {
     bytesPerSecond,

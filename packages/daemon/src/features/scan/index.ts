@@ -1,5 +1,5 @@
 /** `quarry scan`: reads images, and estimates what Quarry would save. It starts and writes nothing. */
-import type { StormPlan } from '@quarry/dedup/scan';
+import type { StormPlan } from '@quarry/dedup';
 import { CliError, countOption, percentOption, rateOption } from '../../cli/cli-error.ts';
 import { examples } from '../../cli/command-help.ts';
 import { exitCodes } from '../../cli/exit-codes.ts';
@@ -67,7 +67,7 @@ async function runScan(session: Session, flags: ScanFlags, what: readonly string
     throw new CliError('CLI_BAD_ARGUMENT', 'name files or directories of images, or an origin with --origin');
   const paths = isOrigin ? what : await existingPaths(what);
   const { withImages } = await import('../../node/image-sources.ts');
-  const { estimateStorm, scanImages } = await import('@quarry/dedup/scan');
+  const { estimateStorm, scanImages } = await import('@quarry/dedup');
   const skipped = createSkippedItems(({ name, reason }) => terminal.note(`skipped ${name}: ${reason}`));
   const report = await withImages(config, paths, signal, skipped, async (sources, deps) => {
     if (sources.length === 0)

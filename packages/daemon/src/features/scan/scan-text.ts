@@ -1,4 +1,4 @@
-import type { ScanReport, StormCase, StormEstimate } from '@quarry/dedup/scan';
+import type { ScanReport, StormCase, StormEstimate } from '@quarry/dedup';
 import { formatBytes, formatDuration, formatRate } from '@quarry/runtime';
 import { textTable } from '../../cli/terminal.ts';
 
