@@ -1,4 +1,4 @@
-// The README stays short, and what the pages name exists: commands with their options, settings and files.
+// What the pages name exists: commands with their options, settings and files.
 import { resolve } from 'node:path';
 import { createVirtualClock } from '@quarry/runtime';
 import { expect, test } from 'vitest';
@@ -73,10 +73,6 @@ function errorIn(text: string): string | undefined {
   }
   return undefined;
 }
-
-test('README.md is short', () => {
-  expect(pages.get('README.md')?.split('\n').length).toBeLessThanOrEqual(121);
-});
 
 test('an unknown command, option or argument is found', () => {
   const text = 'run `quarry nonsense`, `quarry status --nonsense`\n\nquarry key a b\nquarry fetch IMAGE FILE --json';

@@ -41,7 +41,7 @@ test('a retired word is found in a message, but not in a comment or a name', () 
 });
 
 test('the manual, the dashboard, the alerts, the units and the examples have no retired word', () => {
-  const patterns = ['docs/**/!(architecture).md', 'deploy/{grafana,prometheus,systemd,examples}/*.*', 'deploy/*.toml'];
+  const patterns = ['docs/**/*.md', 'deploy/{grafana,prometheus,systemd,examples}/*.*', 'deploy/*.toml'];
   expect(problemsIn(patterns, (text) => text.split('\n'))).toEqual([]);
 });
 
