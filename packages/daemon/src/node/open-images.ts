@@ -185,11 +185,11 @@ function isFromOneOf(publishers: readonly Uint8Array[], { publisher }: ImageReco
 /** Why this host has no peers. */
 function explainIsolation({ network }: Cluster, { config }: Base) {
   return {
-    whyAlone(): string | undefined {
+    whyAlone: (): string | undefined => {
       const [problem] = [...network.unreachable()].map((failed) => explainConnection(...failed));
       return problem && `${problem.message}. ${problem.advice}`;
     },
-    isRefused(): boolean {
+    isRefused: (): boolean => {
       const failed = [...network.unreachable().values()];
       const isAll = failed.length > 0 && failed.length >= groupByPeer(config.network.bootstrap).length;
       return isAll && failed.every(({ code }) => code === 'SWARM_REFUSED');
