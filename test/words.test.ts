@@ -36,8 +36,8 @@ function problemsIn(patterns: string[], split: (text: string) => string[]): stri
 }
 
 test('a retired word is found in a message, but not in a comment or a name', () => {
-  const source = "// 'its original'\nwarn('no raw image', rawImage, 'read from the store');";
-  expect(messagesIn(source).flatMap(findProblems)).toEqual([`use "raw image" in: 'no raw image'`]);
+  const source = "// 'its original'\nwarn('no guest view', guestView, 'read from the store');";
+  expect(messagesIn(source).flatMap(findProblems)).toEqual([`use "raw image" in: 'no guest view'`]);
 });
 
 test('the manual, the dashboard, the alerts, the units and the examples have no retired word', () => {

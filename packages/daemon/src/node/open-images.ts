@@ -153,7 +153,7 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
     ...explainIsolation(cluster, base),
     /** What `createDownload` needs: the parts of an image file, and the limits on reads from the origin. */
     downloadDeps,
-    /** What a host needs to offer an image to the seeders, and to wait for its signature. */
+    /** The parts that a host needs to offer an image to the seeders, and to wait for its signature. */
     offersDeps: { ...downloadDeps, signer: disk.signer, leases, cacheBudget },
     peers: () => swarm.members().length,
   };

@@ -53,7 +53,7 @@ export async function openSeeder(deps: SeederDeps, lifecycle: Lifecycle) {
   };
 }
 
-/** What a seeder needs to take the manifest of another one. */
+/** The parts that a seeder needs to take the manifest of another one. */
 function adoptDepsOf({ disk, cluster, hasPeers }: SeederDeps) {
   return { ...cluster.fileDeps, signer: disk.signer, downloads: cluster.downloads, hasPeers };
 }
