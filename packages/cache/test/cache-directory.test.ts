@@ -41,7 +41,7 @@ describe('the directory of a cache', () => {
   });
 
   test('that is held by another process is refused, naming that process', async () => {
-    const child = startChild('./lock-store.ts', [directory]);
+    const child = startChild('./lock-cache.ts', [directory]);
     for await (const line of child.lines) if (line === 'open') break;
     await expect(createDiskCache(deps, { directory })).rejects.toMatchObject({
       code: 'CACHE_LOCKED',
@@ -54,7 +54,7 @@ describe('the directory of a cache', () => {
   });
 
   test('whose holder was killed is free at once', async () => {
-    const child = startChild('./lock-store.ts', [directory]);
+    const child = startChild('./lock-cache.ts', [directory]);
     for await (const line of child.lines) if (line === 'open') break;
     child.process.kill('SIGKILL');
     await child.closed;
@@ -120,7 +120,7 @@ describe('the directory of a cache', () => {
 
   test.for([
     ['empty', ''],
-    ['cut', 'quarry-st'],
+    ['cut', 'quarry-ca'],
     ['full of zeros', '\0\0\0\0'],
     ['gone', undefined],
   ] as const)('whose mark is %s after a power cut is opened with its packs', async ([, text]) => {
@@ -154,7 +154,7 @@ describe('the directory of a cache', () => {
 
   test('that was being made when its process was killed is made again', async () => {
     await mkdir(directory);
-    await writeFile(join(directory, 'FORMAT.new'), 'quarry-st');
+    await writeFile(join(directory, 'FORMAT.new'), 'quarry-ca');
     await (await createDiskCache(deps, { directory })).close();
     expect(await readFile(join(directory, 'FORMAT'), 'utf8')).toBe('quarry-cache 5\n');
   });

@@ -26,7 +26,7 @@ export interface TemporaryCache {
 }
 
 export async function temporaryCache(options: Omit<CacheOptions, 'directory'> = {}): Promise<TemporaryCache> {
-  const directory = await mkdtemp(join(parentDirectory(), 'quarry-store-'));
+  const directory = await mkdtemp(join(parentDirectory(), 'quarry-cache-'));
   let cache = await createDiskCache(deps, { directory, ...options });
   return {
     directory,
