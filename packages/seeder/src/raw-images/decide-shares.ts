@@ -35,7 +35,7 @@ export interface Wanted {
  * projects never evict each other in turn. Last, raw images are evicted for an image of their own owner. Those of the
  * operator are evicted for nothing else.
  */
-export function yieldingTo<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
+export function evictedFor<T extends Holding>(wanted: Wanted, holdings: readonly T[]): readonly T[] {
   const shares = Array.from(
     Map.groupBy(holdings, ({ project }) => project),
     ([project, ofProject]) => ({

@@ -1,10 +1,10 @@
-/** Finds room for conversions and for images. It evicts raw images as `yieldingTo` decides. */
+/** Finds room for conversions and for images. It evicts raw images as `evictedFor` decides. */
 import type { PackCache } from '@quarry/content';
 import { createSemaphore, formatBytes } from '@quarry/runtime';
 import type { Abortable } from '@quarry/runtime';
 import { SeederError } from '../seeder-error.ts';
 import type { NeededSpace } from './convert-raw-image.ts';
-import { yieldingTo } from './decide-shares.ts';
+import { evictedFor } from './decide-shares.ts';
 import type { Holding, Project } from './decide-shares.ts';
 
 export interface RawImageSpaceDeps {
@@ -69,18 +69,18 @@ export function createRawImageSpace(
     let missingBytes = await missingForRawImage(space);
     if (missingBytes <= 0) return;
     const bytes = space.temporaryBytes + space.cachedBytes;
-    const findYielding = (): readonly Holder[] => yieldingTo({ kind: 'rawImage', project, bytes }, holders());
-    const yieldingBytes = sumOf(findYielding(), ({ rawImageBytes }) => rawImageBytes);
+    const findEvicted = (): readonly Holder[] => evictedFor({ kind: 'rawImage', project, bytes }, holders());
+    const evictedBytes = sumOf(findEvicted(), ({ rawImageBytes }) => rawImageBytes);
     const { keptBytes, protectedBytes } = await deps.cache.evict(Infinity); // evicts nothing
-    if (missingBytes <= keptBytes - protectedBytes + yieldingBytes) {
+    if (missingBytes <= keptBytes - protectedBytes + evictedBytes) {
       await deps.cache.evict(Math.max(0, keptBytes - missingBytes));
       missingBytes = await missingForRawImage(space);
     }
-    missingBytes -= yieldingBytes;
+    missingBytes -= evictedBytes;
     // Another conversion of the operator will free its temporary files, which may be enough.
     const isAlone = !reservers().some((other) => other.project === undefined && other.reserved);
     if (missingBytes > 0 && project === undefined && isAlone) await evictImages(missingBytes);
-    await evict(findYielding(), () => missingForRawImage(space));
+    await evict(findEvicted(), () => missingForRawImage(space));
     if ((await missingForRawImage(space)) <= 0) return;
     const message = `the cache has no room for ${formatBytes(space.temporaryBytes)}. Raise cache.maxBytes, or free disk space`;
     throw new SeederError('SEEDER_NO_ROOM', message);
@@ -94,16 +94,16 @@ export function createRawImageSpace(
         reserver.reserved = space;
       }, options),
     makeRoom: (imageBytes, project) =>
-      evict(yieldingTo({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
+      evict(evictedFor({ kind: 'image', project, bytes: imageBytes }, holders()), () => missingForImage(imageBytes)),
   };
 }
 
 /**
  * Evicts raw images until nothing is missing, unless all of them free too little. Resolves to the rest's bytes.
  */
-async function evict(yielding: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
-  let leftBytes = sumOf(yielding, ({ rawImageBytes }) => rawImageBytes);
-  for (const holder of yielding) {
+async function evict(holders: readonly Holder[], findMissingBytes: () => Promise<number>): Promise<number> {
+  let leftBytes = sumOf(holders, ({ rawImageBytes }) => rawImageBytes);
+  for (const holder of holders) {
     const missingBytes = await findMissingBytes();
     if (missingBytes <= 0 || missingBytes > leftBytes) break;
     leftBytes -= holder.rawImageBytes;

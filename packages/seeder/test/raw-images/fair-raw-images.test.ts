@@ -8,7 +8,7 @@ import { createSeededRandom } from '@quarry/runtime';
 import * as fc from 'fast-check';
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
 import { describeWith } from '../../../../test/setup/describe-with.ts';
-import { yieldingTo } from '../../src/raw-images/decide-shares.ts';
+import { evictedFor } from '../../src/raw-images/decide-shares.ts';
 import type { Holding } from '../../src/raw-images/decide-shares.ts';
 import { evictImages } from '../../src/watch/evict-images.ts';
 import { createWatchTable, emptyState, selectAll } from '../../src/index.ts';
@@ -147,11 +147,11 @@ describe('in a full cache', () => {
     const property = fc.property(fc.array(holding), holding, (holdings: readonly Holding[], winner) => {
       const wantedBy = ({ project, rawImageBytes }: Holding) =>
         ({ kind: 'rawImage', project, bytes: rawImageBytes }) as const;
-      const [loser] = yieldingTo(wantedBy(winner), [...holdings, { ...winner, rawImageBytes: 0 }]);
+      const [loser] = evictedFor(wantedBy(winner), [...holdings, { ...winner, rawImageBytes: 0 }]);
       if (!loser) return;
       expect([undefined, winner.project]).not.toContain(loser.project);
       const after = [...holdings.map((one) => (one === loser ? { ...one, rawImageBytes: 0 } : one)), winner];
-      expect(yieldingTo(wantedBy(loser), after)).not.toContain(winner);
+      expect(evictedFor(wantedBy(loser), after)).not.toContain(winner);
     });
     fc.assert(property);
   });
