@@ -8,7 +8,7 @@ import { CacheError, ioError, isDiskFull } from './errors.ts';
 
 /**
  * Files of a cache:
- *   FORMAT          `quarry-cache 4`
+ *   FORMAT          `quarry-cache 5`
  *   holder          the process that uses the cache, for an error message
  *   probe           exists for a moment, while the disk is tested
  *   index/          LevelDB with packs and images. Its lock protects the whole cache

@@ -48,7 +48,7 @@ export interface PackCacheParts {
   readonly unknown: readonly PackId[];
 }
 
-/** Removes image files that the cache does not need, and notices what other programs have done to the others. */
+/** Removes image files that the cache does not need, and notices if Nova or an operator has changed the others. */
 export interface ImageSweeper {
   /** `mayEvict: false` keeps all packs whose files are intact. Default: true. */
   sweep(options?: { readonly mayEvict?: boolean }): Promise<void>;

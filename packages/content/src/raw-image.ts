@@ -1,7 +1,7 @@
 /**
  * The raw image is what a guest reads from an image, cut every 64 KiB. It has a record and a manifest of its own. The
  * record has the size and the hash of the image in the origin, so that the key of an image gives the key of its raw
- * image. The manifest has the size of the raw form, and no hash. Only the signature of a seeder connects the two.
+ * image. The manifest has the size that the guest sees, and no hash. Only the signature of a seeder connects the two.
  */
 import { imageRef, type ImageRef } from './ids.ts';
 import type { ImageKey } from './image-key.ts';

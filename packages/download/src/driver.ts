@@ -24,7 +24,7 @@ export interface DriverDeps {
 }
 
 const ZEROS = new Uint8Array(imageDefaults.stepBytes);
-/** A read of the origin that is further behind the cache is replaced by a new one. */
+/** Maximum distance by which a read of the origin may lag behind the download. A new read replaces it then. */
 const MAX_BEHIND_BYTES = 8 * 2 ** 20;
 
 /** Runs the states of one download: takes each next byte from the cache or from the origin, whichever has it. */

@@ -6,11 +6,11 @@
  * - direct/ reads the origin within the limit.
  * - images/ exchanges records, manifests and descriptors with other hosts, and asks seeders for signatures.
  * - records/ is the table of running and recent downloads. It has an index of its own.
- * - fill-manifest.ts caches the chunks of a manifest that a seeder adopts.
+ * - fill-manifest.ts caches the chunks of a manifest without a reader, for seeders and for offers.
  *
  * A download has three states and one stall timer:
- *   resolving   finds the manifest, or waits for the seeder that signs the image. Without a signature it goes to `direct`
- *   swarming    reads from the cache what the transfer brings. If that is much slower than the origin, it goes to `direct`
+ *   resolving   finds the manifest, or waits until a seeder signs the image. Without a signature it goes to `direct`
+ *   swarming    reads from the cache what peers send. If that is much slower than the origin, it goes to `direct`
  *   direct      reads the origin. With a manifest it verifies and caches the chunks, and can return to `swarming`
  *
  * Each byte from a peer takes the same way:

@@ -16,7 +16,7 @@ export class Meter {
   #localBytes = 0;
   #seen = { swarmBytes: 0, originBytes: 0, spreads: 0 };
 
-  /** Returns what has happened since the last call. Bytes that were in the cache already count for the swarm. */
+  /** Returns what has happened since the last call. Bytes that the cache had before count for the swarm. */
   observe(
     sources: readonly ClusterSource[],
     { source, waitedMs, isQueued }: Pick<Observations, 'source' | 'waitedMs'> & { readonly isQueued: boolean },

@@ -25,7 +25,7 @@ export interface NetworkOptions {
   readonly maxServedPerPeer: number;
   /** Calls of one peer that are served in a second, and twice as many at once. Large ones count more. */
   readonly servedPerSecond: number;
-  /** Memory for the unanswered requests of all peers. The largest request, to cache an image, has 8 MiB. */
+  /** Memory for the unanswered requests of all peers. The largest request, that for pins, has 1 MiB. */
   readonly maxRequestMemoryBytes: number;
 }
 

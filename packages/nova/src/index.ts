@@ -1,17 +1,17 @@
 /**
  * nova: all that knows the files and the API of nova-compute. This entry is the part that runs in the daemon.
- *   prepare/   decides whether a base file and a disk replace Nova's download, and gets their bytes. Start at `preparer.ts`
+ *   prepare/   plans the base file and the disk that replace Nova's download, and fetches them. Start at `preparer.ts`
  *   placer/    the process of Nova's user that writes them, and its client. Start at `placer.ts`
  *   slow/      finds the cause of each unshelve that was slow. Start at `decide-cause.ts`
- *   doctor/    explains why a host cannot do that, and compares base files with their images
+ *   doctor/    explains why a host cannot prepare disks, and compares base files with their images
  *
  *   peers ══ changed chunks ══▶ node ──▶ placer ──▶ base file of the snapshot, in place of Nova's download
  *                                ▲          └─────▶ UUID/disk, an overlay on the base image
  *                    base image in _base
  *
- * The node hashes the base file unless it has done so recently (`prepare/base-digests.ts`), and begins to fetch
- * meanwhile (`prepare/fetch-early.ts`). It sends the placer descriptors of the cache's files, with the ranges of the
- * changed clusters (`placer/disk-messages.ts`). The placer clones or copies them into the disk.
+ * The node hashes the file of the base image unless it has done so recently (`prepare/base-digests.ts`), and begins to
+ * fetch meanwhile (`prepare/fetch-early.ts`). It sends the placer descriptors of the cache's files, with the ranges of
+ * the changed clusters (`placer/disk-messages.ts`). The placer clones or copies them into the disk.
  *
  * If no host has a chunk, the node fills Glance's file, which has the same chunks in another order
  * (`prepare/glance-fallback.ts`). The snapshot's base file is lazy if the host can have lazy files and the cache has

@@ -296,7 +296,7 @@ describeWith(['qemu-utils', 'python3'], 'a prepared disk', () => {
     expectAsNova(disk, pathOf('other'));
   });
 
-  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the base image in the cache is %s', async (format) => {
+  test.for(['qcow2', 'vmdk', 'vdi'])('is not made if the base image in _base is %s', async (format) => {
     writeFileSync(pathOf('base.raw'), baseImageOf(3 * MIB, 7));
     qemuImg('convert', '-f', 'raw', '-O', format, 'base.raw', host.base(baseImageId));
     await expect(prepare(noise(8 * MIB, 7))).rejects.toThrow(`format ${format}`);

@@ -2,7 +2,7 @@
  * pins: which host keeps which image, for which owner, and until when. Start at `pin.ts` and `open-pins.ts`.
  * - host/ has the pins of this host, and does the work of each owner.
  * - cluster/ requests pins on other hosts: for a prefetch and for a lazy file.
- * - shelved/ keeps shelved snapshots on two hosts, and counts those that need no store.
+ * - shelved/ keeps each shelved snapshot on two hosts by default, and counts the snapshots that are ready.
  *
  * A host decides whether it accepts the requester (`host/decide-request.ts`), and whether it has space
  * (`host/decide-space.ts`). It saves the pin in its cache, and the requester saves nothing. One call makes, renews,

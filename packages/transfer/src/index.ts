@@ -8,7 +8,7 @@
  *   run-job             gives one request to a thread. `probe-source` does that for a probe
  *   segment-server      keeps the running answers. `client-table` and `connection-table` limit their connections
  *   grant-chunks        checks the access of a request, and opens the file. `arrivals` lets it wait for a stream
- *   transfer-threads    starts and ends up to four threads, as `thread-choice` decides. `transfer-thread` is one of them
+ *   transfer-threads    starts and ends up to four threads (`transfer-thread`), as `thread-choice` decides
  *   thread-protocol     the messages between the threads. `port-stream` carries libp2p streams
  * Each transfer thread (`transfer-worker.ts`)
  *   receiving           dialer, connection, receiver, answer-reader, target-writer, link-meter, probe

@@ -29,7 +29,7 @@ export interface ChunkFile {
 export interface WriteTarget extends ChunkFile {
   /** For each chunk: 1 if it may be written. */
   readonly isWanted: Uint8Array;
-  /** One counter. Each change wakes the thread of the cache. */
+  /** One counter. Each change wakes the thread in which the cache runs. */
   readonly announcements: Int32Array;
 }
 

@@ -120,7 +120,7 @@ export function createCacheBudget(
       return !room || allowedBytes(cache.usage().cachedBytes, room, { ...limits, maxBytes }) >= maxBytes;
     },
     /**
-     * Checks every few seconds from now on: downloads for Nova fill the cache without asking, and so do other programs.
+     * Checks every few seconds from now on: downloads fill the cache without asking, and other programs fill its disk.
      * Call it when this process holds the images that it must not evict. A second call has no effect.
      */
     start(): void {

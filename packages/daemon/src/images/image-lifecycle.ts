@@ -43,7 +43,10 @@ export interface ImageLifecycle {
     /** Default: all records. */
     which?: (record: ImageRecord) => boolean,
   ): Promise<{ readonly packs: number; readonly bytes: number }>;
-  /** Makes every member forget an image, if this host is a seeder. An image without a hash has no key, so no member can be asked. */
+  /**
+   * Makes every member forget an image, if this host is a seeder. An image without a hash has no key, so no member can
+   * be asked.
+   */
   publishTombstone(image: Parameters<typeof imageKeyOf>[0], options?: { readonly isPurge: boolean }): Promise<void>;
   /** Finds the signed manifest of an image on this node, otherwise on members. */
   find(

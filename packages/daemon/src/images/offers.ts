@@ -1,7 +1,7 @@
 /**
- * A node offers the seeders each record in its catalog that they have not signed: its own for an upload that it has cut,
- * and all those of an earlier cluster key. Such a record survives a restart and keeps its packs, but no host believes
- * it. The offer ends when the image is signed.
+ * A node offers the seeders each record in its catalog that they have not signed: its own for an upload that it has
+ * cut, and all those of an earlier cluster key. Such a record survives a restart and keeps its packs, but no host
+ * believes it. The offer ends when the image is signed.
  */
 import { asImage, fullChunkSet, limits, imageKeyOf, isOwnRecord, publicDomain } from '@quarry/content';
 import type { ImageKey, ImageRecord, Manifest, PackId, Signer } from '@quarry/content';
@@ -121,7 +121,7 @@ async function repeatOffer(deps: OffersDeps, { key, record, inTurn }: Offer, { s
  */
 function canSend({ cache, signer }: OffersDeps, record: ImageRecord, manifest: Manifest | undefined): boolean {
   if (isOwnRecord(signer, record)) return true;
-  // A raw image has the size and the bytes of Glance's file only if that has the format raw.
+  // A raw image has the size and the bytes of Glance's file only if that file has the format raw.
   if (manifest?.imageBytes !== record.imageBytes) return false;
   const isOfBase = (pack: PackId): boolean => manifest.domain !== publicDomain && !manifest.secrets.has(pack);
   const present = (pack: PackId) => (isOfBase(pack) ? fullChunkSet(limits.maxChunksPerPack) : cache.present(pack));

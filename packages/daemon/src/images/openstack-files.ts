@@ -12,7 +12,7 @@ export function withoutOpenStackFiles(origin: Origin): Origin {
   return checked(origin, (image) => refuseOpenStackFile(image.ref, origin.pathOf?.(image)));
 }
 
-/** Refuses in the same way a file with the name of a raw image, which would replace that raw image. */
+/** Wraps an origin so that it refuses and skips a file whose name is reserved: the file would replace a raw image. */
 export function withoutRawImageNames(origin: Origin): Origin {
   return checked(origin, async ({ ref }) => refuseRawImageName(ref));
 }

@@ -43,7 +43,7 @@ export async function openDisk(base: Base, { isCacheOptional = false }, lifecycl
     spareIndex: sparePath(join(await realpath(dataDirectory).catch(() => dataDirectory), 'cache')),
     keepsDescriptors: role === 'seeder',
     reservePart: config.cache.minFree,
-    // Idle files of the cache must not take the descriptors that connections to Nova and Glance need.
+    // Idle files of the cache must not take the file descriptors that connections to Nova and Glance need.
     maxOpenFiles: Math.min(cacheDefaults.maxOpenFiles, Math.floor((openFileLimit() ?? Infinity) / 16)),
   };
   const onFault = (fault: string | undefined): void =>

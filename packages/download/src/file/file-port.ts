@@ -19,8 +19,8 @@ import type { ChunkCounts } from './run-fetch.ts';
  * - If the image is deleted, the chunks that have arrived stay readable. Only pinned packs get further chunks.
  *
  * Ranges must lie inside the file. Each call can reject with ImageError IMAGE_UNKNOWN_PARTS, IMAGE_BAD_MANIFEST,
- * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_CACHE_FAILED, with the errors of `Swarm.fetch`, and with
- * the signal's reason. The file can be used after an error.
+ * IMAGE_CHUNKS_ABSENT, IMAGE_CHUNK_BAD, IMAGE_NO_SPACE or IMAGE_CACHE_FAILED, with the errors of `Swarm.fetch`, and
+ * with the signal's reason. The file can be used after an error.
  */
 export interface ImageFile extends FoundManifest {
   /** Undefined if the file has no origin. */

@@ -168,7 +168,10 @@ function checkLimits(host: LazyFilesHost, fileCount: number, ownerCount: number)
   throw new LazyError('LAZY_NO_ROOM', message, { canRetry: true });
 }
 
-/** An operator may have deleted the base file because it is damaged. The cache compares a whole file with its image. */
+/**
+ * An operator may have deleted the base file because it is damaged, so an earlier copy is not used again. Nova then
+ * gets a whole file, which the cache compares with its image.
+ */
 async function checkNoEarlierFile(directory: string, name: string): Promise<void> {
   if (await exists(lazyRawPath(directory, name)))
     throw new LazyError('LAZY_FILE_EXISTS', 'earlier guests still read a complete copy of this lazy file');

@@ -113,7 +113,7 @@ export function findConfigProblems(nova: NovaConfig): readonly HostProblem[] {
   const { imagesType, forceRawImages, verifiesSignatures, locksFiles, unreadable } = nova;
   const problems: HostProblem[] = [];
   const add = (message: string, advice: string): void => void problems.push({ message, advice });
-  // The modes of its files stop Nova from taking an empty download, and from writing into a file of the cache.
+  // File modes stop Nova from taking an empty download, and from writing into a file of Quarry's cache.
   if (nova.process?.ignoresModes)
     add(
       'nova-compute runs as root or with CAP_DAC_OVERRIDE, so it ignores file modes',

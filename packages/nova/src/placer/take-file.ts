@@ -52,7 +52,7 @@ async function takeCompleteFile(
   await checkMode(opened, file);
   await checkFile(unfinished, file);
   const now = new Date(clock.wallMs());
-  // The cache may have had the file for days, and Nova deletes unused base files by their age.
+  // Quarry's cache may have had the file for days, and Nova deletes unused base files by their age.
   await opened.utimes(now, now);
   await opened.sync();
 }

@@ -50,7 +50,7 @@ export function findBaseObstacle(image: GlanceImage): string | undefined {
  * Undefined if Nova's answer does not show it: an instance that is only `shelved` still has its disk on some host.
  *
  * An offloaded instance has no disk until Nova has the snapshot from which it is unshelved. If it is not being
- * unshelved, it counts only if the snapshot names it: Nova caches the snapshot now, and will not ask again.
+ * unshelved, it counts only if the snapshot names it: Nova keeps the snapshot in `_base` now, and will not ask again.
  */
 export function isStale(id: string, instance: NovaInstance | undefined, download: Download): boolean | undefined {
   if (!instance || instance.vmState === 'shelved') return undefined;

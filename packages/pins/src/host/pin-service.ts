@@ -143,8 +143,8 @@ export class PinService {
   }
 
   /**
-   * Call it before the cache evicts packs, so that it may take `allowedBytes`. The cache cannot evict the packs of a
-   * running download. So weak downloads end if the pins alone take too much.
+   * Call it before the cache is shrunk to `allowedBytes`. The cache cannot evict the packs of a running download. So
+   * weak downloads end if the pins alone take too much.
    */
   async makeRoom(allowedBytes: number): Promise<void> {
     if (totalBytesOf(unionOf(this.#reservations())) <= allowedBytes) return;

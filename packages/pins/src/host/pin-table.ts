@@ -46,7 +46,7 @@ export function keyOfPin({ owner, requester, image, manifest }: PinName & Pick<P
   return `${owner} ${requester} ${manifest} ${image}`;
 }
 
-/** The pin that a reason of the cache stands for. Undefined for other reasons, and for pins of a later version. */
+/** Decodes a `reason` of `PackCache.pin`. Undefined for other reasons, and for pins of a later version. */
 export function pinOfReason(reason: string): Pin | undefined {
   return reason.startsWith(REASON_PREFIX) ? tryJson(pinSchema, reason.slice(REASON_PREFIX.length)) : undefined;
 }

@@ -1,7 +1,7 @@
 /**
- * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder: Glance's
- * file and its raw image, each with its record and its chunks. The public chunks belong to base images. All copies on a
- * host share them, and they stay when Glance deletes the base image.
+ * The work of the pin of a shelved snapshot. A copy is what an unshelve reads, so that it works without a seeder:
+ * Glance's file and its raw image, each with its record and its chunks. The public chunks belong to base images. All
+ * copies on a host share them, and they stay when Glance deletes the base image.
  */
 import { imageKeyOf } from '@quarry/content';
 import type { Manifest, PackId, PackReference } from '@quarry/content';

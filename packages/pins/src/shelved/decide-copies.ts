@@ -1,8 +1,9 @@
 /**
- * Decides which host keeps which shelved snapshot. Pure. It goes through all wanted copies, the most valuable first. Each
- * stays where it is if it still fits there, and else looks for another host. Laws:
+ * Decides which host keeps which shelved snapshot. Pure. It goes through all wanted copies, the most valuable first.
+ * Each stays where it is if it still fits there, and else looks for another host. Laws:
  * - The copies that stay or arrive fit into the room of their host.
- * - A copy begins only if a compute host can send it or a seeder has read it for that, and only in the snapshot's group.
+ * - A copy begins only if a compute host can send it or a seeder has read it for that, and only in the snapshot's
+ *   group.
  * - The last source of a snapshot that moves stays until the new copy is complete.
  */
 import type { PeerId } from '@quarry/content';

@@ -1,6 +1,6 @@
 /**
- * The loop that moves the hosts towards `decideCopies`. Each seeder pins a shelved snapshot on the host that has offered
- * it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
+ * The loop that moves the hosts towards `decideCopies`. Each seeder pins a shelved snapshot on the host that has
+ * offered it, and one seeder decides all else. The hosts have the pins, so a seeder can take over at any time.
  */
 import { isOfImage } from '@quarry/content';
 import type { ImageKey, ImageRecord, ImageRef, PeerId } from '@quarry/content';

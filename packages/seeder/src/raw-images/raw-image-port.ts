@@ -25,8 +25,8 @@ export interface RawImageMaker {
   /** Resolves when the current attempt for this image has ended. */
   attempted(ref: ImageRef): Promise<void>;
   /**
-   * Call it before an image is cut. It waits for the raw image of the image's base image (see `waitsFor`). A snapshot
-   * that is cut earlier shares no chunk with a compressed base image, so each host would get all of it from the seeder.
+   * Call it before an image is cut. It waits until the base image has its raw image (see `waitsFor`). A snapshot that
+   * is cut earlier shares no chunk with a compressed base image, so each host would get all of it from the seeder.
    * Rejects only with the signal's reason.
    */
   awaitBaseImage(image: OriginImage, options: AbortOptions): Promise<void>;
@@ -40,6 +40,6 @@ export interface RawImageMaker {
    * be evicted.
    */
   makeRoom(imageBytes: number, ownership: Ownership): Promise<number>;
-  /** Sets the function that is called for a raw image of the operator, if the raw images of users free too little. */
+  /** Sets the function that makes room for a raw image of the operator if evicting those of users frees too little. */
   onNoRoom(evict: EvictImages): void;
 }

@@ -59,7 +59,7 @@ export class RawImageTask {
   #keepers = 0;
   /** Set from `make` until an attempt needs no retry. */
   #wanted: { readonly mayFetch: boolean } | undefined;
-  /** Stays after a loss of chunks, so that the others need not be cached again. */
+  /** Stays after a loss of chunks, so that the remaining chunks are not evicted. */
   #rawImageReference: PackReference | undefined;
   /** Number of failures and losses. */
   #setbacks = 0;

@@ -5,7 +5,8 @@
  * that has uploaded the image, or its own cut of the bytes in Glance. For the last two it compares the whole image with
  * Glance's hash, once for the cluster.
  *
- * A signature needs no room. The seeder reads the chunks that it lacks from hosts into memory (`host-reads.ts`).
+ * The offer of a snapshot needs no room in the cache. If its chunks do not fit, the seeder reads them from hosts into
+ * memory (`host-reads.ts`).
  *
  * After a new cluster key, each old record on a host is an offer. If it names public packs that this seeder has not
  * made, the seeder cuts the offered bytes itself (`cut-offer.ts`). If a host still reads the manifest of a lost seeder,

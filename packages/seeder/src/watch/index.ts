@@ -1,9 +1,9 @@
 /**
- * Follows the image store, and answers the hosts that wait for an image or offer one. Start at `watcher.ts`.
+ * Follows Glance's list of images, and answers the hosts that wait for an image or offer one. Start at `watcher.ts`.
  *
  * A seeder keeps all chunks of a public image. Of a private one it keeps only the record, the manifests and the
- * descriptors (`served-images.ts`). `decide-demand.ts` decides whether it may read the store. What it reads there for a
- * waiting host stays until a host has it (`deliveries.ts`).
+ * descriptors, and its chunks can be evicted (`served-images.ts`). `decide-demand.ts` decides whether it may read the
+ * store. What it reads there for a waiting host stays until a host has it (`deliveries.ts`).
  *
  * Hosts keep a private image only while a seeder renews its lease. The seeder refuses only what Glance confirms as
  * deleted (`lease-answers.ts`). So a deletion needs no state on other hosts, and a tombstone only makes it quicker.

@@ -106,7 +106,7 @@ export class FetchTable {
     return false;
   }
 
-  /** Records cached chunks, and returns the fetches that lacked them. Uncached fetches still need the bytes. */
+  /** Records cached chunks, and returns the fetches that lacked them. A fetch into memory still needs the bytes. */
   arrived(pack: PackId, want: PieceWant, from: Provenance): RunningFetch[] {
     const served = [...this.all].filter((fetch) => !fetch.isUncached && fetch.lacking(pack, want) !== 0);
     creditOnce(served, pack, want, from);

@@ -69,7 +69,7 @@ export class RunningFetch {
     return sumOf(this.#bytes) === this.#wantedBytes;
   }
 
-  /** Chunks of the origin need the cache. */
+  /** Whether the fetch can read the origin. A fetch into memory cannot, because those chunks go through the cache. */
   get hasOrigin(): boolean {
     return this.options.origin !== undefined && this.originFailure === undefined && !this.isUncached;
   }
