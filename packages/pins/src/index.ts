@@ -28,7 +28,7 @@ export { openPins } from './open-pins.ts';
 export { nameOfPin, pinOwners } from './pin.ts';
 export type { PinOwner, PinState, PinStatus, WantedPin } from './pin.ts';
 export type { RequestPins } from './pin-calls.ts';
-export type { Moves } from './shelved/find-moves.ts';
+export type { HostStates, Moves } from './shelved/find-moves.ts';
 export { isOnHosts } from './shelved/is-on-hosts.ts';
 export { createReadiness, type Readiness, type SnapshotForm } from './shelved/readiness.ts';
 export { ShelvedCopies } from './shelved/shelved-copies.ts';

@@ -255,6 +255,8 @@ export interface DrainSummary {
   readonly isWaiting: boolean;
   /** The snapshots for which a seeder or another host still needs this host. */
   readonly movingCopies: readonly string[];
+  /** Whether the seeder has just started, and moves no copies while absent hosts may still return. */
+  readonly isAwaitingHosts: boolean;
   /** The shelved snapshots that cannot move now. */
   readonly stayingCopies: readonly string[];
   /** Whether these stay because no seeder answers. Otherwise no other host can take them. */

@@ -133,7 +133,8 @@ export function connectShelved(parts: ShelvedParts, lifecycle: Lifecycle): Shelv
         return true;
       });
       // The answer names only snapshots that the asking host has reported or uploaded.
-      cluster.memberReports.provide('moves', (_, { peer }) => copies?.movesFrom(peer), { isForAll: true });
+      const reportMoves = (host: PeerId) => copies && { ...copies.movesFrom(host), ...copies.hostStates() };
+      cluster.memberReports.provide('moves', (_, { peer }) => reportMoves(peer), { isForAll: true });
       const running = copies.run(lifecycle);
       lifecycle.onClose('the copies of shelved snapshots', () => running);
     },

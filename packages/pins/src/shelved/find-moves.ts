@@ -22,6 +22,14 @@ export interface Moves {
   readonly unplaced: readonly ImageRef[];
 }
 
+/** What a host that is being drained must know about the others. */
+export interface HostStates {
+  /** The hosts that are about to leave. What they have is no lasting copy. */
+  readonly drainedHosts: readonly PeerId[];
+  /** The opposite of `Decision.hasSeenHosts`. */
+  readonly isAwaitingHosts: boolean;
+}
+
 export function decisionOf(
   snapshots: readonly KnownSnapshot[],
   changes: readonly CopyChange<KnownSnapshot>[],

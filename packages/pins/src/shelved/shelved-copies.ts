@@ -10,7 +10,7 @@ import type { Holder } from '../groups.ts';
 import type { PinRequest, ShelvedOn } from '../pin.ts';
 import { sleepUnlessAborted } from '../sleep-unless-aborted.ts';
 import { decideCopies } from './decide-copies.ts';
-import { decisionOf, findMoves, type Decision, type Moves } from './find-moves.ts';
+import { decisionOf, findMoves, type Decision, type HostStates, type Moves } from './find-moves.ts';
 import type { Unready } from './forecast.ts';
 import { findKnownSnapshots, wantedPinOf, type KnownSnapshotsDeps } from './known-snapshots.ts';
 import { holdersIn, roomOf, type KnownSnapshot } from './listed-pins.ts';
@@ -134,9 +134,15 @@ export class ShelvedCopies {
   movesFrom(host: PeerId): Moves {
     const listing = this.#listings.findOrAdd(host);
     listing.dueAtMs = -Infinity;
+    listing.isVacating = true; // another drain can end before that round
     const unpinned = this.#offers.values().filter((offer) => offer.host === host && !offer.isPinned);
     const offered = unpinned.flatMap(({ image }) => (this.#deps.describe(image) ? image : []));
     return findMoves(this.#decision, listing, offered);
+  }
+
+  hostStates(): HostStates {
+    const drainedHosts = this.#listings.all().flatMap(({ host, isVacating }) => (isVacating ? host.peer : []));
+    return { drainedHosts, isAwaitingHosts: !this.#hasSeenHosts() };
   }
 
   /** Takes a refusal that the seeder that decides has got. */

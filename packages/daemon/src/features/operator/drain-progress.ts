@@ -1,9 +1,9 @@
 /** Reports the progress of a drain. This host copies nothing: the seeder that decides moves the copies of snapshots. */
 import { asImage, imageKeyOf, isRawImage, isOwnRecord, publicDomain } from '@quarry/content';
-import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, Signer } from '@quarry/content';
+import type { ImageCatalog, ImageRecord, ImageRef, PackId, PackCache, PeerId, Signer } from '@quarry/content';
 import { isTrusted, type Trust } from '@quarry/download';
 import type { LazyFiles } from '@quarry/files';
-import { findUncopied, type Moves, type PinService } from '@quarry/pins';
+import { findUncopied, type HostStates, type Moves, type PinService } from '@quarry/pins';
 import type { Abortable, Logger } from '@quarry/runtime';
 import { textAs } from '@quarry/runtime/schema';
 import * as v from 'valibot';
@@ -26,21 +26,27 @@ export interface DrainDeps {
   readonly logger: Logger;
 }
 
-type CopyProgress = Pick<DrainSummary, 'movingCopies' | 'stayingCopies' | 'isSeederMissing'>;
+type CopyProgress = Pick<DrainSummary, 'movingCopies' | 'stayingCopies' | 'isSeederMissing'> & HostStates;
 
 const images = v.array(textAs<ImageRef>());
-const movesSchema = v.object({ moving: images, unplaced: images });
+const movesSchema = v.object({
+  moving: images,
+  unplaced: images,
+  drainedHosts: v.array(textAs<PeerId>()),
+  isAwaitingHosts: v.boolean(),
+});
+const UNKNOWN_HOSTS: HostStates = { drainedHosts: [], isAwaitingHosts: false };
 
 export async function readDrainProgress(deps: DrainDeps, options: Abortable): Promise<DrainSummary> {
   const isSeeder = deps.self.role === 'seeder';
-  const copies = isSeeder
-    ? { movingCopies: [], stayingCopies: [], isSeederMissing: false }
+  const { drainedHosts, ...copies } = isSeeder
+    ? { movingCopies: [], stayingCopies: [], isSeederMissing: false, ...UNKNOWN_HOSTS }
     : await readCopyProgress(deps, options);
   const lazyFiles = await deps.lazyFiles.list(options);
   const requesters = deps.pins.list().flatMap(({ owner, requester }) => (owner === 'lazy' ? requester : []));
   const isWaiting = copies.movingCopies.length > 0 || lazyFiles.length > 0;
-  const sole = isWaiting ? [] : (await findSoleImages(deps, options)).images.map(({ image }) => image);
-  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingCopies, ...sole])];
+  const sole = isWaiting ? [] : (await findSoleImages(deps, { ...options, drainedHosts })).images;
+  const onlyInGlance = isWaiting ? [] : [...new Set([...copies.stayingCopies, ...sole.map(({ image }) => image)])];
   return {
     isWaiting,
     ...copies,
@@ -53,15 +59,19 @@ export async function readDrainProgress(deps: DrainDeps, options: Abortable): Pr
 
 /**
  * The images of which only this host has some chunks. On a node only private chunks count, because the seeders keep the
- * public ones. Raw images do not count, because a seeder can make them again.
+ * public ones. Raw images do not count, because a seeder can make them again. Nor do the copies on `drainedHosts`.
  */
-export async function findSoleImages(deps: DrainDeps, { signal }: Abortable): Promise<AffectedImages> {
+export async function findSoleImages(
+  deps: DrainDeps,
+  { signal, drainedHosts = [] }: Abortable & { readonly drainedHosts?: readonly PeerId[] },
+): Promise<AffectedImages> {
   const { swarm, cache, catalog, logger } = deps;
   const isCounted = (pack: PackId): boolean => deps.self.role === 'seeder' || cache.access(pack)?.kind !== 'open';
   const own = [...cache.inventory({ skipsEmpty: true })].filter(({ pack }) => isCounted(pack));
   const chunks = new Map(own.map(({ pack, present }) => [pack, present]));
   // A tracker that is no seeder could invent what other hosts have.
-  const hosts = swarm.tracker()?.isTrusted ? swarm.members().map(({ peer }) => peer) : [];
+  const members = swarm.tracker()?.isTrusted ? swarm.members() : [];
+  const hosts = members.map(({ peer }) => peer).filter((peer) => !drainedHosts.includes(peer));
   const sole = await findUncopied(swarm.holdings, { chunks, hosts }, { signal }).catch((error: unknown) => {
     signal.throwIfAborted();
     logger.info('the tracker did not list the chunks of other hosts', { error });
@@ -76,14 +86,19 @@ async function readCopyProgress(deps: DrainDeps, options: Abortable): Promise<Co
   const uploads = await findUploadsInWork(deps, options);
   const moves = await requestMoves(deps, options);
   const pinned = deps.pins.imagesOf('shelve');
-  if (!moves) return { movingCopies: uploads, stayingCopies: [...pinned], isSeederMissing: pinned.size > 0 };
-  const leaving = pinned.difference(new Set(moves.unplaced));
-  const movingCopies = [...new Set([...uploads, ...leaving, ...moves.moving])];
-  return { movingCopies, stayingCopies: moves.unplaced, isSeederMissing: false };
+  if (!moves)
+    return { movingCopies: uploads, stayingCopies: [...pinned], isSeederMissing: pinned.size > 0, ...UNKNOWN_HOSTS };
+  const { moving, unplaced, ...hostStates } = moves;
+  const leaving = pinned.difference(new Set(unplaced));
+  const movingCopies = [...new Set([...uploads, ...leaving, ...moving])];
+  return { movingCopies, stayingCopies: unplaced, isSeederMissing: false, ...hostStates };
 }
 
 /** Undefined if no seeder decides on the copies now, or if it does not answer. */
-async function requestMoves({ swarm, logger }: DrainDeps, { signal }: Abortable): Promise<Moves | undefined> {
+async function requestMoves(
+  { swarm, logger }: DrainDeps,
+  { signal }: Abortable,
+): Promise<(Moves & HostStates) | undefined> {
   const tracker = swarm.tracker();
   if (!tracker?.isTrusted) return undefined;
   try {

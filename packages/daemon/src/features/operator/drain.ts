@@ -49,9 +49,11 @@ export function addDrain(cli: Cli): void {
   );
 }
 
-function waitingLine({ lazyFiles, movingCopies }: DrainSummary): string {
+function waitingLine({ lazyFiles, movingCopies, isAwaitingHosts }: DrainSummary): string {
   if (lazyFiles.length > 0) return `Waiting for lazy files: ${lazyFileLines(lazyFiles).join('; ')}`;
-  return `Waiting for ${counted(movingCopies.length, 'snapshot')} to move to other hosts.`;
+  const line = `Waiting for ${counted(movingCopies.length, 'snapshot')} to move to other hosts.`;
+  if (!isAwaitingHosts) return line;
+  return `${line} The seeder has just started, and waits up to 10 minutes for absent hosts.`;
 }
 
 function drainText(summary: DrainSummary): string {

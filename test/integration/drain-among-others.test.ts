@@ -1,0 +1,51 @@
+// What `quarry drain` says while other hosts are drained too, or are absent.
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { hasSigned } from './support/gateway-node.ts';
+import { runOn, startSite, type NamedHost, type Site } from './support/named-hosts.ts';
+import { until } from './support/until.ts';
+
+async function startTwoHosts() {
+  const site = await startSite();
+  onTestFinished(() => site.stop());
+  const [c1, c2] = await Promise.all([site.add('c1'), site.add('c2')]);
+  await runOn(site.seeder, 'hosts', 'approve', 'c1', 'c2', '--yes');
+  return { site, c1, c2 };
+}
+
+async function awaitReturn(site: Site, { id, client }: NamedHost): Promise<void> {
+  await until(async () => (await site.list()).some(({ peer, isConnected }) => peer === id && isConnected));
+  await until(async () => (await client.call(showStatus)).tracker?.isFallback === false);
+}
+
+test('names an image whose only other copy is on a host that is drained too', async () => {
+  const { site, c1, c2 } = await startTwoHosts();
+  const restartSeeder = async (whileOff?: () => Promise<void>): Promise<void> => {
+    await site.seeder.kill('SIGTERM');
+    await whileOff?.();
+    await site.seeder.start(['--shelved-copies', '0']);
+    await Promise.all([c1, c2].map((host) => awaitReturn(site, host)));
+  };
+  await restartSeeder();
+  const image = await site.upload(c1);
+  await hasSigned(c1, [image]);
+  await runOn(site.seeder, 'prefetch', image, '--hosts', 'c1,c2');
+  await restartSeeder(() => rm(join(site.seeder.directory, 'cache'), { recursive: true }));
+
+  await until(async () => (await runOn(c1, 'drain', '--yes')).includes('No image depends on its cache'));
+  expect(await runOn(c2, 'drain', '--yes')).toContain(image);
+  expect(await runOn(c1, 'drain', '--yes')).toContain(image);
+});
+
+test('says that a seeder which has just started waits for absent hosts', async () => {
+  const { site, c1, c2 } = await startTwoHosts();
+  await site.shelve(c1);
+  await site.powerOff(c2);
+  await site.seeder.kill('SIGTERM');
+  await site.seeder.start();
+  await awaitReturn(site, c1);
+
+  expect(await runOn(c1, 'drain', '--yes', '--no-wait')).toContain('waits up to 10 minutes for absent hosts');
+});
