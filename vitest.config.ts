@@ -48,7 +48,7 @@ const slow = [
   'packages/download/test/images/storms.test.ts',
   'packages/runtime/test/{read-over-http,thread-pool}.test.ts',
   'packages/pins/test/shelved.test.ts',
-  'test/{dedup/*,threaded-ingest,transfer-threads}.test.ts',
+  'test/{changing-cloud,dedup/*,threaded-ingest,transfer-threads}.test.ts',
   'packages/daemon/test/{cli/log,program/read-only,damaged-state,newer-data}.test.ts',
   'packages/daemon/test/{program/process-exit,features/nova/whole-base-file}.test.ts',
   'packages/dedup/test/{compact/compact-files,scan/scan-images}.test.ts',

@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { hostAuthoritiesWith, messageOf, requestOverHttp } from '@quarry/runtime';
+import { messageOf, requestOverHttp, secureContextOf } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import { NovaError } from './nova-error.ts';
 
@@ -66,7 +66,9 @@ export function createNovaApi({ url, caFile }: Endpoint): NovaApi {
   const base = url.replace(/\/+$/, '');
   const get = async (path: string, headers: Readonly<Record<string, string>>, { signal }: AbortOptions) => {
     try {
-      const tls = caFile && base.startsWith('https:') ? { ca: hostAuthoritiesWith(caFile) } : undefined;
+      const tls = base.startsWith('https:')
+        ? { secureContext: secureContextOf({ caFile, includesHost: true }) }
+        : undefined;
       const { status, body } = await requestOverHttp(`${base}${path}`, { headers, tls, signal });
       return { status, body: await text(body) };
     } catch (cause) {
@@ -111,16 +113,14 @@ const NOVA_PORT = '8774';
 
 /**
  * Looks for the Nova API on the host of Glance: at its usual port, and at the path that DevStack gives it. The daemon
- * sends tokens there, so no other host is tried. Undefined if neither answers as Nova within the signal's time.
+ * sends tokens there, so no other host is tried.
+ * @throws AggregateError with the error of each address, if neither answers as Nova within the signal's time
  */
-export async function findNovaUrl(
-  { url: glanceUrl, caFile }: Endpoint,
-  options: AbortOptions,
-): Promise<string | undefined> {
+export async function findNovaUrl({ url: glanceUrl, caFile }: Endpoint, options: AbortOptions): Promise<string> {
   const atPort = Object.assign(new URL('/v2.1', glanceUrl), { port: NOVA_PORT });
   const finding = [atPort, new URL('/compute/v2.1', glanceUrl)].map(async ({ href: url }) => {
     await createNovaApi({ url, caFile }).check(options);
     return url;
   });
-  return await Promise.any(finding).catch(() => undefined); // no guess was right
+  return await Promise.any(finding);
 }

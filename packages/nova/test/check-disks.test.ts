@@ -49,7 +49,7 @@ test('the Nova API is found on the host of Glance only if it answers as Nova', a
   const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   expect(await findNovaUrl({ url: `${origin}/image` }, {})).toBe(`${origin}/compute/v2.1`);
   id = 'v3.14';
-  expect(await findNovaUrl({ url: `${origin}/image` }, {})).toBeUndefined();
+  await expect(findNovaUrl({ url: `${origin}/image` }, {})).rejects.toThrow(AggregateError);
 });
 
 test.for([

@@ -44,8 +44,8 @@ export interface GlanceOriginOptions {
   /** Endpoint of Glance, with or without `/v2`: `http://controller:9292`. */
   readonly url: string;
   readonly idleTimeoutMs?: number;
-  /** Certificate authorities (PEM) for Glance. Default: those of the system. */
-  readonly ca?: string | undefined;
+  /** File or directory with the certificate authorities of Glance. Default: those of the host. */
+  readonly caFile?: string | undefined;
   /**
    * Maximum number of bytes that `open` reads and discards to reach an offset, if the store has no ranges (Ceph, Swift,
    * S3).
@@ -60,7 +60,7 @@ export interface GlanceOriginOptions {
 export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: GlanceOriginOptions): GlanceOrigin {
   const { idleTimeoutMs = originDefaults.idleTimeoutMs, maxDiscardBytes = originDefaults.maxDiscardBytes } = options;
   const kind = 'glance';
-  const client = createHttpClient(options.url.replace(/\/v2\/*$/, ''), { ca: options.ca });
+  const client = createHttpClient(options.url.replace(/\/v2\/*$/, ''), { caFile: options.caFile });
   const scope = createCallScope(clock, idleTimeoutMs, kind);
   const ranges = createRangeMemory();
 

@@ -1,7 +1,7 @@
 import { isIP } from 'node:net';
 import type { Readable } from 'node:stream';
-import { errorCode, loadUndici, readOverHttp, trustHostAuthorities } from '@quarry/runtime';
-import type { Agent, Dispatcher } from 'undici';
+import { errorCode, loadUndici, readOverHttp, secureContextOf } from '@quarry/runtime';
+import type { Agent, buildConnector, Dispatcher } from 'undici';
 import type { Call } from './call-scope.ts';
 import { originDefaults, OriginError, type OriginErrorCode } from './options.ts';
 
@@ -42,15 +42,15 @@ const MIN_OWN_CONNECTION_BYTES = 2 ** 20;
 const TLS_ERROR = /CERT|TLS|SSL|SELF_SIGNED|UNABLE_TO/;
 
 interface HttpClientOptions {
-  /** Certificate authorities (PEM) instead of those of the system. */
-  readonly ca?: string | undefined;
+  /** See `secureContextOf`. */
+  readonly caFile?: string | undefined;
 }
 
 /**
  * HTTP/1.1 client for one origin, without retries. It follows no redirects, because requests carry tokens.
  * The number of connections is not limited: a request that waits for a connection would look like a silent origin.
  */
-export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}): HttpClient {
+export function createHttpClient(baseUrl: string, { caFile }: HttpClientOptions = {}): HttpClient {
   const base = parseBaseUrl(baseUrl);
   const prefix = base.pathname.replace(/\/+$/, '');
   // The call measures idle times with its own clock.
@@ -59,7 +59,6 @@ export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}
     bodyTimeout: 0,
     allowH2: false,
     keepAliveTimeout: 4_000,
-    ...(ca !== undefined && { connect: { ca } }),
   };
   const closing = new AbortController();
   let agent: Agent | undefined;
@@ -69,7 +68,6 @@ export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}
     const undici = await loadUndici();
     const path = prefix + request.path;
     const isTls = base.protocol === 'https:';
-    if (isTls && ca === undefined) trustHostAuthorities();
     const isNotHttp = (cause: unknown): boolean =>
       cause instanceof undici.errors.HTTPParserError || cause instanceof undici.errors.HeadersOverflowError;
     const ending = new AbortController();
@@ -82,7 +80,7 @@ export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}
         const requested = readOverHttp({
           host,
           port: Number(base.port) || (isTls ? 443 : 80),
-          tls: isTls ? { servername: isIP(host) ? '' : host, ...(ca !== undefined && { ca }) } : undefined,
+          tls: isTls ? { servername: isIP(host) ? '' : host, secureContext: secureContextOf({ caFile }) } : undefined,
           path,
           headers: Object.entries({ host: base.host, ...headers }).flat(),
           signal: AbortSignal.any([ending.signal, closing.signal]),
@@ -90,7 +88,9 @@ export function createHttpClient(baseUrl: string, { ca }: HttpClientOptions = {}
         const answer = await call.wait(requested, what);
         if (answer) return responseOf(answer.status, headersOf(answer.rawHeaders), answer.body, exchange);
       }
-      agent ??= new undici.Agent(options);
+      const connect: buildConnector.connector = (...call) =>
+        undici.buildConnector({ allowH2: false, secureContext: secureContextOf({ caFile }) })(...call);
+      agent ??= new undici.Agent({ ...options, ...(isTls && { connect }) });
       const sent = agent.request({
         origin: base.origin,
         method,

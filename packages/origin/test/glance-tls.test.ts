@@ -1,6 +1,6 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import https from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -52,8 +52,8 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
   });
 
   test('Glance is asked where the host or the caller trusts its certificate, and not otherwise', async () => {
-    const request = async (authorities: string | undefined): Promise<unknown> => {
-      const origin = createGlanceOrigin({ clock: systemClock }, { url, ca: authorities });
+    const request = async (caFile: string): Promise<unknown> => {
+      const origin = createGlanceOrigin({ clock: systemClock }, { url, caFile });
       try {
         return await origin.describe(imageRef(ID));
       } finally {
@@ -61,9 +61,10 @@ describeWith(['openssl'], 'a Glance behind TLS', () => {
       }
     };
     const known = { ref: ID, imageBytes: 5 };
-    expect(await request(ca)).toMatchObject(known);
-    await expect(request(rootCertificates[0])).rejects.toMatchObject({ code: 'ORIGIN_UNAVAILABLE' });
-    // OpenSSL reads the authorities of the host from this file, once in a process.
+    expect(await request(join(directory, 'certificate.pem'))).toMatchObject(known);
+    writeFileSync(join(directory, 'other.pem'), rootCertificates[0] ?? '');
+    await expect(request(join(directory, 'other.pem'))).rejects.toMatchObject({ code: 'ORIGIN_UNAVAILABLE' });
+    // OpenSSL reads the authorities of the host from this file.
     const env = { ...process.env, SSL_CERT_FILE: join(directory, 'certificate.pem') };
     const script = `
       import { systemClock } from '@quarry/runtime';

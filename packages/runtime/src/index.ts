@@ -22,7 +22,7 @@ export {
 } from './files.ts';
 export type { FileHole, FileRange } from './files.ts';
 export { inForeignDirectory } from './foreign-directory.ts';
-export { hostAuthoritiesWith, readAuthorities, trustHostAuthorities } from './host-authorities.ts';
+export { isCertificateError, readAuthorities, secureContextOf } from './host-authorities.ts';
 export { decompressed, isCompression } from './decompressed.ts';
 export { moveToFront } from './move-to-front.ts';
 export { withShortStrings } from './short-strings.ts';

@@ -3,15 +3,15 @@ import process from 'node:process';
 import type { Readable } from 'node:stream';
 import type { ConnectionOptions } from 'node:tls';
 import type Undici from 'undici';
-import { trustHostAuthorities } from './host-authorities.ts';
+import { secureContextOf } from './host-authorities.ts';
 
 export interface HttpRequestOptions {
   /** Default: GET. */
   readonly method?: 'GET' | 'OPTIONS';
   /** By name, or as name, value, name, value, … */
   readonly headers?: Record<string, string> | string[];
-  /** Without `ca`, the authorities of the host are trusted. */
-  readonly tls?: Pick<ConnectionOptions, 'ca' | 'servername' | 'rejectUnauthorized'> | undefined;
+  /** Without `secureContext`, the authorities of the host are trusted. */
+  readonly tls?: Pick<ConnectionOptions, 'secureContext' | 'servername' | 'rejectUnauthorized'> | undefined;
   readonly lookup?: LookupFunction | undefined;
   readonly maxHeaderBytes?: number;
   /** Ends the request, also in the middle of the body. There is no other time limit. */
@@ -50,14 +50,14 @@ export async function requestOverHttp(url: URL | string, options: HttpRequestOpt
   const { origin, protocol, pathname, search } = new URL(url);
   const { Client } = await loadUndici();
   signal?.throwIfAborted();
-  if (protocol === 'https:' && tls?.ca === undefined) trustHostAuthorities();
+  const secure = protocol === 'https:' && { ...tls, secureContext: tls?.secureContext ?? secureContextOf({}) };
   const client = new Client(origin, {
     headersTimeout: 0,
     bodyTimeout: 0,
     allowH2: false,
     ...(maxHeaderBytes !== undefined && { maxHeaderSize: maxHeaderBytes }),
     // undici itself would notice the signal only after it has connected.
-    connect: { ...tls, timeout: 0, ...(lookup && { lookup }), ...(signal && { signal }) },
+    connect: { ...secure, timeout: 0, ...(lookup && { lookup }), ...(signal && { signal }) },
   });
   if (onConnect) client.once('connect', onConnect);
   const close = (): void => void client.destroy().catch(() => {}); // the request has ended

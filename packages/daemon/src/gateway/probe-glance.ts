@@ -1,5 +1,5 @@
 import { text } from 'node:stream/consumers';
-import { errorCode, messageOf, readAuthorities, requestOverHttp, within, type Clock } from '@quarry/runtime';
+import { errorCode, messageOf, requestOverHttp, secureContextOf, within, type Clock } from '@quarry/runtime';
 import type { AbortOptions } from '@quarry/runtime';
 import type { PassingSettings } from '../common/standby-protocol.ts';
 
@@ -13,7 +13,7 @@ export async function probeGlance(
 ): Promise<string | undefined> {
   const describe = (why: string): string => `no Glance answers at ${glance} (${why})`;
   try {
-    const tls = caFile === '' ? undefined : { ca: readAuthorities(caFile) };
+    const tls = caFile === '' ? undefined : { secureContext: secureContextOf({ caFile }) };
     const get = (path: string) =>
       within(clock, ANSWER_MS, signal, async (options) => {
         const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { tls, ...options });

@@ -1,4 +1,3 @@
-import { trustHostAuthorities } from '@quarry/runtime';
 import type { Clock, Lifecycle, Logger } from '@quarry/runtime';
 import type { Config } from '../config/config.ts';
 import { version } from '../version.ts';
@@ -27,7 +26,6 @@ export async function openTraceExport(
 ): Promise<TraceExport | undefined> {
   if (tracing.endpoint === '') return undefined;
   const { createTraceExport } = await import('./trace-export.ts');
-  if (tracing.endpoint.startsWith('https:')) trustHostAuthorities();
   let warnedMs = -Infinity;
   const traces = createTraceExport({
     ...tracing,

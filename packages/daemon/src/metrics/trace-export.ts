@@ -12,7 +12,7 @@ import {
 } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
 import type { DownloadRecord } from '@quarry/download/records';
-import { createLookup, systemClock } from '@quarry/runtime';
+import { createLookup, secureContextOf, systemClock } from '@quarry/runtime';
 
 export interface TraceExport {
   /**
@@ -41,8 +41,9 @@ export function createTraceExport({ endpoint, ratio, resource, onLost }: TraceEx
   const url = URL.parse(endpoint); // the exporter reports an invalid one
   // While a name server hangs, each batch would start another lookup, and those of Glance would wait behind them.
   const lookup = url ? createLookup(systemClock, urlToHttpOptions(url).hostname ?? '') : undefined;
+  const tls = url?.protocol === 'https:' && { secureContext: secureContextOf({}) };
   // The exporter's own timeout only begins when it is connected.
-  const httpAgentOptions = { keepAlive: true, lookup, timeout: SEND_WITHIN_MS };
+  const httpAgentOptions = { keepAlive: true, lookup, timeout: SEND_WITHIN_MS, ...tls };
   const exporter = new OTLPTraceExporter({ url: endpoint, timeoutMillis: SEND_WITHIN_MS, httpAgentOptions });
   const provider = new TracerProvider({
     resource: resourceFromAttributes({ ...resource }),

@@ -29,13 +29,12 @@ type TokenSource = (refused?: string) => Promise<string>;
 
 /** Undefined if no credentials are configured. */
 function openKeystone(
-  { credentialsFile, idleTimeoutMs }: Config['origin'],
-  ca: string | undefined,
+  { credentialsFile, caFile, idleTimeoutMs }: Config['origin'],
   lifecycle: Lifecycle,
 ): KeystoneTokens | undefined {
   if (credentialsFile === '') return undefined;
   const read = () => readCredentials(credentialsFile, process.env);
-  const tokens = createKeystoneTokens({ clock: systemClock, read }, { ca, idleTimeoutMs });
+  const tokens = createKeystoneTokens({ clock: systemClock, read }, { caFile, idleTimeoutMs });
   lifecycle.onClose('Keystone', () => tokens.close());
   return tokens;
 }
@@ -62,7 +61,7 @@ export function openOrigin(
   readonly glance: GlanceOrigin | undefined;
   readonly token?: TokenSource | undefined;
 } {
-  const { kind, path, url, idleTimeoutMs } = config;
+  const { kind, path, url, caFile, idleTimeoutMs } = config;
   const deps = { clock: systemClock };
   const closed = <Opened extends Origin>(origin: Opened): Opened => {
     lifecycle.onClose(`the origin (${origin.kind})`, () => origin.close());
@@ -76,9 +75,9 @@ export function openOrigin(
       return { origin, glance: undefined };
     }
     case 'glance': {
-      const ca = authoritiesOf(config);
-      const token = tokenFrom(config, openKeystone(config, ca, lifecycle));
-      const glance = closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, ca }));
+      checkAuthorities(config);
+      const token = tokenFrom(config, openKeystone(config, lifecycle));
+      const glance = closed(createGlanceOrigin({ ...deps, token }, { url, idleTimeoutMs, caFile }));
       return { origin: glance, glance, token };
     }
   }
@@ -225,11 +224,11 @@ export function tokenFrom({ tokenFile }: Config['origin'], keystone?: KeystoneTo
   };
 }
 
-/** Authorities that vouch for Glance and Keystone; undefined: those of the system. */
-function authoritiesOf({ caFile }: Config['origin']): string | undefined {
-  if (caFile === '') return undefined;
+/** @throws ConfigError CONFIG_UNREADABLE */
+function checkAuthorities({ caFile }: Config['origin']): void {
+  if (caFile === '') return;
   try {
-    return readAuthorities(caFile);
+    readAuthorities(caFile);
   } catch (cause) {
     throw new ConfigError(
       'CONFIG_UNREADABLE',

@@ -7,10 +7,10 @@ import {
   createLookup,
   createStallWatch,
   errorCode,
+  isCertificateError,
   messageOf,
-  readAuthorities,
   readOverHttp,
-  trustHostAuthorities,
+  secureContextOf,
   type Clock,
 } from '@quarry/runtime';
 import type { DataRequest } from '@quarry/runtime';
@@ -26,8 +26,8 @@ export interface GlanceServer {
   readonly host: string;
   readonly port: number;
   readonly lookup: LookupFunction;
-  /** Undefined: without encryption. */
-  readonly tls: ConnectionOptions | undefined;
+  /** Returns the options for one new connection. Undefined: without encryption. */
+  readonly tls: (() => ConnectionOptions) | undefined;
   /** Adds the path of Glance's base URL to the path of a request. */
   readonly pathOf: (path: string) => string;
   readonly limits: Pick<GatewayNumbers, 'stallMs' | 'acceptMs' | 'answerMs' | 'maxHeaderBytes'>;
@@ -51,16 +51,18 @@ export function findGlance(
   const prefix = address.pathname.replace(/\/+$/, '');
   const isTls = address.protocol === 'https:';
   const host = address.hostname.replace(/^\[|\]$/g, '');
-  const ca = isTls && caFile !== undefined ? authoritiesIn(caFile) : undefined;
-  if (isTls && ca === undefined) trustHostAuthorities();
+  if (isTls) checkAuthorities(caFile);
+  // Named here: Node would take it from the Host header, which is the client's.
+  const servername = isIP(host) ? '' : host;
   return {
     ...deps,
     address,
     host,
     lookup: createLookup(deps.clock, host),
     port: Number(address.port) || (isTls ? 443 : 80),
-    // Named here: Node would take it from the Host header, which is the client's.
-    tls: isTls ? { rejectUnauthorized: true, ...(ca && { ca }), servername: isIP(host) ? '' : host } : undefined,
+    tls: isTls
+      ? () => ({ rejectUnauthorized: true, secureContext: secureContextOf({ caFile }), servername })
+      : undefined,
     pathOf: (path) => (path.startsWith('/') ? prefix + path : path),
   };
 }
@@ -107,7 +109,7 @@ async function whileAnswering<Answer>(
   try {
     return await send({
       lookup: glance.lookup,
-      tls: glance.tls,
+      tls: glance.tls?.(),
       headers: messageHeaders(rawHeaders, method, false, glance.address.host),
       signal,
       onConnect() {
@@ -120,7 +122,7 @@ async function whileAnswering<Answer>(
     signal.throwIfAborted();
     if (error instanceof Error && /^(HTTPParser|HeadersOverflow)Error$/.test(error.name))
       throw failed(glance, { method, isConnected }, 'GATEWAY_BAD_ANSWER', `${NOT_HTTP}: ${error.message}`, error);
-    const why = `is not reachable (${reasonOf(error as Error)}). ${LOOK_THERE}`;
+    const why = describeUnreachable(error as Error);
     throw failed(glance, { method, isConnected }, 'GATEWAY_GLANCE_UNREACHABLE', why, error);
   } finally {
     cancel();
@@ -143,6 +145,7 @@ export function sendRequest(
     let answered: IncomingMessage | undefined;
     const headers = messageHeaders(rawHeaders, method, body !== undefined, glance.address.host);
     const sent: ClientRequest = (tls ? https : http).request({
+      ...tls?.(),
       host: glance.host,
       port: glance.port,
       method,
@@ -198,7 +201,7 @@ export function sendRequest(
       const isNotHttp = errorCode(error)?.startsWith('HPE_') === true;
       const failure = isNotHttp
         ? fail('GATEWAY_BAD_ANSWER', `${NOT_HTTP}: ${error.message}`, error)
-        : fail('GATEWAY_GLANCE_UNREACHABLE', `is not reachable (${reasonOf(error)}). ${LOOK_THERE}`, error);
+        : fail('GATEWAY_GLANCE_UNREACHABLE', describeUnreachable(error), error);
       reject(sent.reusedSocket && isSafe && !isNotHttp ? new StaleConnection(failure) : failure);
     });
     sent.on('close', () => {
@@ -266,8 +269,10 @@ const REASONS: Readonly<Record<string, string>> = {
   UND_ERR_SOCKET: 'connection closed',
 };
 
-function reasonOf(error: Error): string {
-  return REASONS[errorCode(error) ?? ''] ?? error.message;
+function describeUnreachable(error: Error): string {
+  if (isCertificateError(error))
+    return `has a certificate that this host does not trust (${error.message}). Check its name and its dates, and add its authority to origin.caFile, or without that setting to this host`;
+  return `is not reachable (${REASONS[errorCode(error) ?? ''] ?? error.message}). ${LOOK_THERE}`;
 }
 
 function parseUrl(url: string): URL {
@@ -285,9 +290,9 @@ function parseUrl(url: string): URL {
   return parsed;
 }
 
-function authoritiesIn(caFile: string): string {
+function checkAuthorities(caFile: string | undefined): void {
   try {
-    return readAuthorities(caFile);
+    secureContextOf({ caFile });
   } catch (cause) {
     throw new GatewayError('GATEWAY_BAD_ADDRESS', `cannot read the certificates in ${caFile}: ${messageOf(cause)}`, {
       details: { caFile },

@@ -52,7 +52,6 @@ export function createUpstream({ clock }: { readonly clock: Clock }, options: Up
   const glance = findGlance(options, { clock, closing: closing.signal, limits });
   const Agent = glance.tls ? https.Agent : http.Agent;
   const common = {
-    ...glance.tls,
     lookup: glance.lookup,
     noDelay: true,
     highWaterMark: gatewayDefaults.socketBufferBytes,

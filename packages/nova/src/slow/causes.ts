@@ -1,6 +1,6 @@
 /** The causes of slow unshelves. Their names are the labels of a metric, and docs/troubleshooting.md lists them. */
 import type { SlowUnshelve } from '@quarry/download/records';
-import { codesOf, isCodedError, messageOf } from '@quarry/runtime';
+import { codesOf, isCertificateError, isCodedError, messageOf } from '@quarry/runtime';
 import type { NovaApi } from '../nova-api.ts';
 import type { PlacerStatus } from '../placer/placer.ts';
 
@@ -109,8 +109,6 @@ export function asErrorOfBaseImage(error: unknown): unknown {
   return slow.cause.startsWith('seeder-') ? new ObstacleError({ ...slow, reason, warns: undefined }) : error;
 }
 
-/** The codes of OpenSSL and Node.js for a certificate that is not trusted. */
-const CERTIFICATE_ERROR = /CERT|UNABLE_TO_VERIFY|INVALID_CA/;
 const UNAUTHORIZED = 401;
 const FORBIDDEN = 403;
 
@@ -122,7 +120,7 @@ export function slowByNovaError(error: unknown): SlowUnshelve {
   // A user can revoke or restrict her own token.
   if (status === UNAUTHORIZED) return slowBecause('nova-access', `${reason}: it rejects the token`, 'if-repeated');
   if (status !== undefined) return slowBecause('nova-url', reason, 'if-repeated');
-  if (codesOf(error).some((code) => CERTIFICATE_ERROR.test(code)))
+  if (isCertificateError(error))
     return slowBecause('nova-certificate', `this host does not trust the certificate of the Nova API: ${reason}`);
   return slowBecause('nova-url', reason);
 }

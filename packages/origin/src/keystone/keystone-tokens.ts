@@ -29,7 +29,7 @@ interface CachedToken {
  */
 export function createKeystoneTokens(
   { clock, read }: { readonly clock: Clock; readonly read: () => Promise<KeystoneCredentials> },
-  options: { readonly ca?: string | undefined; readonly idleTimeoutMs?: number } = {},
+  options: { readonly caFile?: string | undefined; readonly idleTimeoutMs?: number } = {},
 ): KeystoneTokens {
   const scope = createCallScope(clock, options.idleTimeoutMs ?? originDefaults.idleTimeoutMs, 'keystone');
   const clients = new Map<string, HttpClient>();
@@ -39,7 +39,7 @@ export function createKeystoneTokens(
   let refusal: { readonly identity: string; readonly untilMs: number; readonly error: OriginError } | undefined;
 
   const clientAt = (url: string): HttpClient => {
-    const client = clients.get(url) ?? createHttpClient(url, { ca: options.ca });
+    const client = clients.get(url) ?? createHttpClient(url, { caFile: options.caFile });
     clients.set(url, client);
     return client;
   };

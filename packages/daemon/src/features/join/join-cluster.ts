@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { groupByPeer } from '@quarry/network';
 import { findNovaUrl } from '@quarry/nova/host';
-import { codesOf, errorCode, makeDirectory, replaceFile, within } from '@quarry/runtime';
+import { codesOf, errorCode, isCertificateError, makeDirectory, messageOf, replaceFile, within } from '@quarry/runtime';
 import { parse, stringify } from 'smol-toml';
 import { CliError } from '../../cli/cli-error.ts';
 import type { GivenSettings, Session } from '../../cli/feature-cli.ts';
@@ -106,18 +106,22 @@ async function findNova({ clock, signal, terminal }: Session, config: Config): P
     throw new CliError('CLI_BAD_ARGUMENT', '--fast-unshelve needs the address of Glance: add --glance URL');
   if (novaSectionOf(config).url !== '') return {};
   const endpoint = { url: glance, caFile: config.origin.caFile };
-  // Each failure has the same remedy, which the error below names.
-  const url = await within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(endpoint, options)).catch(
-    () => undefined,
-  );
-  signal.throwIfAborted();
-  if (url === undefined)
-    throw new CliError(
-      'CLI_BAD_ARGUMENT',
-      `the Nova API does not answer on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1". Nothing was changed on this host`,
-    );
+  const finding = within(clock, FIND_NOVA_MS, signal, (options) => findNovaUrl(endpoint, options));
+  const url = await finding.catch((cause: unknown) => {
+    signal.throwIfAborted();
+    throw explainMissingNova(cause);
+  });
   terminal.note(`The Nova API is at ${url}.`);
   return { [novaKeyOf('url')]: url };
+}
+
+function explainMissingNova(cause: unknown): CliError {
+  const errors: readonly unknown[] = cause instanceof AggregateError ? cause.errors : [cause];
+  const message = errors.some(isCertificateError)
+    ? 'this host does not trust the certificate on the host of Glance. Check its name and its dates, and let this host trust its authority, or set origin.caFile'
+    : 'the Nova API does not answer on the host of Glance. Add --unshelve-nova URL, with the address that "openstack endpoint list --service nova" shows, up to "/v2.1"';
+  const details = { lines: errors.map(messageOf) };
+  return new CliError('CLI_BAD_ARGUMENT', `${message}. Nothing was changed on this host`, { details });
 }
 
 /** The daemon would send the tokens of the new cloud to the Nova of the old one. */

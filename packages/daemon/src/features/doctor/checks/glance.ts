@@ -1,5 +1,6 @@
 import { access, constants, readdir } from 'node:fs/promises';
-import { json } from 'node:stream/consumers';
+import { json, text } from 'node:stream/consumers';
+import type { SecureContext } from 'node:tls';
 import type { Finding } from '@quarry/summaries';
 import {
   requestOverHttp,
@@ -8,19 +9,32 @@ import {
   inForeignDirectory,
   isTimeout,
   messageOf,
-  readAuthorities,
+  secureContextOf,
   unlessAborted,
   within,
   type Abortable,
 } from '@quarry/runtime';
+import { ANY_ADDRESS } from '../../../common/nova-endpoint.ts';
+import { parseHostAndPort } from '../../../config/value-kind.ts';
 import { tokenFrom, withAuthorities } from '../../../node/image-sources.ts';
 import { findingsOf } from '../host.ts';
 import type { ExaminedHost } from '../host.ts';
 import { checkAccount, seesOtherProjects, type RequestGlance } from './signing.ts';
 
+type Tls = { readonly secureContext: SecureContext } | undefined;
+
+interface FrontPage {
+  readonly status: number;
+  readonly date: string | undefined;
+  /** The text of an error from the gateway. Glance and its proxies send theirs as HTML or JSON. */
+  readonly gatewayError?: string;
+}
+
 export type GlanceProbe =
   | { readonly kind: 'none' }
   | { readonly kind: 'silent'; readonly url: string; readonly why: string }
+  /** The gateway has answered with an error of its own, which Nova gets too. */
+  | { readonly kind: 'failed'; readonly status: number; readonly why: string }
   | {
       readonly kind: 'answered';
       readonly url: string;
@@ -36,21 +50,27 @@ export type GlanceProbe =
       readonly seesOthers?: boolean | undefined;
     };
 
-/** Requests the front page of Glance, and lists one image if there is a token. */
+/**
+ * Requests the front page of Glance as Nova does: through the gateway, if one listens on this host. Lists one image if
+ * this host has a token of its own.
+ */
 export async function describeGlance(host: ExaminedHost, { signal }: Abortable): Promise<GlanceProbe> {
   const { config, clock } = host;
   const url = config.gateway.glance || config.origin.url;
   if (url === '') return { kind: 'none' };
   try {
     const { caFile } = withAuthorities(config).origin;
-    const ca = caFile === '' ? undefined : readAuthorities(caFile);
+    const tls = url.startsWith('https:') ? { secureContext: secureContextOf({ caFile }) } : undefined;
     const beganMs = clock.now();
-    const { status, date } = await query(url.endsWith('/') ? url : `${url}/`, {}, ca, signal);
+    const { status, date, gatewayError } =
+      (await queryGateway(config.gateway, signal)) ??
+      (await query(url.endsWith('/') ? url : `${url}/`, {}, tls, signal));
+    if (gatewayError !== undefined) return { kind: 'failed', status, why: gatewayError };
     const tookMs = clock.now() - beganMs;
     const atMs = date === undefined ? Number.NaN : Date.parse(date);
     // the `Date` is rounded down to a second, so add half a second on average
     const clockAheadMs = Number.isNaN(atMs) ? undefined : clock.wallMs() - tookMs / 2 - (atMs + 500);
-    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, ca, signal)) };
+    return { kind: 'answered', url, status, tookMs, clockAheadMs, ...(await list(host, tls, signal)) };
   } catch (error) {
     signal.throwIfAborted();
     return { kind: 'silent', url, why: errorCode(error) ?? messageOf(error) };
@@ -60,6 +80,13 @@ export async function describeGlance(host: ExaminedHost, { signal }: Abortable):
 export function checkGlance(seen: GlanceProbe): readonly Finding[] {
   const { ok, warning, error } = findingsOf('glance');
   if (seen.kind === 'none') return [];
+  if (seen.kind === 'failed')
+    return [
+      error(
+        `the gateway answers Nova with HTTP ${seen.status}: ${seen.why}`,
+        'Nova gets no image and can upload none until this is repaired. Quarry needs no restart for that.',
+      ),
+    ];
   if (seen.kind === 'silent')
     return [
       error(
@@ -113,7 +140,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
 
 async function list(
   { config: { origin }, role }: ExaminedHost,
-  ca: string | undefined,
+  tls: Tls,
   signal: AbortSignal,
 ): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenTrouble' | 'seesOthers'>> {
   const none = { listStatus: undefined, tokenTrouble: undefined };
@@ -127,23 +154,45 @@ async function list(
   }
   const base = origin.url.replace(/\/$/, '');
   const headers = { 'x-auth-token': token };
-  const { status } = await query(`${base}/v2/images?limit=1`, headers, ca, signal);
+  const { status } = await query(`${base}/v2/images?limit=1`, headers, tls, signal);
   if (role !== 'seeder' || status !== 200) return { ...none, listStatus: status };
   const request: RequestGlance = async (path) => {
-    const answer = await requestOverHttp(`${base}${path}`, { headers, tls: { ca }, signal });
+    const answer = await requestOverHttp(`${base}${path}`, { headers, tls, signal });
     const body = answer.status === 200 ? await json(answer.body) : void answer.body.destroy();
     return { status: answer.status, body };
   };
   return { ...none, listStatus: status, seesOthers: await seesOtherProjects(request) };
 }
 
+/** Undefined if no gateway listens. The check `ports` reports that for a running node. */
+async function queryGateway(
+  { glance, listen }: ExaminedHost['config']['gateway'],
+  signal: AbortSignal,
+): Promise<FrontPage | undefined> {
+  const address = parseHostAndPort(listen);
+  if (glance === '' || !address?.port) return undefined;
+  const host = ANY_ADDRESS.has(address.host) ? 'localhost' : address.host;
+  const url = `http://${host.includes(':') ? `[${host}]` : host}:${address.port}/`;
+  try {
+    const { status, headers, body } = await requestOverHttp(url, { signal });
+    const page = { status, date: [headers.date].flat()[0] };
+    const isText = String(headers['content-type']).startsWith('text/plain');
+    if (status >= 500 && isText) return { ...page, gatewayError: (await text(body)).trim() };
+    body.destroy();
+    return page;
+  } catch (error) {
+    if (errorCode(error) === 'ECONNREFUSED') return undefined;
+    throw error;
+  }
+}
+
 async function query(
   url: string,
   headers: Readonly<Record<string, string>>,
-  ca: string | undefined,
+  tls: Tls,
   signal: AbortSignal,
-): Promise<{ readonly status: number; readonly date: string | undefined }> {
-  const answer = await requestOverHttp(url, { headers, tls: { ca }, signal });
+): Promise<FrontPage> {
+  const answer = await requestOverHttp(url, { headers, tls, signal });
   answer.body.destroy();
   return { status: answer.status, date: [answer.headers.date].flat()[0] };
 }

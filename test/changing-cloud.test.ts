@@ -1,0 +1,137 @@
+// Each client of OpenStack follows a new authority and a new address without a restart, as Nova does.
+import dns from 'node:dns';
+import { once } from 'node:events';
+import { appendFileSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Readable } from 'node:stream';
+import { buffer } from 'node:stream/consumers';
+import { imageRef } from '@quarry/content';
+import { createUpstream } from '@quarry/gateway';
+import { createNovaApi } from '@quarry/nova/host';
+import { createGlanceOrigin, createKeystoneTokens } from '@quarry/origin';
+import { systemClock as clock } from '@quarry/runtime';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { glanceId, glanceRecord } from '../packages/origin/test/support/glance-like.ts';
+import { describeWith } from './setup/describe-with.ts';
+import { API_NAME, makeAuthority, startTlsFront, type Authority } from './setup/tls-front.ts';
+
+const ID = glanceId(1);
+/** Large enough for a connection of its own. */
+const BYTES = Buffer.alloc(2 ** 20, 1);
+const TOKEN = { issued_at: '2027-01-01T00:00:00Z', expires_at: '2027-01-01T01:00:00Z' };
+
+/** One answer fits Glance, Keystone and Nova. No connection is kept, so each call meets the present proxy. */
+const api = createServer((request, response) => {
+  const record = { ...glanceRecord(ID, BYTES), token: TOKEN, version: { id: 'v2.1' } };
+  const body = request.url?.endsWith('/file') ? BYTES : Buffer.from(JSON.stringify(record));
+  const headers = { connection: 'close', 'content-length': body.length, 'x-subject-token': 'token' };
+  request.resume().once('end', () => response.writeHead(request.method === 'POST' ? 201 : 200, headers).end(body));
+});
+
+/** Opens each client once. The result has one call for each of their ways to connect. */
+function openClients(url: string, caFile: string | undefined): Record<string, () => Promise<unknown>> {
+  const upstream = createUpstream({ clock }, { url, caFile });
+  const origin = createGlanceOrigin({ clock }, { url, caFile });
+  const credentials = { authUrl: url, identity: {}, scope: undefined, who: 'quarry' };
+  const keystone = createKeystoneTokens({ clock, read: async () => credentials }, { caFile });
+  onTestFinished(async () => {
+    upstream.close();
+    await Promise.all([origin.close(), keystone.close()]);
+  });
+  const nova = createNovaApi({ url, caFile });
+  const get = { method: 'GET', path: `/v2/images/${ID}/file`, rawHeaders: [], signal: new AbortController().signal };
+  const put = () => ({ ...get, method: 'PUT', body: Readable.from([Buffer.of(1)]) });
+  return {
+    'a request of Nova': async () => await buffer((await upstream.request(get)).body),
+    'a download': async () => await buffer((await upstream.request({ ...get, isData: true })).body),
+    'an upload': async () => await buffer((await upstream.request(put())).body),
+    'a request of the gateway': async () => await buffer((await upstream.get(get)).body),
+    'a read of the seeder': async () => await buffer(await origin.open(await origin.describe(imageRef(ID)), {})),
+    Keystone: () => keystone.token('token'),
+    'the Nova API': () => nova.check({}),
+  };
+}
+
+/** The names of the calls that succeed. */
+async function findWorking(clients: ReturnType<typeof openClients>): Promise<string[]> {
+  const results = await Promise.allSettled(Object.values(clients).map((call) => call()));
+  return Object.keys(clients).filter((_, i) => results[i]?.status === 'fulfilled');
+}
+
+describeWith(['openssl'], 'the clients of OpenStack', () => {
+  let old: Authority;
+  let next: Authority;
+  let root: string;
+  let plainUrl: string;
+  beforeAll(async () => {
+    old = makeAuthority('old');
+    next = makeAuthority('next');
+    root = mkdtempSync(join(tmpdir(), 'quarry-changing-'));
+    await once(api.listen(0, '127.0.0.1'), 'listening');
+    plainUrl = `http://127.0.0.1:${(api.address() as AddressInfo).port}`;
+  });
+  afterAll(() => {
+    api.close();
+    rmSync(root, { recursive: true });
+  });
+
+  const replaceFile = (path: string, pem: string): void => {
+    writeFileSync(`${path}.new`, pem);
+    renameSync(`${path}.new`, path);
+  };
+  const addToDirectory = (path: string, pem: string): void => {
+    mkdirSync(path, { recursive: true });
+    writeFileSync(join(path, pem === old.pem ? '0000000a.0' : '0000000b.0'), pem);
+  };
+
+  test.for([
+    ['is appended to caFile', false, appendFileSync],
+    ['replaces caFile', false, replaceFile],
+    ['is added to the directory of caFile', false, addToDirectory],
+    ['replaces the file of the host', true, replaceFile],
+  ] as const)('trust a new authority that %s, and not before', async ([name, isOfHost, trust]) => {
+    const path = join(root, name);
+    trust(path, old.pem);
+    if (isOfHost) vi.stubEnv('SSL_CERT_FILE', path);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    await using front = await startTlsFront(plainUrl, old);
+    const clients = openClients(front.url, isOfHost ? undefined : path);
+    expect(await findWorking(clients)).toEqual(Object.keys(clients));
+    await front.restart(next);
+    expect(await findWorking(clients)).toEqual([]);
+    trust(path, next.pem);
+    expect(await findWorking(clients)).toEqual(Object.keys(clients));
+  });
+
+  test('keep their authorities while the file is missing or empty', async () => {
+    const path = join(root, 'missing');
+    writeFileSync(path, old.pem);
+    await using front = await startTlsFront(plainUrl, old);
+    const clients = openClients(front.url, path);
+    for (const change of [() => {}, () => writeFileSync(path, ''), () => rmSync(path)]) {
+      change();
+      expect(await findWorking(clients)).toEqual(Object.keys(clients));
+    }
+  });
+
+  test('find a new address behind the name', async () => {
+    let address = '127.0.0.1';
+    // A test without root cannot change what the resolver answers.
+    const { lookup, promises } = dns;
+    const lookUpLater = promises.lookup;
+    vi.spyOn(dns, 'lookup').mockImplementation((_, ...rest) => Reflect.apply(lookup, dns, [address, ...rest]));
+    vi.spyOn(promises, 'lookup').mockImplementation(() => lookUpLater(address, { all: true }) as never);
+    onTestFinished(() => void vi.restoreAllMocks());
+    const path = join(root, 'moving');
+    writeFileSync(path, old.pem);
+    await using front = await startTlsFront(plainUrl, old);
+    const clients = openClients(`https://${API_NAME}:${front.port}`, path);
+    expect(await findWorking(clients)).toEqual(Object.keys(clients));
+    address = '127.0.0.2';
+    await front.restart(old, address);
+    await expect.poll(() => findWorking(clients)).toEqual(Object.keys(clients));
+  });
+});

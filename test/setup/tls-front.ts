@@ -1,0 +1,64 @@
+/** A proxy with TLS in front of a plain server, as haproxy is in a cloud. Its authority can be replaced. */
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { connect, type AddressInfo, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream';
+import { createServer } from 'node:tls';
+
+/** A name that no resolver knows. The certificates are valid for it, and for 127.0.0.1. */
+export const API_NAME = 'api.invalid';
+
+export interface Authority {
+  /** The certificate of the authority, as PEM. */
+  readonly pem: string;
+  readonly server: { readonly key: Buffer; readonly cert: Buffer };
+}
+
+/** Makes an authority, and a server's certificate that it has signed. Needs `openssl`. */
+export function makeAuthority(name: string): Authority {
+  const cwd = mkdtempSync(join(tmpdir(), 'quarry-authority-'));
+  const newKey = 'req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256';
+  const openssl = (words: string) => execFileSync('openssl', `${newKey} ${words}`.split(' '), { cwd, stdio: 'ignore' });
+  const read = (file: string): Buffer => readFileSync(join(cwd, file));
+  try {
+    openssl(`-subj /CN=${name} -keyout ca.key -out ca.crt`);
+    const extensions = `-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1,DNS:${API_NAME}`;
+    openssl(`-subj /CN=api -CA ca.crt -CAkey ca.key ${extensions} -keyout api.key -out api.crt`);
+    return { pem: read('ca.crt').toString(), server: { key: read('api.key'), cert: read('api.crt') } };
+  } finally {
+    rmSync(cwd, { recursive: true });
+  }
+}
+
+export async function startTlsFront(targetUrl: string, first: Authority) {
+  const sockets = new Set<Socket>();
+  const listen = async ({ server: keys }: Authority, port: number, host: string) => {
+    const started = createServer(keys, (outer) => {
+      const inner = connect(Number(new URL(targetUrl).port), '127.0.0.1');
+      pipeline(outer, inner, outer, () => {}); // either side may close first
+    });
+    started.on('connection', (socket: Socket) => sockets.add(socket));
+    await once(started.listen(port, host), 'listening');
+    return started;
+  };
+  let server = await listen(first, 0, '127.0.0.1');
+  const { port } = server.address() as AddressInfo;
+  const stop = async (): Promise<void> => {
+    const closed = once(server.close(), 'close');
+    for (const socket of sockets) socket.destroy();
+    await closed;
+  };
+  return {
+    port,
+    url: `https://127.0.0.1:${port}`,
+    /** Ends all connections, and listens again with this authority's certificate. */
+    async restart(authority: Authority, host = '127.0.0.1'): Promise<void> {
+      await stop();
+      server = await listen(authority, port, host);
+    },
+    [Symbol.asyncDispose]: stop,
+  };
+}
