@@ -52,6 +52,8 @@ export interface StormOrigin {
   /** The origin budget of the cluster. */
   readonly budgetBytesPerSecond: number;
   readonly budgetReads: number;
+  /** Number of requests that Glance serves at the same time. Default: no limit. */
+  readonly workers?: number;
 }
 
 export interface StormControl {

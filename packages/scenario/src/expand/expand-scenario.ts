@@ -137,5 +137,6 @@ function expandOrigin({ origin }: Scenario, scales: Scales): StormOrigin {
     readDelayMs: msOf(origin.readDelay, scales),
     budgetBytesPerSecond: plainRateOf(origin.budget, scales),
     budgetReads: origin.budgetReads ?? Infinity,
+    ...(origin.workers !== undefined && { workers: origin.workers }),
   };
 }

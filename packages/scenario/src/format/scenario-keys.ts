@@ -94,6 +94,11 @@ const origin: Keys<s.OriginTable> = {
     absent: 'no limit',
     doc: 'Maximum number of reads from Glance at the same time.',
   },
+  workers: {
+    schema: integer(1, 100_000),
+    absent: 'no limit',
+    doc: 'Number of requests that Glance serves at the same time. A transfer holds its worker until it ends, and a request that waits for 60 s is reset. The simulator ignores it.',
+  },
 };
 
 const images: Keys<s.ImagesTable> = {

@@ -52,6 +52,7 @@ export interface OriginTable {
   readonly readDelay: Span;
   readonly budget: Rate;
   readonly budgetReads: number | undefined;
+  readonly workers: number | undefined;
 }
 
 export interface ImagesTable {

@@ -15,6 +15,7 @@ import { pipeline } from 'node:stream/promises';
 import { systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
+import { createWorkerPool } from './worker-pool.ts';
 
 /** How reads of image data fail. `works`: they do not. */
 export type GlanceFailure = 'works' | 'errors' | 'hangs' | 'truncates';
@@ -28,6 +29,8 @@ export interface EmbeddedGlanceOptions {
   readonly readDelayMs: number;
   /** False: it rejects each range, as on Ceph, S3 or Swift. Default: true. */
   readonly hasRanges?: boolean;
+  /** See `createWorkerPool`. Default: no limit. */
+  readonly workers?: number | undefined;
   /** Called for the data of an image that leaves the store. */
   readonly onRead?: (id: string, bytes: number) => void;
   /** The fields that the Nova API shows for an instance with a snapshot, if it is not being unshelved. */
@@ -66,8 +69,8 @@ const UNSHELVING = {
 };
 
 export function createEmbeddedGlance(
-  { clock }: { readonly clock: Pick<Clock, 'sleep' | 'wallMs'> },
-  { token, storeDirectory, readDelayMs, hasRanges = true, onRead, stateOf, images }: EmbeddedGlanceOptions,
+  { clock }: { readonly clock: Pick<Clock, 'after' | 'sleep' | 'wallMs'> },
+  { token, storeDirectory, readDelayMs, hasRanges = true, workers, onRead, stateOf, images }: EmbeddedGlanceOptions,
 ): EmbeddedGlance {
   const owner = randomUUID().replaceAll('-', '');
   const records = new Map<string, ImageJson>();
@@ -178,8 +181,12 @@ export function createEmbeddedGlance(
         return answer(response, 405, 'The method is not allowed for this resource.');
     }
   };
+  const pool = workers === undefined ? undefined : createWorkerPool(clock, workers);
   glance.server.on('request', (request, response) => {
-    respond(request, response).catch(() => response.destroy()); // the client has gone, or the disk has failed
+    const run = (): Promise<void> => respond(request, response);
+    // The stand-ins for Nova and Keystone need no worker of Glance.
+    const answered = pool && request.url?.startsWith('/v2/') ? pool(response, run) : run();
+    answered.catch(() => response.destroy()); // the client has gone, or the disk has failed
   });
   return glance;
 }

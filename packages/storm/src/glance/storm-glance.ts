@@ -53,6 +53,7 @@ export async function startStormGlance(stage: Site): Promise<StormGlance> {
     token: randomUUID(),
     storeDirectory,
     readDelayMs: storm.origin.readDelayMs,
+    workers: storm.origin.workers,
     images: images.files.flatMap(({ name, path, sizeBytes, sha512, md5, baseImage }, image) => {
       const id = ids.get(image);
       if (id === undefined) return [];

@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { systemClock } from '@quarry/runtime';
+import { systemClock, type Clock } from '@quarry/runtime';
 import { createEmbeddedGlance } from '../../src/glance/embedded-glance.ts';
 import type { EmbeddedGlance } from '../../src/glance/embedded-glance.ts';
 
@@ -21,13 +21,16 @@ export interface ServedGlance {
 }
 
 /** On a free port of loopback, with one image of these bytes, named `base`, under ID. */
-export async function serveGlance(bytes: Uint8Array): Promise<ServedGlance> {
+export async function serveGlance(
+  bytes: Uint8Array,
+  { clock = systemClock, workers }: { readonly clock?: Clock; readonly workers?: number } = {},
+): Promise<ServedGlance> {
   const directory = await mkdtemp(join(tmpdir(), 'quarry-embedded-'));
   await writeFile(join(directory, ID), bytes);
   const sha512 = createHash('sha512').update(bytes).digest('hex');
   const images = [{ id: ID, name: 'base', sizeBytes: bytes.length, sha512, visibility: 'public' }] as const;
-  const options = { token: TOKEN, storeDirectory: directory, readDelayMs: 0, images };
-  const glance = createEmbeddedGlance({ clock: systemClock }, options);
+  const options = { token: TOKEN, storeDirectory: directory, readDelayMs: 0, workers, images };
+  const glance = createEmbeddedGlance({ clock }, options);
   await new Promise<void>((resolve) => glance.server.listen(0, '127.0.0.1', resolve));
   const url = `http://127.0.0.1:${(glance.server.address() as AddressInfo).port}`;
   return {
