@@ -16,6 +16,8 @@ export interface ReservedAnswer {
    * much of its body lies before that range.
    */
   take(range: ByteRange): Promise<{ readonly answer: UpstreamAnswer; readonly skipBytes: number } | undefined>;
+  /** Glance has answered the client's own request. A reserved answer that is open would hold a second worker, so it ends. */
+  noteOwnAnswer(answer: UpstreamAnswer): void;
   /** Ends the request, unless its answer was taken. */
   close(): void;
 }
@@ -35,6 +37,11 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
   let requesting: Promise<UpstreamAnswer | undefined> | undefined;
   const taking = new AbortController();
   let readBytes = 0;
+  /** Resolves to whether the client's own answer was read to its end. */
+  let ownAnswer: Promise<boolean> | undefined;
+  const close = (): void => {
+    if (!taking.signal.aborted) closing.abort(new Error('the download has ended'));
+  };
 
   /** Keeps the connection open by reading and dropping bytes that the client has. A read may begin a chunk earlier. */
   const keepAlive = async ({ body }: UpstreamAnswer): Promise<void> => {
@@ -54,6 +61,8 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
   };
   const reserve = async (): Promise<void> => {
     await tokenExpires(deps, exchange.request.rawHeaders, { signal });
+    if (await ownAnswer) return;
+    signal.throwIfAborted();
     requesting = request();
     const answer = await requesting;
     if (answer) await keepAlive(answer);
@@ -69,9 +78,11 @@ export function reserveAnswer(deps: HandlerDeps, exchange: Exchange, download: R
       taking.abort(new Error('the answer is used'));
       return { answer, skipBytes };
     },
-    close() {
-      if (!taking.signal.aborted) closing.abort(new Error('the download has ended'));
+    noteOwnAnswer({ body }) {
+      if (requesting) close();
+      ownAnswer = new Promise((resolve) => body.once('close', () => resolve(body.readableEnded)));
     },
+    close,
   };
 }
 

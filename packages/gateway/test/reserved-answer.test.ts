@@ -12,29 +12,29 @@ const TOKEN = { 'x-auth-token': 'of-the-caller' };
 interface Cloud {
   readonly glance: ScriptedGlance;
   readonly gateway: TestGateway;
+  /** With `holdsKeystone`, each of these sends one answer of Keystone. */
+  readonly held: (() => void)[];
   /** From now on Glance accepts no token. */
   expire(): void;
 }
 
 /** Glance with a Keystone that says how many seconds a token is good; undefined: Glance does not name its Keystone. */
-async function startCloud(lifeSeconds: number | undefined): Promise<Cloud> {
+async function startCloud(lifeSeconds: number | undefined, { holdsKeystone = false } = {}): Promise<Cloud> {
   let isExpired = false;
+  const held: Cloud['held'] = [];
   const answer = (request: WireRequest): void => {
     if (request.target.startsWith('/v3/auth/tokens')) {
       const now = Date.UTC(2026, 0, 1);
       const expires_at = new Date(now + (lifeSeconds ?? 0) * 1000).toISOString();
-      return reply(
-        request,
-        '200 OK',
-        [['Date', new Date(now).toUTCString()]],
-        JSON.stringify({ token: { expires_at } }),
-      );
+      const body = JSON.stringify({ token: { expires_at } });
+      const send = (): void => reply(request, '200 OK', [['Date', new Date(now).toUTCString()]], body);
+      return holdsKeystone ? void held.push(send) : send();
     }
     if (request.headers['x-auth-token'] !== undefined && !isExpired) return asGlance(request);
     const keystone: [string, string] = ['WWW-Authenticate', `Keystone uri="${cloud.glance.url}"`];
     reply(request, '401 Unauthorized', lifeSeconds === undefined ? [] : [keystone]);
   };
-  const cloud = { ...(await start(answer, { reserveAfterMs: 0 })), expire: () => void (isExpired = true) };
+  const cloud = { ...(await start(answer, { reserveAfterMs: 0 })), held, expire: () => void (isExpired = true) };
   return cloud;
 }
 
@@ -69,6 +69,26 @@ describe('a download that Glance allowed before the token expired', () => {
     const answer = await answered;
     expect(answer).toMatchObject({ status: 200, isWhole: true });
     expect(answer.body.equals(bytes)).toBe(true);
+  });
+
+  it('holds no second worker of Glance while its own request is open', async () => {
+    const cloud = await startCloud(5, { holdsKeystone: true });
+    const taking = Promise.withResolvers<void>();
+    const mayTake = Promise.withResolvers<void>();
+    const take = (): Promise<void> => {
+      taking.resolve();
+      return mayTake.promise;
+    };
+    cloud.gateway.images.onOriginRead = async () => ({ take, release: () => {} });
+    const answered = query(cloud.gateway.url, FILE, { headers: TOKEN });
+    await taking.promise;
+    await until(() => cloud.held.length > 0);
+    for (const send of cloud.held) send();
+    // A spare download would reach Glance before these answers.
+    for (let turn = 0; turn < 5; turn += 1) await query(cloud.gateway.url, '/versions');
+    expect(heldRequests(cloud)).toBe(1);
+    mayTake.resolve();
+    expect((await answered).body.equals(bytes)).toBe(true);
   });
 
   it('stops waiting for a seeder while the token is still good', async () => {

@@ -101,14 +101,6 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
   const records = (filter: Readonly<Record<string, string>>, call: Call, onSkipped: ListOptions['onSkipped']) =>
     listGlanceRecords((query) => getJson(query, 'the image list of Glance', call), filter, onSkipped);
   const canRange = ({ ref }: OriginImage): boolean => ranges.find(ref) !== false;
-  /** An id can get other content. If the headers do not show the version, the record is read again. */
-  const check = async (image: OriginImage, response: HttpResponse, call: Call): Promise<void> => {
-    const expected = checksumIn(image.version);
-    const answered = response.header('content-md5')?.toLowerCase();
-    if (expected !== undefined && answered !== undefined) {
-      if (answered !== expected) throw changedError(image);
-    } else if ((await describe(image.ref, call)).version !== image.version) throw changedError(image);
-  };
 
   return {
     kind,
@@ -136,6 +128,7 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
       return scope.stream(signal, async function* read(call) {
         checkId(image.ref);
         const accept = { accept: 'application/octet-stream' };
+        let isConfirmed = true;
         yield* readBody(
           {
             image,
@@ -146,10 +139,12 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
             onSkip,
             request: (headers, dataBytes) =>
               get(`/${image.ref}/file`, what, { ...accept, ...headers }, call, dataBytes),
-            check: (response) => check(image, response, call),
+            check: (response) => void (isConfirmed = confirmsVersion(response, image)),
           },
           range,
         );
+        // Not during the body: that holds a worker of Glance, and the record would need a second one.
+        if (!isConfirmed && (await describe(image.ref, call)).version !== image.version) throw changedError(image);
       });
     },
     canRange,
@@ -161,6 +156,15 @@ export function createGlanceOrigin({ clock, token }: GlanceOriginDeps, options: 
 }
 
 type Headers = Readonly<Record<string, string>>;
+
+/** An id can get other content. False: the headers do not show the version. @throws OriginError ORIGIN_CHANGED */
+function confirmsVersion(response: HttpResponse, image: OriginImage): boolean {
+  const expected = checksumIn(image.version);
+  const answered = response.header('content-md5')?.toLowerCase();
+  if (expected === undefined || answered === undefined) return false;
+  if (answered !== expected) throw changedError(image);
+  return true;
+}
 
 function listingOf(record: GlanceRecord): GlanceListing {
   const canBeRead = record.status === 'active' && record.problem === undefined;

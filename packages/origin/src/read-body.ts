@@ -22,8 +22,8 @@ export interface BodySource {
   readonly onSkip?: ((bytes: number) => Promise<void>) | undefined;
   /** `dataBytes`: expected size of the answer. */
   request(headers: Readonly<Record<string, string>>, dataBytes: number): Promise<HttpResponse>;
-  /** Rejects with ORIGIN_CHANGED if the headers belong to another version of the image. */
-  check(response: HttpResponse): Promise<void>;
+  /** Throws ORIGIN_CHANGED if the headers belong to another version of the image. */
+  check(response: HttpResponse): void;
 }
 
 /**
@@ -88,21 +88,16 @@ export function createRangeMemory(): RangeMemory {
   };
 }
 
-async function checked(response: HttpResponse, check: () => Promise<void>): Promise<void> {
+async function checked(response: HttpResponse, check: () => void): Promise<void> {
   try {
-    await check();
+    check();
   } catch (error) {
     await response.discard();
     throw error;
   }
 }
 
-async function checkContentRange(
-  source: BodySource,
-  response: HttpResponse,
-  offset: number,
-  length: number,
-): Promise<void> {
+function checkContentRange(source: BodySource, response: HttpResponse, offset: number, length: number): void {
   const { image, what } = source;
   checkEncoding(source, response);
   const answered = response.header('content-range') ?? '';
@@ -113,15 +108,15 @@ async function checkContentRange(
     const message = `${what}: requested ${length} bytes at ${offset}, but the server sent ${JSON.stringify(answered)}`;
     throw new OriginError('ORIGIN_BAD_ANSWER', message, { details: { ref: image.ref, offset, length, answered } });
   }
-  await source.check(response);
+  source.check(response);
 }
 
-async function checkWhole(source: BodySource, response: HttpResponse): Promise<void> {
+function checkWhole(source: BodySource, response: HttpResponse): void {
   checkEncoding(source, response);
   const declared = response.header('content-length');
   if (declared !== undefined && Number(declared) !== source.image.imageBytes)
     throw sizeChanged(source, Number(declared));
-  await source.check(response);
+  source.check(response);
 }
 
 function checkEncoding({ image, what }: BodySource, response: HttpResponse): void {

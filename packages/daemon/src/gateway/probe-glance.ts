@@ -19,7 +19,8 @@ export async function probeGlance(
         const { status, body } = await requestOverHttp(glance.replace(/\/+$/, '') + path, { tls, ...options });
         return { status, body: await text(body) };
       });
-    const [versions, images] = await Promise.all([get('/'), get('/v2/images?limit=1')]);
+    const versions = await get('/');
+    const images = await get('/v2/images?limit=1');
     if (images.status !== 401 && images.status !== 200) return describe(`HTTP ${images.status}`);
     // Each service of OpenStack asks for a token. Nova lists its versions with status 200, and Cinder has no version 2.
     return versions.status === 300 && versions.body.includes('"v2.') ? undefined : describe('it is another service');

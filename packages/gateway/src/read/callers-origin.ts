@@ -45,7 +45,11 @@ export function createCallersOrigin(
 
   const requestFirst = async (requesting: Exchange): Promise<Opened> => {
     const answer = await requestFromGlance(deps, requesting, true);
-    if (isExpected(answer, allowed)) return { answer: (firstAnswer = answer), skipBytes: 0 };
+    if (isExpected(answer, allowed)) {
+      firstAnswer = answer;
+      reserved.noteOwnAnswer(answer);
+      return { answer, skipBytes: 0 };
+    }
     deps.upstream.discardAnswer(answer);
     throw refused(answer.status, allowed);
   };
