@@ -16,13 +16,14 @@ import { createStandbyHost, type StandbyHost } from './support/standby-host.ts';
 
 const instance = randomUUID();
 const image = { ...newImage(2), fields: { name: 'vm-shelved', instance_uuid: instance } };
+const large = newImage(32);
 const headers = { 'x-auth-token': 'any', 'x-openstack-request-id': 'req-1', connection: 'close' };
 
 let cluster: Cluster;
 let glance: Awaited<ReturnType<typeof startSmallGlance>>;
 beforeAll(async () => {
   cluster = await createCluster();
-  glance = await startSmallGlance([image]);
+  glance = await startSmallGlance([image, large]);
 });
 afterAll(async () => {
   await cluster.stop();
@@ -141,6 +142,25 @@ test('the standby refuses a snapshot whose instance has a stale disk, and keeps 
   await writeFile(join(instances, instance, 'disk'), 'old');
   await utimes(join(instances, instance, 'disk'), 1, 1);
   expect(String((await show()).body)).toContain('a failed unshelve has left a disk');
+});
+
+test("a download that began at the standby continues within the cluster's limit when the node is back", async () => {
+  await using host = await createStandbyHost(cluster, 'limited');
+  // At this share, the download would take four minutes.
+  await (await host.startNode(glance.url, ['--origin-rate', '128KiB/s'])).kill('SIGTERM');
+  const answer = await fetch(`${host.url}/v2/images/${large.id}/file`);
+  const body = answer.arrayBuffer();
+  const log = join(cluster.root, 'limited.log');
+  const node = await host.startNode(glance.url, ['--origin-rate', '16MiB/s', '--log-level', 'info'], log);
+  expect(large.bytes.equals(Buffer.from(await body))).toBe(true);
+
+  const countGranted = async (): Promise<number> => {
+    const grants = (await readFile(log, 'utf8')).match(/(?<=grantedBytes\D+)\d+/g) ?? [];
+    return grants.reduce((sum, bytes) => sum + Number(bytes), 0);
+  };
+  await expect.poll(countGranted, { message: 'the node has counted them' }).toBeGreaterThan(large.bytes.length / 2);
+  expect(glance.readsOf(large)).toBe(1);
+  await node.kill();
 });
 
 test('the standby stays small, and ends for an upgrade only when Nova does not use it', async () => {

@@ -48,9 +48,15 @@ export async function createStandbyHost(cluster: Cluster, name: string, { hasSoc
       await standby.kill();
       standby = await start();
     },
-    async startNode(glanceUrl: string, flags: readonly string[] = []): Promise<GatewayNode> {
+    async startNode(glanceUrl: string, flags: readonly string[] = [], logFile?: string): Promise<GatewayNode> {
       const gateway = ['--standby', '--gateway', `127.0.0.1:${port}`, '--glance', glanceUrl, '--gateway-stall', '60s'];
-      return { ...(await cluster.startNode(name, [...gateway, ...flags], undefined, options)), url };
+      return {
+        ...(await cluster.startNode(name, [...gateway, ...flags], undefined, {
+          ...options,
+          ...(logFile && { logFile }),
+        })),
+        url,
+      };
     },
     /** Runs a command on this host. */
     run: (...words: string[]) => runQuarry([...words, '--data', join(cluster.root, name)], { env }),

@@ -4,7 +4,7 @@ import process from 'node:process';
 import { createInterface } from 'node:readline';
 import { unlessAborted, within, type Clock } from '@quarry/runtime';
 import { fromJson } from '@quarry/runtime/schema';
-import { SILENCE_MS, statusSchema, type Heartbeat, type StandbyStatus } from './standby-protocol.ts';
+import { SILENCE_MS, statusSchema, type Grant, type Heartbeat, type StandbyStatus } from './standby-protocol.ts';
 
 /**
  * The paths of the standby are fixed, because it needs them while the settings are wrong. They are outside of the
@@ -22,7 +22,7 @@ export function standbyPaths(directory = process.env.QUARRY_STANDBY_DIRECTORY): 
 
 export interface StandbyConnection extends Disposable {
   /** Resolves to undefined if no standby runs, or if it is frozen. The connection is useless then. */
-  send(heartbeat?: Heartbeat): Promise<StandbyStatus | undefined>;
+  send(message?: Heartbeat | Grant): Promise<StandbyStatus | undefined>;
 }
 
 export function connectToStandby(clock: Clock, path = standbyPaths().socket): StandbyConnection {
@@ -30,8 +30,8 @@ export function connectToStandby(clock: Clock, path = standbyPaths().socket): St
   socket.on('error', () => {}); // `send` reports the end of the connection
   const lines = createInterface(socket)[Symbol.asyncIterator]();
   return {
-    async send(heartbeat) {
-      socket.write(`${JSON.stringify(heartbeat ?? {})}\n`);
+    async send(message) {
+      socket.write(`${JSON.stringify(message ?? {})}\n`);
       try {
         const line = await within(clock, SILENCE_MS, undefined, (options) => unlessAborted(lines.next(), options));
         return fromJson(statusSchema)(String(line.value));

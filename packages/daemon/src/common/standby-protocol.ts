@@ -4,6 +4,9 @@
  * The node stays connected to the unix socket of the standby, and sends a `Heartbeat` every second. The standby answers
  * each line with its `StandbyStatus`. A command sends an empty object, and gets the same answer. Each line is JSON.
  *
+ * While the standby has downloads within a limit, the node sends a `Grant` after another on a second connection. The
+ * standby answers each when it is used up.
+ *
  * After an upgrade the new node meets the old standby, so each field that is added later must be optional.
  */
 import * as v from 'valibot';
@@ -31,6 +34,10 @@ export const heartbeatSchema = v.object({
 });
 export type Heartbeat = v.InferOutput<typeof heartbeatSchema>;
 
+/** Bytes that the node has taken from the cluster's limit on reads from Glance, for the standby. */
+export const grantSchema = v.object({ grantedBytes: v.pipe(v.number(), v.gtValue(0)) });
+export type Grant = v.InferOutput<typeof grantSchema>;
+
 const passingReasons = ['absent', 'starting', 'stopping', 'frozen', 'unstable'] as const;
 /** What is wrong with the node. `unstable`: it has crashed repeatedly, and must first run for a while. */
 export type PassingReason = (typeof passingReasons)[number];
@@ -40,6 +47,8 @@ export const statusSchema = v.object({
   reason: v.optional(v.picklist(passingReasons)),
   /** Whether the standby neither listens nor has a connection of Nova. */
   isIdle: v.boolean(),
+  /** Whether the standby has a download within a limit. */
+  wantsGrants: v.optional(v.boolean()),
   /** Why the standby cannot take the connections although it should. */
   problem: v.optional(v.string()),
   /** Undefined until a node has sent its settings. */

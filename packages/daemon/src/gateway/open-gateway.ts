@@ -1,13 +1,15 @@
 import { join, resolve } from 'node:path';
 import type { Downloads } from '@quarry/download/records';
-import { createGateway, openSpool, type GatewayObserver, type Spool } from '@quarry/gateway';
-import { unlessAborted, type AbortOptions, type Clock, type Lifecycle, type Logger } from '@quarry/runtime';
+import { createGateway, openSpool, type GatewayObserver, type ImageService, type Spool } from '@quarry/gateway';
+import { createRateLimit, unlessAborted } from '@quarry/runtime';
+import type { AbortOptions, Clock, Lifecycle, Logger, RateLimit } from '@quarry/runtime';
 import type { PassingSettings } from '../common/standby-protocol.ts';
 import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
 import type { Config } from '../config/config.ts';
 import { novaSectionOf } from '../config/nova-section.ts';
 import type { Metrics } from '../metrics/metrics.ts';
 import { createGatewayObserver, laterObserver } from './gateway-observer.ts';
+import type { ClusterLimit } from './grant-bytes.ts';
 import { createNovaListener, findGatewaySocket } from './nova-listener.ts';
 import { createPassingParts, type PassingParts } from './passing-parts.ts';
 import { startStandbyClient } from './standby-client.ts';
@@ -18,6 +20,7 @@ interface GatewayParts extends PassingParts {
   readonly downloads: Downloads;
   /** Returns this host's equal share of the limit on reads from Glance, in bytes per second. */
   readonly findShare: () => number;
+  readonly clusterLimit: ClusterLimit;
 }
 
 /**
@@ -63,11 +66,12 @@ export async function openGateway(
   if (glance === '' || (listen === '' && fd === undefined)) return undefined;
 
   const settings = passingSettingsOf(config);
-  const passing = createPassingParts(clock, settings, async () => {
-    const { readSavedShare } = await import('../cluster/saved-share.ts');
-    return await readSavedShare(config);
-  });
   let node: GatewayParts | undefined;
+  const passing = createPassingParts(
+    clock,
+    settings,
+    limitUntilStart(clock, config, () => node),
+  );
   let observer: GatewayObserver | undefined;
   /** Events wait for a node that starts in time. */
   let earlyEvents: ((observer: GatewayObserver) => void)[] | undefined = [];
@@ -95,7 +99,7 @@ export async function openGateway(
   const listenForNova = createNovaListener(gateway, { listen, fd }, logger);
   const setShared = (isShared: boolean): void => gateway.setShared(isShared);
   const standby = hasStandby
-    ? startStandbyClient({ clock, warnings, listen: listenForNova, setShared }, settings)
+    ? startStandbyClient({ clock, logger, warnings, listen: listenForNova, setShared }, settings)
     : undefined;
   if (!standby) await listenForNova();
   const close = async (graceMs: number): Promise<void> => {
@@ -112,7 +116,7 @@ export async function openGateway(
       observer = createGatewayObserver({ ...parts, logger, warnings });
       for (const notify of earlyEvents ?? []) notify(observer);
       stopWaiting();
-      await standby?.begin(parts.findShare);
+      await standby?.begin(parts.findShare, parts.clusterLimit);
     },
     async giveUp() {
       if (node) return;
@@ -128,6 +132,35 @@ function passingSettingsOf(config: Config): PassingSettings {
   const caFile = config.origin.caFile && resolve(config.origin.caFile);
   const controlSocket = resolve(config.control.socket);
   return { listen, glance, caFile, novaUrl, instancesPath: resolve(instancesPath), controlSocket };
+}
+
+/** Keeps downloads to this host's saved share. When the node is up, they continue within the cluster's limit. */
+function limitUntilStart(
+  clock: Clock,
+  config: Config,
+  findNode: () => PassingParts | undefined,
+): ImageService['limit'] {
+  let opening: Promise<RateLimit> | undefined;
+  const openShare = async (): Promise<RateLimit> => {
+    const { readSavedShare } = await import('../cluster/saved-share.ts');
+    return createRateLimit(clock, await readSavedShare(config));
+  };
+  return async function* limit(bytes, options) {
+    const blocks = bytes[Symbol.asyncIterator]();
+    opening ??= openShare();
+    try {
+      for (;;) {
+        const node = findNode();
+        if (node) return yield* node.images.limit({ [Symbol.asyncIterator]: () => blocks }, options);
+        const next = await blocks.next();
+        if (next.done) return;
+        await (await opening).take(next.value.length, options);
+        yield next.value;
+      }
+    } finally {
+      await blocks.return?.();
+    }
+  };
 }
 
 /** Passes each call to the parts that `findParts` resolves to. */

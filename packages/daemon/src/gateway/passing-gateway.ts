@@ -1,5 +1,5 @@
 /** The gateway of the standby. The standby loads this file only when the node is away, to stay small until then. */
-import { createGateway, type Gateway, type GatewayObserver } from '@quarry/gateway';
+import { createGateway, type Gateway, type GatewayObserver, type ImageService } from '@quarry/gateway';
 import type { Clock, Logger } from '@quarry/runtime';
 import { callLibc } from '@quarry/runtime/linux';
 import type { PassingSettings } from '../common/standby-protocol.ts';
@@ -18,7 +18,7 @@ const F_DUPFD_CLOEXEC = 1030;
 export function createPassingGateway(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   settings: PassingSettings,
-  bytesPerSecond: number,
+  limit: ImageService['limit'],
 ): PassingGateway {
   const observer: GatewayObserver = {
     answered() {},
@@ -27,7 +27,7 @@ export function createPassingGateway(
       logger.info('passed an upload on', { image, status, receivedBytes }),
   };
   const gateway = createGateway(
-    { clock, logger, observer, ...createPassingParts(clock, settings, async () => bytesPerSecond) },
+    { clock, logger, observer, ...createPassingParts(clock, settings, limit) },
     { glance: { url: settings.glance, caFile: settings.caFile || undefined }, minImageBytes: Infinity },
   );
   const socket = findGatewaySocket();

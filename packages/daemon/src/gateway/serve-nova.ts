@@ -58,6 +58,9 @@ export function serveNova(
       base.config.gateway,
     );
     const findShare = (): number => swarm.originLimit() / (1 + swarm.members().length + swarm.absentMembers().length);
-    await gateway.begin({ metrics, downloads, preparedDisks, images: service, findShare }, connected);
+    await gateway.begin(
+      { metrics, downloads, preparedDisks, images: service, findShare, clusterLimit: swarm },
+      connected,
+    );
   };
 }

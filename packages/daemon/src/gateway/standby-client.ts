@@ -1,13 +1,15 @@
 /** The node's side of `common/standby-protocol.ts`. It lets the node listen when the standby has made room. */
-import { createSemaphore, messageOf, type Clock } from '@quarry/runtime';
+import { createSemaphore, messageOf, type Clock, type Logger } from '@quarry/runtime';
 import { connectToStandby, type StandbyConnection } from '../common/standby-connection.ts';
 import { HEARTBEAT_MS, SILENCE_MS } from '../common/standby-protocol.ts';
 import type { NodeState, PassingSettings, StandbyStatus } from '../common/standby-protocol.ts';
 import { PASSING_TOPIC, type Warnings } from '../common/warnings.ts';
+import { grantBytes, type ClusterLimit } from './grant-bytes.ts';
 import { probeGlance } from './probe-glance.ts';
 
 interface StandbyClientDeps {
   readonly clock: Clock;
+  readonly logger: Logger;
   readonly warnings: Pick<Warnings, 'set'>;
   /** See `createNovaListener`. */
   readonly listen: () => Promise<void>;
@@ -20,7 +22,7 @@ export interface StandbyClient extends Disposable {
    * The node has started. Resolves after its first attempt to take Nova's connections. `findShare` returns this host's
    * share of the limit in bytes per second.
    */
-  begin(findShare: () => number): Promise<void>;
+  begin(findShare: () => number, limit: ClusterLimit): Promise<void>;
   /** Lets the standby take over. Dispose the client only after the node's last connection has ended. */
   leave(): void;
 }
@@ -38,6 +40,8 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
   let connection: StandbyConnection | undefined;
   let answeredAtMs = clock.now();
   let findShare: (() => number) | undefined;
+  let limit: ClusterLimit | undefined;
+  let granting: Promise<unknown> | undefined;
   /** Whether the settings may replace those that the standby has. */
   let areGood = false;
 
@@ -49,6 +53,7 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
     const status = await connection.send({ state, settings: areGood ? settings : undefined, bytesPerSecond });
     if (status) answeredAtMs = clock.now();
     else disconnect();
+    if (status?.wantsGrants && limit) granting ??= grantBytes(deps, limit, left).then(() => (granting = undefined));
     deps.setShared(status ? !status.isIdle : !isStandbyAway());
     warnings.set('standby', isStandbyAway() ? NO_STANDBY : undefined);
     return status;
@@ -100,7 +105,8 @@ export function startStandbyClient(deps: StandbyClientDeps, settings: PassingSet
   };
   run().catch(disconnect); // the sleep rejects when the client is disposed
   return {
-    begin(share) {
+    begin(share, clusterLimit) {
+      limit = clusterLimit;
       findShare = share;
       return step();
     },

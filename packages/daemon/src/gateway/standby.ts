@@ -8,13 +8,14 @@ import { createInterface } from 'node:readline';
 import { createLifecycle, createSemaphore, messageOf, type Clock, type Logger } from '@quarry/runtime';
 import { tryJson } from '@quarry/runtime/schema';
 import { standbyPaths } from '../common/standby-connection.ts';
-import { HEARTBEAT_MS, heartbeatSchema } from '../common/standby-protocol.ts';
+import { grantSchema, HEARTBEAT_MS, heartbeatSchema } from '../common/standby-protocol.ts';
 import type { PassingReason, StandbyStatus } from '../common/standby-protocol.ts';
 import { createWarnings, type Warnings } from '../common/warnings.ts';
 import { removeStaleSocket } from '../control/sockets.ts';
 import { afterDisconnect, afterHeartbeat, decidePassing, type NodeHistory } from './decide-passing.ts';
 import { openLastGood, type LastGood } from './last-good.ts';
 import type { PassingGateway } from './passing-gateway.ts';
+import { createStandbyLimit, type StandbyLimit } from './standby-limit.ts';
 
 interface StandbyDeps {
   readonly clock: Clock;
@@ -33,21 +34,25 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
   const { clock, logger } = deps;
   const lifecycle = createLifecycle();
   const lastGood = await openLastGood(logger, lifecycle);
-  const gateways = createGateways(deps, lastGood, createWarnings(deps));
+  const limit = createStandbyLimit(clock);
+  const gateways = createGateways(deps, lastGood, limit, createWarnings(deps));
   const changing = createSemaphore(1);
   const clients = new Set<Socket>();
   let history: NodeHistory = {};
   let ofNode: Socket | undefined;
+  let ofGrants: Socket | undefined;
 
   const describe = (): StandbyStatus => ({
     reason: decidePassing(history, clock.now()),
     isIdle: gateways.isIdle(),
+    wantsGrants: limit.wantsGrants(),
     problem: gateways.findProblem(),
     settings: lastGood.current().settings,
   });
   const reconcile = (): Promise<StandbyStatus> =>
     changing.run(async () => {
       const status = describe();
+      if (status.reason === 'absent' || status.reason === 'frozen') limit.endGrants();
       if (!lifecycle.signal.aborted) await gateways.follow(status.reason);
       return { ...status, isIdle: gateways.isIdle() };
     });
@@ -59,11 +64,17 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
         history = afterHeartbeat(history, heartbeat.state, clock.now());
         lastGood.update(heartbeat);
       }
+      const grant = tryJson(grantSchema, line);
+      if (grant) {
+        ofGrants = client;
+        await limit.grant(grant.grantedBytes);
+      }
       client.write(`${JSON.stringify(heartbeat ? await reconcile() : describe())}\n`);
     }
   };
   const onEnd = (client: Socket): void => {
     clients.delete(client);
+    if (client === ofGrants) limit.endGrants();
     if (client !== ofNode) return;
     history = afterDisconnect(history, clock.now());
     void reconcile();
@@ -94,7 +105,7 @@ export async function startStandby(deps: StandbyDeps): Promise<Standby> {
 }
 
 /** Each absence of the node gets a gateway with the settings of that time. Its transfers may outlast the absence. */
-function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warnings) {
+function createGateways(deps: StandbyDeps, lastGood: LastGood, limit: StandbyLimit, warnings: Warnings) {
   const { logger } = deps;
   const leaving = new Map<PassingGateway, Promise<unknown>>();
   let current: PassingGateway | undefined;
@@ -104,11 +115,8 @@ function createGateways(deps: StandbyDeps, lastGood: LastGood, warnings: Warning
       const { settings, bytesPerSecond } = lastGood.current();
       if (!settings) throw new Error('no node has started with gateway.glance on this host yet');
       const { createPassingGateway } = await import('./passing-gateway.ts');
-      current = createPassingGateway(
-        deps,
-        { ...settings, caFile: lastGood.findAuthorities() },
-        bytesPerSecond ?? Infinity,
-      );
+      limit.setShare(bytesPerSecond ?? Infinity);
+      current = createPassingGateway(deps, { ...settings, caFile: lastGood.findAuthorities() }, limit.limit);
       logger.warn("the standby passes Nova's requests on in place of the node", { reason, glance: settings.glance });
     }
     current.setShared(reason === 'stopping' || reason === 'frozen' || leaving.size > 0);

@@ -16,10 +16,15 @@ import { openGateway } from '../../src/gateway/open-gateway.ts';
 import type { StartingGateway } from '../../src/gateway/open-gateway.ts';
 
 const ID = '7f2f0b1c-5d41-4f5c-9a51-0d9a6a9d1b2e';
-const BYTES = randomBytes(2 ** 20);
+const BYTES = randomBytes(8 * 2 ** 20);
+
+const clusterLimit = {
+  originLimit: () => Infinity,
+  openOriginRead: () => Promise.reject(new Error('no standby runs')),
+};
 
 /** A gateway of a node that is starting, before a Glance with one image. `probed`: Glance has allowed a download. */
-async function starting(): Promise<{
+async function starting(flags: Record<string, string> = {}): Promise<{
   readonly gateway: StartingGateway;
   readonly url: string;
   readonly probed: Promise<void>;
@@ -49,7 +54,7 @@ async function starting(): Promise<{
   });
   const glanceUrl = `http://127.0.0.1:${(glance.address() as AddressInfo).port}`;
   const config = loadConfig({
-    flags: { 'node.dataDirectory': directory, 'gateway.listen': '127.0.0.1:0', 'gateway.glance': glanceUrl },
+    flags: { 'node.dataDirectory': directory, 'gateway.listen': '127.0.0.1:0', 'gateway.glance': glanceUrl, ...flags },
   });
   let port: unknown;
   const logger = { ...silentLogger, info: (_: string, fields?: LogFields) => void (port ??= fields?.port) };
@@ -76,7 +81,7 @@ test('a gateway answers before its node is up, and serves the downloads that hav
   const lifecycle = createLifecycle();
   const downloads = createDownloadTable({ clock: systemClock });
   await gateway.begin(
-    { images: images as ImageService, metrics: createMetrics(), downloads, findShare: () => Infinity },
+    { images: images as ImageService, metrics: createMetrics(), downloads, findShare: () => Infinity, clusterLimit },
     lifecycle,
   );
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
@@ -105,4 +110,25 @@ test('downloads do not wait for a node that waits for its disk', async () => {
   await probed;
   gateway.stopWaiting();
   expect(Buffer.from(await download).equals(BYTES)).toBe(true);
+});
+
+test("a download that did not wait for its node continues within the cluster's limit", async () => {
+  const { gateway, url } = await starting({ 'limits.originBytesPerSecond': '1MiB/s' });
+  gateway.stopWaiting();
+  const answer = await fetch(`${url}/file`);
+  let limitedBytes = 0;
+  const images: Pick<ImageService, 'limit'> = {
+    async *limit(bytes) {
+      for await (const block of bytes) {
+        limitedBytes += block.length;
+        yield block;
+      }
+    },
+  };
+  const lifecycle = createLifecycle();
+  onTestFinished(() => lifecycle.close());
+  const parts = { metrics: createMetrics(), downloads: createDownloadTable({ clock: systemClock }), clusterLimit };
+  await gateway.begin({ ...parts, images: images as ImageService, findShare: () => Infinity }, lifecycle);
+  expect(Buffer.from(await answer.bytes()).equals(BYTES)).toBe(true);
+  expect(limitedBytes).toBeGreaterThan(0);
 });

@@ -1,0 +1,39 @@
+import type { ImageReads } from '@quarry/content';
+import type { Abortable, Clock, Logger } from '@quarry/runtime';
+import { connectToStandby } from '../common/standby-connection.ts';
+
+/** The cluster's limit on reads from Glance. */
+export interface ClusterLimit extends Pick<ImageReads, 'openOriginRead'> {
+  /** In bytes per second. */
+  originLimit(): number;
+}
+
+/** One grant has what the limit allows in this time, within these sizes. */
+const GRANT = { ms: 50, minBytes: 16 * 1024, maxBytes: 4 * 2 ** 20 };
+
+/**
+ * The node's side of `standby-limit.ts`. All downloads of the standby count as one read of this node. Resolves when they
+ * have ended, or when the standby does not answer. Never rejects.
+ */
+export async function grantBytes(
+  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  cluster: ClusterLimit,
+  { signal }: Abortable,
+): Promise<void> {
+  let grantedBytes = 0;
+  try {
+    const read = await cluster.openOriginRead({ signal, caller: 'standby' });
+    using _read = { [Symbol.dispose]: () => read.release() };
+    using connection = connectToStandby(clock);
+    for (let wantsGrants = true; wantsGrants; ) {
+      const allowedBytes = Math.floor((cluster.originLimit() * GRANT.ms) / 1000);
+      const bytes = Math.min(GRANT.maxBytes, Math.max(GRANT.minBytes, allowedBytes));
+      await read.take(bytes, { signal });
+      grantedBytes += bytes;
+      wantsGrants = (await connection.send({ grantedBytes: bytes }))?.wantsGrants === true;
+    }
+    logger.info("the standby's downloads have used this node's turn at Glance", { grantedBytes });
+  } catch (error) {
+    if (!signal.aborted) logger.warn("the standby's downloads keep to the equal share of this host", { error });
+  }
+}
