@@ -48,7 +48,7 @@ export async function startSite(
   };
 
   const origin = ['--origin=glance', `--origin-url=${glance.url}`, `--origin-token-file=${pathOf('token')}`];
-  const watch = ['--watch=1h', `--watch-policy=${pathOf('policy')}`, '--watch-reads=8'];
+  const watch = ['--watch=1h', `--watch-policy=${pathOf('policy')}`];
   const seederWords = [
     'seed',
     ...origin,

@@ -17,7 +17,6 @@ import type { Cluster, Member } from './support/cluster.ts';
 
 const IMAGES = 40;
 const SNAPSHOTS = 4;
-const READS = 2;
 const BYTES = 64 * 1024;
 const OWNER = 'alpha';
 const WITHIN_MS = 120_000;
@@ -54,10 +53,7 @@ describeWithGlance('a seeder that watches a real Glance', () => {
   };
   // With rarer lists, the seeder asks Glance about each snapshot whose lease it renews.
   const startSeeder = (every = '10m'): Promise<Member> =>
-    cluster.startSeeder(
-      [],
-      ['--origin', 'glance', '--origin-url', glance.url, '--watch', every, '--watch-reads', String(READS)],
-    );
+    cluster.startSeeder([], ['--origin', 'glance', '--origin-url', glance.url, '--watch', every]);
   const until = async (seeder: Member, isSo: (summary: WatchSummary) => boolean): Promise<WatchSummary> => {
     const late = AbortSignal.timeout(WITHIN_MS);
     for (;;) {
@@ -126,8 +122,8 @@ describeWithGlance('a seeder that watches a real Glance', () => {
     const { data, others } = await requested(begin);
     expect(others).toEqual([]);
     expect(new Set(data)).toEqual(new Set(images));
-    // The kill loses the running reads.
-    expect(data.length).toBeLessThanOrEqual(IMAGES + READS);
+    // The kill loses the running read.
+    expect(data.length).toBeLessThanOrEqual(IMAGES + 1);
 
     // another domain; data where there was none; a rule that takes what none took
     const [another, ...rest] = images.slice(1);

@@ -7,18 +7,16 @@ export function shareOwnerOf({ visibility, owner }: Pick<WatchedImage, 'visibili
 }
 
 /**
- * Whether a read may start beside the running ones. The reads of projects never count against an image of the operator.
- * One project can use all `maxReads`. So that it delays no other, a project with no read running may exceed that number,
- * up to twice as many. Likewise, a read does not count against a more urgent image.
+ * Whether work on an image may start beside the running ones. Images that no host has requested are read one at a time.
+ * At most `maxAtOnce` requested images run together. An image does not count against a more urgent one, and the images
+ * of projects never count against one of the operator.
  */
-export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxReads: number): boolean {
-  if (reading.length < maxReads) return true;
-  const project = shareOwnerOf(image);
-  const isAsUrgent = (other: WatchedImage): boolean => urgencyOf(other) >= urgencyOf(image);
-  const rivals = reading.filter(isAsUrgent);
-  const own = rivals.filter((other) => shareOwnerOf(other) === project);
-  if (project === undefined) return own.length < maxReads;
-  return own.length === 0 && rivals.length < (urgencyOf(image) > 0 ? maxReads : 2 * maxReads);
+export function mayStart(image: WatchedImage, reading: readonly WatchedImage[], maxAtOnce: number): boolean {
+  if (urgencyOf(image) === 0) return reading.every((other) => urgencyOf(other) > 0);
+  const rivals = reading
+    .filter((other) => urgencyOf(other) >= urgencyOf(image))
+    .filter((other) => shareOwnerOf(image) !== undefined || shareOwnerOf(other) === undefined);
+  return rivals.length < maxAtOnce;
 }
 
 /** A waiting download comes first. Then come offers and adoptions, which must not wait for slow reads of the store. */

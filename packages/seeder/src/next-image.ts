@@ -7,7 +7,7 @@ export interface ReadSlots {
   /** The images that are being read. */
   readonly busy: ReadonlySet<ImageRef>;
   /** See `mayStart`. Default: no limit. */
-  readonly maxReads?: number;
+  readonly maxAtOnce?: number;
   /** Whether only images may start for which a download waits, or that need no read of the store. */
   readonly isOnlyUrgent?: boolean;
   /** Whether an image must not start now, because its offer may come soon. */
@@ -37,10 +37,10 @@ function readingOf(images: ReadonlyMap<ImageRef, WatchedImage>, { busy }: ReadSl
 
 /** The queued images that may start now, apart from their own pauses. */
 export function startable(images: ReadonlyMap<ImageRef, WatchedImage>, slots: ReadSlots): WatchedImage[] {
-  const { busy, maxReads = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
+  const { busy, maxAtOnce = Infinity, isOnlyUrgent = false, expectsOffer } = slots;
   const reading = readingOf(images, slots);
   return [...images.values()]
     .filter((image) => !busy.has(image.ref) && (urgencyOf(image) > 0 || !isOnlyUrgent))
     .filter((image) => !followsBase(image, image.baseImage && images.get(image.baseImage)))
-    .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxReads));
+    .filter((image) => !expectsOffer?.(image) && mayStart(image, reading, maxAtOnce));
 }

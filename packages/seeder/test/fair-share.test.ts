@@ -1,6 +1,7 @@
 import { createSeededRandom } from '@quarry/runtime';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { urgencyOf } from '../src/fair-share.ts';
 import { createWatchTable, defaultPolicy, emptyState, selectAll } from '../src/index.ts';
 import type { ListedImage, WatchTable, WatchedImage } from '../src/index.ts';
 import { IDLE, listedImage } from './support.ts';
@@ -24,13 +25,13 @@ test('an image without data is skipped, and community images come after those of
 });
 
 /** Runs the queue of a table as a seeder does. */
-function queueOf(table: WatchTable, maxReads: number) {
+function queueOf(table: WatchTable, maxAtOnce: number) {
   const reading: WatchedImage[] = [];
   return {
     reading,
     /** Starts all reads that may start. */
     fill: (): void => {
-      const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxReads });
+      const next = () => table.next(0, { busy: new Set(reading.map(({ ref }) => ref)), maxAtOnce });
       for (let image = next(); image; image = next()) reading.push(image);
     },
     finish: (choice: number): void => {
@@ -39,39 +40,33 @@ function queueOf(table: WatchTable, maxReads: number) {
   };
 }
 
-test.for([1, 2, 3, 8])(
-  'one project alone uses all %i reads, and another one starts at once all the same',
-  (maxReads) => {
-    const table = tableOf(imagesOf('greedy', 50));
-    const { reading, fill } = queueOf(table, maxReads);
-    fill();
-    expect(reading).toHaveLength(maxReads);
-    expect(table.dueAtMs({ busy: new Set(reading.map(({ ref }) => ref)), maxReads })).toBeUndefined();
-    table.list(imagesOf('modest', 5), { isWhole: false, wallMs: 1 });
-    fill();
-    expect(reading.slice(maxReads).map(({ owner }) => owner)).toEqual(['modest']);
-  },
-);
-
-test('whatever users add or await, the operator has all places for its images, and the reads are bounded', () => {
+test('one unrequested image is read at a time, and neither it nor an offer delays a download', () => {
   const owner = fc.oneof(fc.constant('operator'), fc.nat(11).map(String), fc.nat(11).map(String));
-  const step = fc.record({ owner, isAwaited: fc.boolean(), finished: fc.option(fc.nat(), { freq: 2 }) });
+  const request = fc.constantFrom('await', 'offer', undefined);
+  const step = fc.record({ owner, request, finished: fc.option(fc.nat(), { freq: 2 }) });
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 4 }), fc.array(step, { maxLength: 50, size: 'max' }), (maxReads, steps) => {
+    fc.property(fc.integer({ min: 1, max: 16 }), fc.array(step, { maxLength: 50, size: 'max' }), (maxAtOnce, steps) => {
       const table = tableOf([]);
-      const { reading, fill, finish } = queueOf(table, maxReads);
-      for (const [i, { owner, isAwaited, finished }] of steps.entries()) {
+      const { reading, fill, finish } = queueOf(table, maxAtOnce);
+      for (const [i, { owner, request, finished }] of steps.entries()) {
         const image = listedImage(`${i}-shelved`, { owner, visibility: owner === 'operator' ? 'public' : 'private' });
         table.list([image], { isWhole: false, wallMs: 0 });
-        if (isAwaited) table.request(image.ref, 'await');
+        if (request) table.request(image.ref, request);
         if (finished !== null) finish(finished);
         fill();
-        const queued = table.images().filter((one) => one.owner === 'operator' && one.stage === 'queued');
-        const read = reading.filter((one) => one.owner === 'operator');
-        expect(read.length).toBeGreaterThanOrEqual(Math.min(maxReads, queued.length));
-        expect(read.some((one) => one.isAwaited)).toBe(queued.some((one) => one.isAwaited));
-        // Twice the number for the projects, once more for awaited images, and once of each kind for the operator.
-        expect(reading.length).toBeLessThanOrEqual(5 * maxReads);
+        const count = (which: (one: WatchedImage) => boolean | undefined) => ({
+          queued: [...table.queued.values()].filter(which).length,
+          read: reading.filter(which).length,
+        });
+        const unrequested = count((one) => urgencyOf(one) === 0);
+        expect(unrequested.read).toBe(Math.min(1, unrequested.queued));
+        for (const { read, queued } of [
+          count((one) => one.isAwaited),
+          count((one) => one.isAwaited && one.owner === 'operator'),
+        ])
+          expect(read).toBeGreaterThanOrEqual(Math.min(maxAtOnce, queued));
+        // Offers, the downloads of projects, and those of the operator's images.
+        expect(reading.length).toBeLessThanOrEqual(3 * maxAtOnce + 1);
       }
     }),
   );

@@ -139,6 +139,8 @@ export interface SignatureWait extends AbortOptions {
   readonly awaitsRawImage?: boolean;
   /** Also wait while the seeder gets the chunks of a private image that it has evicted. */
   readonly needsChunks?: boolean;
+  /** No download waits. The seeder reads only one such image at a time. */
+  readonly isPrefetch?: boolean;
   /** With a client, the wait also ends if the origin would be much quicker. */
   readonly client?: DownloadClient | undefined;
   /** The limit on reads from the origin. Default: none. */

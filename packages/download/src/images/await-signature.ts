@@ -62,7 +62,7 @@ async function awaitSeeder(
   key: ImageKey,
   options: SignatureWait,
 ): Promise<Ending | undefined> {
-  const { signal, stallMs, awaitsRawImage = false } = options;
+  const { signal, stallMs, awaitsRawImage = false, isPrefetch } = options;
   const ended = new AbortController();
   const isStoreSilent = watchStore(clock, options, ended);
   let progress = firstProgress(clock.now());
@@ -73,7 +73,7 @@ async function awaitSeeder(
     for (let pauseMs = FIRST_PAUSE_MS; !ending; pauseMs = Math.min(MAX_PAUSE_MS, 2 * pauseMs)) {
       let reason = `it has made no progress for ${formatDuration(stallMs)}`;
       try {
-        const answer = await askSeeder(seeder, { kind, key }, { signal });
+        const answer = await askSeeder(seeder, { kind, key, ...(isPrefetch && { isPrefetch }) }, { signal });
         if (answer.state === 'signed' && awaitsRawImage && kind !== 'follow') {
           kind = 'follow';
           progress = { ...progress, movedAtMs: clock.now() };

@@ -29,6 +29,8 @@ export interface SignRequest {
   readonly proof?: Uint8Array | undefined;
   /** With `adopt` and `copy`: a seeder has read the image unasked, so no seeder may do that again. */
   readonly wasReadUnasked?: boolean | undefined;
+  /** With `await`: no download waits, so a read of the store takes its turn among the unasked ones. */
+  readonly isPrefetch?: boolean | undefined;
 }
 
 export interface SignAnswer {
@@ -74,6 +76,7 @@ const signRequest = pb.message<SignRequest>('SignRequest', {
   offer: [3, pb.optional(signedRecord)],
   proof: [4, pb.optional(pb.bytes(limits.digestBytes))],
   wasReadUnasked: [5, pb.optional(pb.bool)],
+  isPrefetch: [6, pb.optional(pb.bool)],
 });
 
 const token = pb.optional(pb.text(MAX_TOKEN_BYTES, /^[ -~]*$/));

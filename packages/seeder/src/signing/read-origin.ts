@@ -45,13 +45,24 @@ function checkDemand({ demand }: Pick<Job, 'demand'>): void {
   if (demand() === 'none') throw new SeederError('SEEDER_NOT_NEEDED', 'the seeder reads it when a host needs it');
 }
 
+type UseSource<T> = (source: SparseSource, pool: BufferPool) => Promise<T>;
+
+async function readOrigin<T>(deps: SigningDeps, job: Job, use: UseSource<T>): Promise<T> {
+  job.progress.leftBytes = 0; // an image that waits for its turn delays no download
+  return await job.inTurn(async () => {
+    checkDemand(job);
+    return await readNow(deps, job, use);
+  });
+}
+
 /** Opens the whole image for `use`, at the job's pace. `quarry status` shows the read meanwhile. */
-async function readOrigin<T>(
+async function readNow<T>(
   { originReads, compute, clock }: SigningDeps,
   { origin, image, signal, pace, onProgress, onBytes, isAwaited, demand, progress }: Job,
-  use: (source: SparseSource, pool: BufferPool) => Promise<T>,
+  use: UseSource<T>,
 ): Promise<T> {
   const pool = compute.blocks.openPool();
+  progress.leftBytes = image.imageBytes;
   // A caller has one read in the queue of the limit. So an awaited image waits behind one other image at most.
   const caller = isAwaited?.() ? undefined : 'background';
   const onQueued = (isQueued: boolean): void => {

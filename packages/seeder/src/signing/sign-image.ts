@@ -4,6 +4,7 @@ import { codesOf, createKeyedSemaphore, errorCode, messageOf, setRecent } from '
 import { SeederError } from '../seeder-error.ts';
 import { countMissingBytes, isComplete, signedManifests, signManifest, takeFromHosts } from './adopt-manifest.ts';
 import { cutFromOrigin, mapOntoOrigin } from './read-origin.ts';
+import { createReadTurns } from './read-turns.ts';
 import { usingRoom } from './room.ts';
 import { signOffer } from './sign-offer.ts';
 import type { Job, Offer, SignedImage, Signing, SigningDeps, SignProgress } from './signing-port.ts';
@@ -15,6 +16,11 @@ const MAX_REMEMBERED = 1024;
 export function createSigning(deps: SigningDeps): Signing {
   const { cache, rawImageMaker, metrics } = deps;
   const lock = createKeyedSemaphore(1);
+  const turns = createReadTurns(deps.clock);
+  /** Includes the calls that wait for the lock, because their downloads wait for its holder. */
+  const jobs = new Set<Job>();
+  const hasDownload = (ref: ImageRef): boolean =>
+    jobs.values().some((job) => job.image.ref === ref && job.hasDownload?.());
   const running = new Map<ImageRef, SignProgress>();
   const lastStoreBytes = new Map<ImageRef, number>();
   let workedBytes = 0;
@@ -34,6 +40,7 @@ export function createSigning(deps: SigningDeps): Signing {
         slack: createSlack(domain, options.isAwaited),
         progress,
         signal,
+        inTurn: (read) => turns(read, { kind: origin.kind, hasDownload: () => hasDownload(ref), signal }),
         onBytes(bytes) {
           workedBytes += bytes;
           progress.leftBytes = Math.max(0, progress.leftBytes - bytes);
@@ -43,7 +50,8 @@ export function createSigning(deps: SigningDeps): Signing {
         running.set(ref, progress);
         return sign(deps, job).finally(() => running.delete(ref));
       };
-      const signed = await lock(ref, run, { signal });
+      jobs.add(job);
+      const signed = await lock(ref, run, { signal }).finally(() => jobs.delete(job));
       setRecent(lastStoreBytes, ref, progress.storeBytes, MAX_REMEMBERED);
       metrics.count('quarry_ingested_images_total', 1, { result: 'ok' });
       metrics.count('quarry_ingested_bytes_total', imageBytes);

@@ -63,8 +63,10 @@ export interface SignOptions extends AbortOptions {
   readonly offers?: readonly Offer[] | undefined;
   /** If an offer is late and no host waits, the call rejects with SEEDER_LATE_OFFER instead of reading the origin. */
   readonly mayRetryOffers?: boolean | undefined;
-  /** Whether a download waits for the image now. */
+  /** Whether a download or a prefetch waits for the image now. */
   readonly isAwaited?: (() => boolean) | undefined;
+  /** Whether a download waits for it, so that its read takes no turn. See `ReadTurns`. */
+  readonly hasDownload?: (() => boolean) | undefined;
   /** The demand can change while the image is signed. Default: `kept`. */
   readonly demand?: (() => Demand) | undefined;
   /** Default: there is room for any image. */
@@ -90,6 +92,8 @@ export interface Job extends Omit<SignOptions, 'signal'>, Abortable {
   readonly progress: SignProgress;
   /** Counts further bytes for `workedBytes`. */
   readonly onBytes: (bytes: number) => void;
+  /** Runs a read of the origin. See `ReadTurns`. */
+  readonly inTurn: <T>(read: () => Promise<T>) => Promise<T>;
 }
 
 /** A record that a host has signed for an image that it has cut. It proves nothing. */

@@ -84,7 +84,7 @@ export function createSeedAttempts(deps: AttemptDeps): (attempt: SeedAttempt) =>
 
 /** Resolves to false if the image waits for another seeder. */
 async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
-  const { image, signal, demand, offers, onRead, isForCopy } = attempt;
+  const { image, signal, demand, offers, onRead, isForCopy, hasDownload } = attempt;
   const { table, seedService, findListed, isComing, onHandled, metrics, clock, logger } = deps;
   const { ref, name, reason, imageBytes, minRoomBytes } = image;
   const described = findListed(ref) ?? (await seedService.describe(ref, { signal }));
@@ -97,7 +97,7 @@ async function seed(deps: AttemptDeps, attempt: SeedAttempt): Promise<boolean> {
     }
     const isAwaited = (): boolean => table.find(ref)?.isAwaited === true;
     const earlier = { minRoomBytes, mayRetryOffers: (image.lateOffers ?? 0) < MAX_LATE_OFFERS };
-    const reading = { onRead, isAwaited, demand };
+    const reading = { onRead, isAwaited, hasDownload, demand };
     const way = await seedService.seed(described, { signal, offers, ...reading, ...earlier });
     // The holes of a file are not read, so a whole read can have fewer bytes than the image.
     if (attempt.hasReadUnasked()) table.readUnasked(ref, imageBytes);

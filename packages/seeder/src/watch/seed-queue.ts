@@ -44,13 +44,13 @@ export interface SeedQueue {
   close(): Promise<void>;
 }
 
-/** Reads the queued images of the watch table, a few at a time. Outside of the hours it reads only awaited images. */
+/** Reads the queued images of the watch table: see `mayStart`. Outside of the hours it reads only awaited images. */
 export function createSeedQueue(
   deps: SeedQueueDeps,
-  options: { readonly reads: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
+  options: { readonly maxAtOnce: number; readonly hours: readonly HourSpan[]; readonly signal: AbortSignal },
 ): SeedQueue {
   const { table, save, signing, metrics, clock, logger } = deps;
-  const { hours, signal } = options;
+  const { maxAtOnce, hours, signal } = options;
   const reads = new Map<ImageRef, Read & { readonly done: Promise<void> }>();
   const isRestart = table.state().listedAtMs !== undefined || table.size() > 0;
   const offers = createOfferTable(clock, { isRestart, signal });
@@ -92,7 +92,10 @@ export function createSeedQueue(
     const awaitsStore = (): boolean => read.doneBytes === 0 && waiters.find(ref) === 'signature';
     const isForCopy = (): boolean => waiters.find(ref) === 'copy';
     const hasReadUnasked = (): boolean => read.unaskedBytes > 0;
-    const facts = { image, offers: tried, demand, awaitsStore, isForCopy, hasReadUnasked };
+    const hasDownload = (): boolean =>
+      table.find(ref)?.isAwaited === true &&
+      waiters.downloads().some((awaited) => awaited === ref || table.find(awaited)?.baseImage === ref);
+    const facts = { image, offers: tried, demand, awaitsStore, isForCopy, hasReadUnasked, hasDownload };
     if (await attempt({ ...facts, onRead, signal })) unsaved += 1;
     if (!hasReadUnasked() && (unsaved === 0 || unsaved * IMAGES_PER_UNSAVED_READ < table.size())) return;
     unsaved = 0;
@@ -103,7 +106,7 @@ export function createSeedQueue(
     if (signal.aborted) return;
     for (const requests of [offers, waiters]) requests.remove((ref) => !table.queued.has(ref));
     const busy = new Set(reads.keys());
-    const slots = { busy, maxReads: options.reads, isOnlyUrgent: !mayRead(), expectsOffer: offers.isExpected };
+    const slots = { busy, maxAtOnce, isOnlyUrgent: !mayRead(), expectsOffer: offers.isExpected };
     for (let image = table.next(clock.wallMs(), slots); image; image = table.next(clock.wallMs(), slots)) {
       const { ref } = image;
       busy.add(ref);

@@ -24,7 +24,7 @@ export interface SeedServiceDeps extends ServedDeps, RoomDeps, DeliveriesDeps {
   readonly rate: RateLimit;
 }
 
-export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers'> {
+export interface SeedOptions extends Abortable, Pick<SignOptions, 'minRoomBytes' | 'mayRetryOffers' | 'hasDownload'> {
   readonly demand: () => Demand;
   readonly offers: readonly Offer[];
   readonly isAwaited: () => boolean;

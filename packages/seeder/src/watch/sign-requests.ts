@@ -119,7 +119,8 @@ function noteRequest(deps: SignRequestsDeps, request: SignRequest, image: Watche
   const { ref } = key;
   if (kind === 'await' || kind === 'refill') {
     const isNew = table.request(ref, 'await');
-    if (table.queued.has(ref)) waiters.poll(ref, peer, kind === 'refill' && isPrivate(image));
+    const wait = { needsChunks: kind === 'refill' && isPrivate(image), isPrefetch: request.isPrefetch === true };
+    if (table.queued.has(ref)) waiters.poll(ref, peer, wait);
     return isNew;
   }
   if (image.stage !== 'queued') return false;

@@ -36,7 +36,8 @@ interface WatcherOptions {
   readonly store: string;
   /** 0: the store is listed only on command, and images are read only for hosts. */
   readonly everyMs: number;
-  readonly reads: number;
+  /** See `mayStart`. */
+  readonly maxAtOnce: number;
   readonly hours: readonly HourSpan[];
 }
 

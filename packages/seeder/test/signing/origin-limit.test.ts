@@ -59,8 +59,9 @@ test('an awaited image waits for a slot behind one other image at most', async (
   });
   const signed: Promise<unknown>[] = [];
   for (const name of ['a', 'b', 'c', 'd', 'awaited']) {
-    signed.push(signing.signImage(origin, await putImage(files, name), { isAwaited: () => name === 'awaited' }));
-    await expect.poll(() => opened, { interval: 1 }).toBe(signed.length);
+    const isAwaited = (): boolean => name === 'awaited';
+    signed.push(signing.signImage(origin, await putImage(files, name), { isAwaited, hasDownload: isAwaited }));
+    await expect.poll(() => opened, { interval: 1 }).toBe(isAwaited() ? 2 : 1);
   }
   const queued = demand.reads.size;
   gate.resolve();

@@ -71,7 +71,7 @@ export function watcherOf(
       labels: { note() {} },
       isPaused: () => false,
     },
-    { store: 'memory', everyMs, reads: 1, hours },
+    { store: 'memory', everyMs, maxAtOnce: 1, hours },
   );
 }
 

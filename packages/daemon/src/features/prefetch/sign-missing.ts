@@ -63,7 +63,7 @@ async function signIfMissing(
     const { ref, imageBytes, hash, domain } = described;
     if (domain !== publicDomain && hostList.allGroups().size > 1 && nodes.every((host) => unnamed.includes(host)))
       throw new DaemonError('DAEMON_BAD_REQUEST', `the group of ${ref} is unknown. Name its hosts with --hosts`);
-    await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, signal });
+    await swarm.awaitSignature({ ref, imageBytes, hash }, { stallMs, awaitsRawImage: true, isPrefetch: true, signal });
     return true;
   }
 }

@@ -22,8 +22,8 @@ import type { PinLimits } from '../../config/pins-section.ts';
 import { serveLeases, type LeaseCallsDeps } from '../../images/lease-calls.ts';
 import type { SkippedItems } from '../../images/skipped-items.ts';
 
-/** One read can wait for the store while another one hashes. */
-const MIN_READS = 2;
+/** Of the images that hosts offer or await, each core hashes one. One can wait for its data while another is hashed. */
+const MAX_AT_ONCE = Math.max(2, availableParallelism());
 
 /**
  * Opens the watcher with its policy and saved state. It then answers the hosts that renew their leases.
@@ -52,7 +52,7 @@ export async function openWatcher(
   const needsPlace: WatcherDeps['needsPlace'] = ({ name }) => isShelvedName(name) && pinLimits.shelvedCopies > 1;
   const watcher = createWatcher(
     { ...deps, table, file, lister, seedService, needsPlace },
-    { store: kind, everyMs: watch.everyMs, reads: watch.reads || Math.max(MIN_READS, availableParallelism()), hours },
+    { store: kind, everyMs: watch.everyMs, maxAtOnce: MAX_AT_ONCE, hours },
   );
   if (watcher.answerLease) serveLeases(deps, watcher.answerLease);
   return watcher;

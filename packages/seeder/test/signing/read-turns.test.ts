@@ -1,0 +1,39 @@
+import { createVirtualClock } from '@quarry/runtime';
+import fc from 'fast-check';
+import { expect, test } from 'vitest';
+import { createReadTurns } from '../../src/signing/read-turns.ts';
+
+const time = fc.integer({ min: 0, max: 20_000 });
+const read = fc.record({ askedAtMs: time, lastsMs: time, downloadAtMs: fc.option(time, { nil: Infinity, freq: 2 }) });
+
+test('one read without a download runs at a time, and no download waits for it', async () => {
+  await fc.assert(
+    fc.asyncProperty(fc.array(read, { maxLength: 8 }), async (reads) => {
+      const clock = createVirtualClock();
+      const startMs = clock.now();
+      const now = (): number => clock.now() - startMs;
+      const turns = createReadTurns(clock);
+      const { signal } = new AbortController();
+      let unasked = 0;
+      let mostUnasked = 0;
+      const delays = reads.map(async ({ askedAtMs, lastsMs, downloadAtMs }) => {
+        const hasDownload = (): boolean => now() >= downloadAtMs;
+        const run = async (): Promise<number> => {
+          const delayMs = now() - Math.max(askedAtMs, downloadAtMs);
+          const count = hasDownload() ? 0 : 1;
+          unasked += count;
+          mostUnasked = Math.max(mostUnasked, unasked);
+          await clock.sleep(lastsMs);
+          unasked -= count;
+          return delayMs;
+        };
+        await clock.sleep(askedAtMs);
+        return await turns(run, { kind: 'glance', hasDownload, signal });
+      });
+      await clock.advance(200_000);
+      for (const delayMs of await Promise.all(delays)) expect(delayMs).toBeLessThanOrEqual(200);
+      expect(mostUnasked).toBeLessThanOrEqual(1);
+    }),
+    { numRuns: 30 },
+  );
+});
