@@ -48,7 +48,7 @@ test('a seeder of Glance must list it, or deleted images stay', async () => {
 
 test.for([
   [UNSIGNED_TOPIC, 'a seeder runs'],
-  [HIDDEN_TOPIC, 'role admin'],
+  [HIDDEN_TOPIC, 'context_is_admin'],
   [QEMU_IMG_TOPIC, 'seeder.rawImages'],
 ] as const)('the warning "%s" is a finding with advice, until it ends', async ([topic, advice]) => {
   const clock = createVirtualClock();

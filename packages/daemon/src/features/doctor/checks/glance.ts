@@ -124,7 +124,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
     findings.push(
       token.error(
         'Glance rejects the token of this host (HTTP 401)',
-        'The token is expired, or belongs to another cloud. Check the service that renews origin.tokenFile.',
+        'A credential with access rules needs the rule "GET /v2/**", and "service_type = image" in [keystone_authtoken] of glance-api.conf. A token in origin.tokenFile may have expired, or belong to another cloud.',
       ),
     );
   else if (listStatus !== undefined && listStatus !== 200)

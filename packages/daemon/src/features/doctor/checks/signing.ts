@@ -20,7 +20,7 @@ const FORBIDDEN = 403;
 const imageList = v.object({ images: v.array(v.object({ owner: v.nullish(v.string()) })) });
 
 const ROLE_ADVICE =
-  'Give the account of the seeder the role admin, or a Glance policy that reads all images (docs/reference/openstack.md). Then create its application credential again.';
+  'Give the account of the seeder a role of its own, and name that role in the rules context_is_admin and tasks_api_access of Glance (docs/install.md). Then create its application credential again.';
 
 /** The advice for each warning of the daemon that is also a finding. */
 const ADVICE = [
@@ -53,8 +53,8 @@ export function checkWarnings(warnings: Pick<Warnings, 'find'>): readonly Findin
 
 /**
  * Whether the account sees the private images of other projects. Undefined if Glance's answers do not show it.
- * Glance lists its tasks only for an administrator, which also works in a cloud without images. An account with a
- * policy of its own is recognised by private images of two owners.
+ * Glance lists its tasks only for the roles in `context_is_admin`, which also works in a cloud without images. Glance 25
+ * lists them only for `admin` by default. Another role is then recognised by private images of two owners.
  */
 export async function seesOtherProjects(request: RequestGlance): Promise<boolean | undefined> {
   const { status } = await request('/v2/tasks?limit=1');
@@ -71,7 +71,7 @@ export function checkAccount(seesOthers: boolean | undefined): readonly Finding[
   if (seesOthers) return [ok('the account of this seeder sees the images of all projects')];
   return [
     warning(
-      'the account of this seeder is no administrator, and sees no snapshots of other projects. Each unshelve then reads its whole snapshot from Glance',
+      'the account of this seeder seems to see no snapshots of other projects. Without them, each unshelve reads its whole snapshot from Glance',
       ROLE_ADVICE,
     ),
   ];
