@@ -4,7 +4,7 @@ set -uo pipefail
 umask 022
 . "$(dirname "${BASH_SOURCE[0]}")/lib/all.sh"
 
-SHORT=(rebuild-poisons-cache nodes-stopped shelved-copy-is-used whole-base-file lazy-boot-kill-all)
+SHORT=(rebuild-poisons-cache nodes-stopped shelved-copy-is-used whole-base-file lazy-boot-kill-all seeder-can-only-read)
 BUILD_LIMIT_SECONDS=2400
 SCENARIO_LIMIT_SECONDS=1200
 TIMINGS_LIMIT_SECONDS=4800

@@ -2,7 +2,13 @@
 import openstack
 
 USERS = [('service', 'service', ['admin', 'service']), ('alice', 'alpha', ['member']), ('bob', 'beta', ['member'])]
-SERVICES = {'image': '9292', 'placement': '8778', 'compute': '8774/v2.1', 'network': '9696', 'volumev3': '8776/v3'}
+SERVICES = {
+    'image': 'https://controller:9292',
+    'compute': 'https://controller:8774/v2.1',
+    'placement': 'http://controller:8778',
+    'network': 'http://controller:9696',
+    'volumev3': 'http://controller:8776/v3',
+}
 
 keystone = openstack.connect().identity
 
@@ -22,5 +28,4 @@ for kind, url in SERVICES.items():
         continue
     service = keystone.create_service(name=kind, type=kind)
     for interface in ['public', 'internal', 'admin']:
-        keystone.create_endpoint(
-            service_id=service.id, interface=interface, region_id='RegionOne', url=f'http://controller:{url}')
+        keystone.create_endpoint(service_id=service.id, interface=interface, region_id='RegionOne', url=url)

@@ -20,7 +20,7 @@ printf '[containers]\npids_limit = 0\ndefault_sysctls = []\ndefault_ulimits = []
 
 settings /etc/nova/nova.conf <<INI
 [glance]
-api_servers = http://controller:9292
+api_servers = https://controller:9292
 [libvirt]
 connection_uri = qemu+tcp://127.0.0.1/system
 INI

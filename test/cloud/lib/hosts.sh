@@ -132,6 +132,21 @@ slow_link() {
   limit_device "$1" eth0 "$2"
 }
 
+# slow_store RATE: limits only the connections to Glance, in each direction. "fast_link controller" undoes it.
+slow_store() {
+  limit_port switch controller dport "$1"
+  limit_port controller eth0 sport "$1"
+}
+
+# limit_port NAMESPACE DEVICE dport|sport RATE
+limit_port() {
+  local tc=(tc -n "$NAME-$1")
+  "${tc[@]}" qdisc add dev "$2" root handle 1: htb
+  "${tc[@]}" class add dev "$2" parent 1: classid 1:1 htb rate "$4" quantum 1514
+  "${tc[@]}" qdisc add dev "$2" parent 1:1 tbf rate "$4" burst 16k latency 200ms
+  "${tc[@]}" filter add dev "$2" parent 1: protocol ip u32 match ip "$3" 9292 0xffff flowid 1:1
+}
+
 fast_link() {
   tc -n "$NAME-switch" qdisc del dev "$1" root 2> /dev/null || true
   tc -n "$NAME-$1" qdisc del dev eth0 root 2> /dev/null || true

@@ -1,26 +1,29 @@
 # Uses the cloud through its APIs, as the user in WHO: alice (the default), bob or admin.
 # The functions call curl, because the openstack command needs seconds to start.
-NOVA=http://controller:8774/v2.1
-GLANCE=http://controller:9292/v2
+KEYSTONE=https://controller:5000/v3
+NOVA=https://controller:8774/v2.1
+GLANCE=https://controller:9292/v2
 INSTANCES=/var/lib/nova/instances
 # Timeout in seconds for one action of Nova, and for one boot of a guest.
 ACTION_SECONDS=400
 
+https() { on controller curl -sS --cacert "$AUTHORITIES" "$@"; }
+
+# Keystone's tokens end after an hour.
 token() {
   local who=${WHO:-alice} project
   local file=$CLOUD/token-$who
   case $who in alice) project=alpha ;; bob) project=beta ;; *) project=$who ;; esac
-  if [ -z "$(find "$file" -mmin -60 -size +0 2> /dev/null)" ]; then
+  if [ -z "$(find "$file" -mmin -20 -size +0 2> /dev/null)" ]; then
     jq -n --arg user "$who" --arg project "$project" '{id: "default"} as $domain | {auth: {
       identity: {methods: ["password"], password: {user: {name: $user, password: "secret", domain: $domain}}},
       scope: {project: {name: $project, domain: $domain}}}}' |
-      on controller curl -sS --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json @- \
-        http://controller:5000/v3/auth/tokens > "$file"
+      https --max-time 120 -o /dev/null -w '%header{x-subject-token}' --json @- $KEYSTONE/auth/tokens > "$file"
   fi
   cat "$file"
 }
 
-request() { on controller curl -sS --fail-with-body --max-time 300 -H "X-Auth-Token: $(token)" "$@"; }
+request() { https --fail-with-body --max-time 300 -H "X-Auth-Token: $(token)" "$@"; }
 
 # api METHOD URL [BODY]: the body is a jq expression, so its keys need no quotes.
 api() { request -X "$1" -H 'X-OpenStack-Nova-API-Version: 2.93' ${3:+--json "$(jq -nc "$3")"} "$2"; }
@@ -30,6 +33,9 @@ start_glance() {
   on controller systemctl start glance-api
   POLL_SECONDS=2 wait_until 200 api GET "$GLANCE/images" > /dev/null
 }
+
+# glance_log LOG_POSITION: prints haproxy's line for each request to Glance that has ended since that time.
+glance_log() { on controller journalctl -u haproxy -o cat --since "$1"; }
 
 # Images
 

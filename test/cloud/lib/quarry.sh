@@ -29,7 +29,11 @@ join_cluster() {
   local command
   [ ! -e "$CLOUD/$1/etc/quarry/quarry.d/join.toml" ] || return 0
   read -ra command < <(grep -o 'quarry join .*' "$CLOUD/join-command")
-  on "$1" "${command[@]}" --glance http://controller:9292
+  if [ "$1" = $CA_FILE_HOST ]; then
+    add_authority "$1" # A purge deletes the file.
+    install -D -m 0644 <(echo "origin.caFile = \"$CA_FILE\"") "$CLOUD/$1/etc/quarry/quarry.d/authorities.toml"
+  fi
+  on "$1" "${command[@]}" --glance "${GLANCE%/v2}"
   on controller quarry hosts approve "$1" --yes
 }
 
@@ -136,11 +140,11 @@ reset_cloud() {
   for host in "${HOSTS[@]}"; do
     on "$host" systemctl stop 'scenario-*' 'cinder-*'
     on "$host" systemctl reset-failed
+    fast_link "$host"
   done
   start_glance
   on controller systemctl start quarry-seeder
   for host in "${COMPUTES[@]}"; do
-    fast_link "$host"
     rm -f "$CLOUD/$host/etc/quarry/quarry.d/scenario.toml"
     start_node "$host"
   done

@@ -79,12 +79,14 @@ seeder_in_container() {
   # shellcheck disable=SC2064 # the variables are local
   trap "on $host systemctl stop quarry-seeder; rm -r $settings" EXIT
   token | install -D -m 0644 /dev/stdin "$settings/token"
+  install -m 0644 "$CLOUD$AUTHORITIES" "$settings/authorities"
   printf '[[rule]]\nname = "tiny"\nnames = ["tiny"]\n' | install -m 0644 /dev/stdin "$settings/policy"
   install -D -m 0644 /dev/stdin "$settings/scenario.toml" <<TOML
 node.dataDirectory = "/var/lib/quarry-seeder"
 network.listen = ["/ip4/127.0.0.1/tcp/4797"]
 origin.kind = "glance"
 origin.url = "$GLANCE"
+origin.caFile = "/etc/quarry/seeder.d/authorities"
 origin.tokenFile = "/etc/quarry/seeder.d/token"
 watch.policyFile = "/etc/quarry/seeder.d/policy"
 watch.everyMs = "1m"

@@ -44,7 +44,7 @@ plug_in() {
 # Kolla sets api_servers, which overrides endpoint_override.
 scenario api-servers
 api_servers() {
-  local setting=OS_GLANCE__API_SERVERS=http://controller:9292
+  local setting=OS_GLANCE__API_SERVERS=https://controller:9292
   trap 'change_unit c2 nova-compute ""; restart_nova c2' EXIT
   change_nova c2 "Environment=$setting" "MORE_OPTIONS=--env $setting"
   restart_nova c2

@@ -58,7 +58,7 @@ begin_outage() {
       stop_node "$1"
       ! on "$1" systemctl stop quarry-gateway.socket || fail "the socket of $1 can be stopped" ;;
     mistyped) with_settings "$1" '[cache]\nmaxBites = "1GiB"' ;;
-    misdirected) with_settings "$1" '[gateway]\nglance = "http://controler:9292"' ;;
+    misdirected) with_settings "$1" '[gateway]\nglance = "https://controler:9292"' ;;
     frozen) on "$1" systemctl kill -s STOP quarry-node ;;
     crashing)
       for _ in 1 2; do wait_for_node "$1"; disturb "$1" kill-node; done

@@ -1,0 +1,40 @@
+#!/bin/bash
+# Sets up Glance under uWSGI, with the options of Glance's documentation and of Kolla. Debian would start eventlet.
+# A worker has one thread, so each transfer holds it to the end. The router of uWSGI ("http") passes chunked uploads
+# on, and closes a connection on which a request has waited 60 s for a worker.
+set -eu
+. /shared/inside/common.sh
+settings /etc/glance/glance-api.conf <<INI
+[database]
+$(database glance)
+[paste_deploy]
+flavor = keystone
+$BEHIND_PROXY
+$(authtoken)
+service_type = image
+INI
+cat > /etc/glance/glance-api-uwsgi.ini <<INI
+[uwsgi]
+plugins = python3,http
+wsgi-file = /usr/bin/glance-wsgi-api
+logto = /var/log/glance/glance-api.log
+master = true
+processes = 3
+http = 127.0.0.1:19292
+http-auto-chunked = true
+http-chunked-input = true
+http-raw-body = true
+socket-timeout = 30
+add-header = Connection: close
+buffer-size = 65535
+die-on-term = true
+enable-threads = true
+lazy-apps = true
+thunder-lock = true
+INI
+install -D -m 0644 /dev/stdin /etc/systemd/system/glance-api.service.d/uwsgi.conf <<UNIT
+[Service]
+ExecStart=
+ExecStart=/usr/bin/uwsgi-core --ini /etc/glance/glance-api-uwsgi.ini
+UNIT
+runuser -u glance -- glance-manage db_sync
