@@ -51,8 +51,8 @@ export async function openImages({ base, disk, operator, cluster }: ImageParts, 
   const { config, clock, logger } = base;
   const { self } = disk;
   const { swarm, hostList } = cluster;
-  const { token, ...sources } = openSources(base, cluster, lifecycle);
-  const { glance } = sources;
+  const sources = openSources(base, cluster, lifecycle);
+  const { glance, token } = sources;
   const readRoom = (): Promise<DiskRoom> => readDiskRoom(disk.cacheDirectory);
   const makeRoom = (allowedBytes: number): Promise<void> => pinning.pins.makeRoom(allowedBytes);
   const cacheBudget = createCacheBudget(

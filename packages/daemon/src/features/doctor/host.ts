@@ -43,6 +43,8 @@ export interface DaemonFacts {
   readonly cachedBytes: number;
   readonly maxBytes: number;
   readonly pinnedPacks: number;
+  /** Returns the daemon's own token for Glance. A login for each check could lock an account with a wrong password. */
+  readonly readToken?: (() => Promise<string>) | undefined;
   /** Checks of features, by name. */
   readonly checks: ReadonlyMap<string, (looking: Abortable) => Promise<readonly Finding[]>>;
 }

@@ -74,7 +74,7 @@ export const doctor: Feature = {
   },
 };
 
-function factsOf({ base, disk, operator, cluster }: Core) {
+function factsOf({ base, disk, operator, cluster, images }: Core) {
   const { swarm, network, trackerSummary, hostNames, outages } = cluster;
   const { scheduler, quota } = swarm.figures();
   const { cachedBytes, pinnedPacks } = disk.cache.usage();
@@ -100,6 +100,7 @@ function factsOf({ base, disk, operator, cluster }: Core) {
     cachedBytes,
     maxBytes: base.config.cache.maxBytes,
     pinnedPacks,
+    readToken: images.token,
   } satisfies Omit<DaemonFacts, 'uptimeMs' | 'checks'>;
 }
 

@@ -4,7 +4,7 @@ import { createVirtualClock, silentLogger } from '@quarry/runtime';
 import { afterAll, expect, test } from 'vitest';
 import { createWarnings, HIDDEN_TOPIC, QEMU_IMG_TOPIC, UNSIGNED_TOPIC } from '../../../src/common/warnings.ts';
 import { checkWarnings } from '../../../src/features/doctor/checks/signing.ts';
-import { createWard, findingsFor } from './patients.ts';
+import { createWard, findingsFor, healthyDaemon } from './patients.ts';
 
 const ward = await createWard();
 afterAll(() => ward.close());
@@ -31,6 +31,16 @@ test.for([
 ] as const)('before any host has asked, the doctor of a seeder judges %s', async ([, status, owners, levels]) => {
   const seeder = ward.patient(await glanceWith(status, owners), { role: 'seeder' });
   expect((await findingsFor(seeder, 'account')).map(({ level }) => level)).toEqual(levels);
+});
+
+test.for([
+  ['a token that Glance accepts', async (): Promise<string> => 'token', 'ok', ''],
+  ['a token that Glance rejects', async (): Promise<string> => 'other', 'error', 'service_type'],
+  ['no token', () => Promise.reject(new Error('Keystone rejects the credentials')), 'error', 'origin.credentialsFile'],
+] as const)('the doctor checks the credentials of a seeder that gets %s', async ([, readToken, level, advice]) => {
+  const settings = { ...(await glanceWith(200)), 'origin.tokenFile': '' };
+  const seeder = ward.patient(settings, { role: 'seeder', daemon: healthyDaemon({ readToken }) });
+  expect(await findingsFor(seeder, 'glance-token')).toMatchObject([{ level, advice: expect.stringContaining(advice) }]);
 });
 
 test('a node needs neither such an account nor a watch', async () => {

@@ -117,7 +117,7 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
     findings.push(
       token.error(
         tokenTrouble,
-        'The file origin.tokenFile must contain one token, and the user of Quarry must be able to read it.',
+        'Check the account in origin.credentialsFile, or the token in origin.tokenFile. The user of Quarry must be able to read that file.',
       ),
     );
   if (listStatus === 401)
@@ -139,12 +139,12 @@ export function checkGlance(seen: GlanceProbe): readonly Finding[] {
 }
 
 async function list(
-  { config: { origin }, role }: ExaminedHost,
+  { config: { origin }, role, daemon }: ExaminedHost,
   tls: Tls,
   signal: AbortSignal,
 ): Promise<Pick<Extract<GlanceProbe, { kind: 'answered' }>, 'listStatus' | 'tokenTrouble' | 'seesOthers'>> {
   const none = { listStatus: undefined, tokenTrouble: undefined };
-  const readToken = tokenFrom(origin);
+  const readToken = daemon?.readToken ?? tokenFrom(origin);
   if (!readToken || origin.kind !== 'glance') return none;
   let token: string;
   try {
