@@ -15,7 +15,7 @@ import { pipeline } from 'node:stream/promises';
 import { systemClock } from '@quarry/runtime';
 import type { Clock } from '@quarry/runtime';
 import { activate, newRecord, type ImageJson } from './image-json.ts';
-import { createWorkerPool } from './worker-pool.ts';
+import { withWorkers } from './worker-pool.ts';
 
 /** How reads of image data fail. `works`: they do not. */
 export type GlanceFailure = 'works' | 'errors' | 'hangs' | 'truncates';
@@ -29,7 +29,7 @@ export interface EmbeddedGlanceOptions {
   readonly readDelayMs: number;
   /** False: it rejects each range, as on Ceph, S3 or Swift. Default: true. */
   readonly hasRanges?: boolean;
-  /** See `createWorkerPool`. Default: no limit. */
+  /** See `withWorkers`. Default: no limit. */
   readonly workers?: number | undefined;
   /** Called for the data of an image that leaves the store. */
   readonly onRead?: (id: string, bytes: number) => void;
@@ -181,13 +181,7 @@ export function createEmbeddedGlance(
         return answer(response, 405, 'The method is not allowed for this resource.');
     }
   };
-  const pool = workers === undefined ? undefined : createWorkerPool(clock, workers);
-  glance.server.on('request', (request, response) => {
-    const run = (): Promise<void> => respond(request, response);
-    // The stand-ins for Nova and Keystone need no worker of Glance.
-    const answered = pool && request.url?.startsWith('/v2/') ? pool(response, run) : run();
-    answered.catch(() => response.destroy()); // the client has gone, or the disk has failed
-  });
+  glance.server.on('request', withWorkers(clock, workers, respond));
   return glance;
 }
 
