@@ -52,7 +52,7 @@ export const gateway: Bench = {
 
 function whyNot(): NotRun | undefined {
   const missing = ['nginx', 'curl'].filter((name) => !findCommand(name));
-  if (!isGlanceInstalled()) missing.push('glance-api');
+  if (!isGlanceInstalled()) missing.push('glance-api', 'uwsgi-plugin-python3');
   if (missing.length === 0) return undefined;
   const why = `${missing.join(' and ')} is not installed; benchmarks/install-peers.sh and deploy/install-test-packages.sh install it`;
   return { name: 'gateway', why };

@@ -4,7 +4,7 @@
 #   glance-api, python3-glanceclient   a real Glance for the integration tests to drive
 #   ceph-mon, ceph-osd, python3-rbd    a real Ceph, as the store of that Glance
 #   keystone                           a real Keystone, which tells that Glance whose token it is and of which project
-#   uwsgi-core, uwsgi-plugin-python3   the server that Debian's Keystone runs under
+#   uwsgi-core, uwsgi-plugin-python3   the server that Keystone and Glance run under
 #   python3-nova                       Nova's own image code, the client that must not see a difference
 #   python3-setuptools                 makes the plug-in for Nova known to it
 #   btrfs-progs                        mkfs.btrfs, for a file system with reflinks

@@ -32,6 +32,13 @@ export interface GlanceClient {
   delete(id: string): Promise<void>;
 }
 
+/** uWSGI refuses a chunk of more than 1 MiB. */
+const CHUNK_BYTES = 64 * 1024;
+
+export function* chunksOf(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) yield bytes.subarray(at, at + CHUNK_BYTES);
+}
+
 /** Creates and changes images in Glance for tests. Throws at an unexpected answer, and never retries. */
 export function createGlanceClient(url: string, token?: string): GlanceClient {
   const call = async (
@@ -57,7 +64,7 @@ export function createGlanceClient(url: string, token?: string): GlanceClient {
       const record = { name, ...formats, ...(id === undefined ? {} : { id }), ...more };
       const created = await call('POST', '', { 'content-type': 'application/json' }, JSON.stringify(record));
       const image = (await created.json()) as GlanceImage;
-      const source = path === undefined ? bytes && Readable.from([bytes]) : createReadStream(path);
+      const source = path === undefined ? bytes && Readable.from(chunksOf(bytes)) : createReadStream(path);
       if (source === undefined) return image;
       // In chunks without a length, as Nova sends it.
       const data = Readable.toWeb(source) as ReadableStream<Uint8Array>;

@@ -9,8 +9,8 @@ export interface GlanceLayout {
   readonly database: string;
   readonly imagesDir: string;
   readonly logFile: string;
-  /** For all commands of Glance. */
-  readonly configArguments: readonly string[];
+  /** Has `glance-api.conf`. */
+  readonly configDir: string;
 }
 
 /** Environment of an OpenStack service. Variables of the caller, such as OS_* and proxies, must not change it. */
@@ -31,22 +31,19 @@ export function serviceEnvironment(dir: string): Record<string, string> {
  * text that wins over it. For example, `[paste_deploy]\nflavor = keystone` and a section `[keystone_authtoken]` add
  * Keystone.
  */
-export async function writeGlanceConfig(dir: string, port: number, extraConfig: string): Promise<GlanceLayout> {
+export async function writeGlanceConfig(dir: string, extraConfig: string): Promise<GlanceLayout> {
   const at = (...names: string[]): string => join(dir, ...names);
   for (const name of ['images', 'staging', 'tasks', 'lock', 'etc/conf.d', 'etc/policy.d']) {
     await mkdir(at(name), { recursive: true });
   }
   const sections: Record<string, Record<string, string | number>> = {
     DEFAULT: {
-      bind_host: '127.0.0.1',
-      bind_port: port,
-      workers: 0, // one process to stop, and one writer to the SQLite file
       node_staging_uri: `file://${at('staging')}`,
       enabled_import_methods: '[]', // the default ones need a second process
     },
     database: { connection: `sqlite:///${at('glance.sqlite')}` },
     glance_store: { stores: 'file', default_store: 'file', filesystem_store_datadir: at('images') },
-    paste_deploy: { config_file: '/usr/share/glance-common/glance-api-paste.ini' },
+    paste_deploy: { config_file: at('etc', 'glance-api-paste.ini') },
     // Without these empty files Glance reads those in /etc/glance.
     oslo_policy: { policy_file: at('etc', 'policy.yaml'), policy_dirs: at('etc', 'policy.d') },
     oslo_concurrency: { lock_path: at('lock') },
@@ -56,18 +53,14 @@ export async function writeGlanceConfig(dir: string, port: number, extraConfig: 
     `[${section}]`,
     ...Object.entries(options).map(([name, value]) => `${name} = ${value}`),
   ]);
-  await writeFile(at('etc', 'glance-api.conf'), `${lines.join('\n')}\n`);
-  await writeFile(at('etc', 'extra.conf'), extraConfig);
+  await writeFile(at('etc', 'glance-api.conf'), `${lines.join('\n')}\n${extraConfig}`);
+  await copyFile('/usr/share/glance-common/glance-api-paste.ini', at('etc', 'glance-api-paste.ini'));
   await writeFile(at('etc', 'policy.yaml'), '');
   return {
     database: at('glance.sqlite'),
     imagesDir: at('images'),
     logFile: at('glance.log'),
-    // The empty directory replaces /etc/glance/glance-api.conf.d.
-    configArguments: ['etc/glance-api.conf', 'etc/extra.conf', 'etc/conf.d'].flatMap((name) => [
-      name.endsWith('.d') ? '--config-dir' : '--config-file',
-      at(name),
-    ]),
+    configDir: at('etc'),
   };
 }
 
@@ -83,7 +76,10 @@ export async function placeGlanceDatabase(dir: string, layout: GlanceLayout, sig
   const { stdout: version } = await run('/usr/bin/dpkg-query', ['-W', '-f', '${Version}', 'glance-common'], { signal });
   const template = join(cacheDir, `${version.replaceAll(/[^\w.+~-]/g, '_')}.sqlite`);
   if (!(await exists(template))) {
-    await run('/usr/bin/glance-manage', [...layout.configArguments, 'db_sync'], {
+    const file = join(layout.configDir, 'glance-api.conf');
+    // The empty directory replaces /etc/glance/glance-api.conf.d.
+    const configArguments = ['--config-file', file, '--config-dir', join(layout.configDir, 'conf.d')];
+    await run('/usr/bin/glance-manage', [...configArguments, 'db_sync'], {
       env: serviceEnvironment(dir),
       signal,
     });

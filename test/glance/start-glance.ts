@@ -1,13 +1,14 @@
 /**
- * A real Glance for tests: Debian's glance-api on a free loopback port, with SQLite and a file store in a scratch
+ * A real Glance for tests: Debian's, under uWSGI on a free loopback port, with SQLite and a file store in a scratch
  * directory, without Keystone (every caller is an administrator) unless it is configured. Nothing here imitates Glance.
  */
 import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import { createGlanceClient, type GlanceClient } from './glance-client.ts';
-import { writeGlanceConfig } from './glance-config.ts';
-import { placeGlanceDatabase } from './glance-config.ts';
+import { placeGlanceDatabase, writeGlanceConfig } from './glance-config.ts';
+import { LOG_FORMAT } from '../openstack/access-log.ts';
 import { spawnService, type ServiceProcess } from '../openstack/spawn-service.ts';
-import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
+import { findFreePort } from '../../packages/storm/src/toolkit/free-port.ts';
 
 export interface Glance extends GlanceClient, ServiceProcess {
   /** `http://127.0.0.1:<port>`, without a path. */
@@ -15,6 +16,7 @@ export interface Glance extends GlanceClient, ServiceProcess {
   /** The file store: the data of image `id` is `<imagesDir>/<id>`. */
   readonly imagesDir: string;
   readonly logFile: string;
+  readonly workers: number;
 }
 
 export interface StartGlanceOptions {
@@ -24,40 +26,54 @@ export interface StartGlanceOptions {
   readonly extraConfig?: string;
   /** A free one is taken otherwise. */
   readonly port?: number;
+  /** Number of requests that Glance serves at the same time. A transfer holds its worker until it ends. */
+  readonly workers?: number;
+  /** Time in seconds after which a worker closes a connection that neither sends nor reads. */
+  readonly socketTimeoutS?: number;
   readonly signal?: AbortSignal;
 }
 
+/**
+ * The options from "Running Glance in HTTPD" in Glance's documentation, without those for uWSGI's own HTTP router, which
+ * `http-socket` does not use. `lazy-apps` is missing too: with it, each worker would load Glance again for seconds.
+ */
+const UWSGI_OPTIONS = [
+  ['--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'glance-wsgi.py'), '--need-app'],
+  ['--master', '--die-on-term', '--exit-on-reload', '--no-orphans', '--thunder-lock', '--enable-threads'],
+  ['--add-header', 'Connection: close', '--buffer-size', '65535'],
+].flat();
+
 export function isGlanceInstalled(): boolean {
-  return ['/usr/bin/glance-api', '/usr/bin/glance-manage', '/usr/bin/setpriv'].every((path) => existsSync(path));
+  const files = ['/usr/bin/glance-manage', '/usr/lib/uwsgi/plugins/python3_plugin.so', '/usr/bin/setpriv'];
+  return files.every((path) => existsSync(path));
 }
 
-export async function startGlance({
-  dir,
-  extraConfig = '',
-  port: wanted,
-  signal,
-}: StartGlanceOptions): Promise<Glance> {
+export async function startGlance(options: StartGlanceOptions): Promise<Glance> {
+  const { dir, extraConfig = '', workers = 4, socketTimeoutS = 10, signal } = options;
+  const layout = await writeGlanceConfig(dir, extraConfig);
+  const { imagesDir, logFile } = layout;
+  await placeGlanceDatabase(dir, layout, signal).catch((error: unknown) => {
+    signal?.throwIfAborted(); // the reason given, not the child process' word for it
+    throw error;
+  });
+  const limits = ['--processes', `${workers}`, '--socket-timeout', `${socketTimeoutS}`];
   for (let attempt = 1; ; attempt += 1) {
-    const port = wanted ?? (await findFreePort());
-    const layout = await writeGlanceConfig(dir, port, extraConfig);
-    await placeGlanceDatabase(dir, layout, signal).catch((error: unknown) => {
-      signal?.throwIfAborted(); // the reason given, not the child process' word for it
-      throw error;
-    });
-    const glance = await spawnService({
-      // The eventlet server, because Debian's Glance is broken under uwsgi.
-      command: '/usr/bin/glance-api',
-      args: layout.configArguments,
-      dir,
-      readyWords: 'wsgi starting up on',
-      logFile: layout.logFile,
-      signal,
-    });
-    if ((await listenerCount(port)) === 1) {
-      const url = `http://127.0.0.1:${port}`;
-      return { url, imagesDir: layout.imagesDir, logFile: layout.logFile, ...glance, ...createGlanceClient(url) };
+    const address = `127.0.0.1:${options.port ?? (await findFreePort())}`;
+    try {
+      const glance = await spawnService({
+        command: '/usr/bin/uwsgi',
+        args: [...UWSGI_OPTIONS, ...limits, '--http-socket', address, '--log-format', LOG_FORMAT],
+        dir,
+        environment: { OS_GLANCE_CONFIG_DIR: layout.configDir },
+        readyWords: `spawned uWSGI worker ${workers} `,
+        logFile,
+        signal,
+      });
+      const url = `http://${address}`;
+      return { url, imagesDir, logFile, workers, ...glance, ...createGlanceClient(url) };
+    } catch (error) {
+      const isTaken = error instanceof Error && error.message.includes('Address already in use');
+      if (!isTaken || attempt === 3) throw error;
     }
-    await glance.stop();
-    if (attempt === 3) throw new Error('three times another Glance took the same port at the same moment');
   }
 }

@@ -7,6 +7,7 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { makeImages } from '../../packages/storm/src/toolkit/images.ts';
+import { glancePackages } from '../glance/describe-with-glance.ts';
 import { startGlance } from '../glance/start-glance.ts';
 import type { Glance } from '../glance/start-glance.ts';
 import { installNovaPlugin } from '../openstack/install-nova-plugin.ts';
@@ -29,7 +30,7 @@ function reachableDirectory(): string {
   return [tmpdir(), '/tmp', '/var/tmp'].find((path) => existsSync(path) && isOpen(path)) ?? tmpdir();
 }
 
-describeWith(['glance-api', 'python3-nova', 'python3-setuptools'], 'the plug-in for Nova', () => {
+describeWith([...glancePackages, 'python3-nova', 'python3-setuptools'], 'the plug-in for Nova', () => {
   let root: string;
   let cluster: Cluster;
   let glance: Glance;

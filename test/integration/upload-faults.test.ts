@@ -6,6 +6,7 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import { findFreePort, listenerCount } from '../../packages/storm/src/toolkit/free-port.ts';
+import { glancePackages } from '../glance/describe-with-glance.ts';
 import { startGlance, type Glance } from '../glance/start-glance.ts';
 import { NovaError, startNovaClient, type NovaClient } from '../openstack/nova-client.ts';
 import { describeWith } from '../setup/describe-with.ts';
@@ -22,13 +23,15 @@ const SHA512 = createHash('sha512').update(DATA).digest('hex');
 /** Bytes of the request before the fault: none, half of the headers, little data, much data, and all. */
 const MOMENTS = [0, 100, 100_000, 3 * MIB, Infinity];
 const FORMATS = ['qcow2', 'raw'] as const;
+/** Each held shelve holds a worker of Glance, for as long as a restart takes on this machine. */
+const PATIENT = { workers: MOMENTS.length * FORMATS.length + 1, socketTimeoutS: 600 };
 
 type Setup = 'direct' | 'nginx';
 type Outcome = 'whole' | 'failed' | 'damaged';
 /** May return `reset`, which breaks the connections of Nova. */
 type Fault = () => Promise<'reset' | undefined | void>;
 
-describeWith(['glance-api', 'nginx-light', 'python3-nova'], 'a shelve', () => {
+describeWith([...glancePackages, 'nginx-light', 'python3-nova'], 'a shelve', () => {
   let cluster: Cluster;
   let glance: Glance;
   let nova: NovaClient;
@@ -41,7 +44,7 @@ describeWith(['glance-api', 'nginx-light', 'python3-nova'], 'a shelve', () => {
   beforeAll(async () => {
     cluster = await createCluster();
     await writeFile(join(cluster.root, 'snapshot'), DATA);
-    glance = await startGlance({ dir: join(cluster.root, 'glance') });
+    glance = await startGlance({ dir: join(cluster.root, 'glance'), ...PATIENT });
     nova = await startNovaClient(cluster.root);
     [gatewayPort, proxyPort] = [await findFreePort(), await findFreePort()];
   });
@@ -191,7 +194,7 @@ describeWith(['glance-api', 'nginx-light', 'python3-nova'], 'a shelve', () => {
   test('is whole or fails if Glance restarts', async () => {
     await expectNoDamage(await start('direct'), async () => {
       await glance.stop();
-      glance = await startGlance({ dir: join(cluster.root, 'glance'), port: glancePort() });
+      glance = await startGlance({ dir: join(cluster.root, 'glance'), port: glancePort(), ...PATIENT });
     });
   });
 });

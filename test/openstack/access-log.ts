@@ -1,7 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
-import { setImmediate } from 'node:timers/promises';
-import type { Glance } from '../glance/start-glance.ts';
+import { setTimeout } from 'node:timers/promises';
+
+interface LoggingGlance {
+  readonly url: string;
+  readonly logFile: string;
+  readonly workers: number;
+}
 
 /** A request as Glance's own log tells of it. */
 export interface LoggedRequest {
@@ -12,24 +17,29 @@ export interface LoggedRequest {
   readonly answerBytes: number;
 }
 
-/** eventlet.wsgi writes one such line when it has answered. */
-const LINE = /eventlet\.wsgi\.server .*"(\S+) (\S+) HTTP\/1\.\d" (\d{3}) (\d+) /;
+/** A worker of uWSGI writes one such line when it has answered. */
+export const LOG_FORMAT = 'worker %(wid) "%(method) %(uri) %(proto)" %(status) %(size) bytes';
+const LINE = /worker (\d+) "(\S+) (\S+) HTTP\/1\.\d" (\d{3}) (\d+) bytes/g;
+const MARK_PATH = '/healthcheck?mark=';
 const WITHIN_MS = 60_000;
+const POLL_MS = 10;
 
-/** All requests that Glance has answered since it was first started. */
-export async function readAccessLog(glance: Glance): Promise<LoggedRequest[]> {
-  // The log is written after the answer. A later request's line tells that those of earlier ones are in it.
-  const mark = randomUUID();
-  await (await fetch(`${glance.url}/healthcheck?${mark}`)).text();
-  const lateSignal = AbortSignal.timeout(WITHIN_MS);
+/** All requests that Glance has answered since it was first started. Waits for the end of running transfers. */
+export async function readAccessLog({ url, logFile, workers }: LoggingGlance): Promise<LoggedRequest[]> {
+  // The log is written after the answer. A worker's line for a later request shows that its earlier ones are in it.
+  const mark = MARK_PATH + randomUUID();
+  const signal = AbortSignal.timeout(WITHIN_MS);
   for (;;) {
-    const requests = (await readFile(glance.logFile, 'utf8')).split('\n').flatMap((line) => {
-      const [, method, path, status, bytes] = LINE.exec(line) ?? [];
-      return method && path ? [{ method, path, status: Number(status), answerBytes: Number(bytes) }] : [];
-    });
-    if (requests.some(({ path }) => path.endsWith(mark))) return requests;
-    lateSignal.throwIfAborted();
-    await setImmediate();
+    await Promise.all(Array.from({ length: workers }, async () => (await fetch(url + mark, { signal })).text()));
+    await setTimeout(POLL_MS);
+    const marked = new Set<string | undefined>();
+    const requests: LoggedRequest[] = [];
+    for (const [, worker, method = '', path = '', status, bytes] of (await readFile(logFile, 'utf8')).matchAll(LINE)) {
+      if (path === mark) marked.add(worker);
+      if (!path.startsWith(MARK_PATH))
+        requests.push({ method, path, status: Number(status), answerBytes: Number(bytes) });
+    }
+    if (marked.size === workers) return requests;
   }
 }
 

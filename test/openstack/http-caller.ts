@@ -1,4 +1,5 @@
 import { Agent, request, type IncomingHttpHeaders } from 'node:http';
+import { chunksOf } from '../glance/glance-client.ts';
 
 /** HTTP as it is typed: nothing is retried, followed, unpacked or refused. */
 export interface HttpCaller {
@@ -17,6 +18,9 @@ export interface HttpAnswer {
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
+
+/** uWSGI never sends `100 Continue`, so a client sends its body after this time. */
+const CONTINUE_MS = 200;
 
 /** Calls without a body go over one connection, as long as the server keeps it. */
 export function createHttpCaller(url: string): HttpCaller {
@@ -38,12 +42,13 @@ export function createHttpCaller(url: string): HttpCaller {
         outgoing.on('error', reject);
         const send = (): void => {
           if (Array.isArray(body)) {
-            for (const part of body as readonly Buffer[]) outgoing.write(part);
+            for (const part of body as readonly Buffer[]) for (const chunk of chunksOf(part)) outgoing.write(chunk);
             outgoing.end();
           } else outgoing.end(body);
         };
         if (headers.expect === undefined) return send();
-        outgoing.on('continue', send);
+        const timer = setTimeout(() => outgoing.emit('continue'), CONTINUE_MS);
+        outgoing.once('continue', send).once('close', () => clearTimeout(timer));
         return outgoing.flushHeaders();
       });
       own?.destroy();

@@ -3,7 +3,7 @@ import { createWriteStream, readFileSync } from 'node:fs';
 import { setImmediate } from 'node:timers/promises';
 import { serviceEnvironment } from '../glance/glance-config.ts';
 
-/** One of OpenStack's services as a process of its own. */
+/** One of OpenStack's services as a process of its own, with its workers. */
 export interface ServiceProcess {
   readonly pid: number;
   /** Sends SIGSTOP. The kernel still accepts connections, but they get no answer. */
@@ -34,11 +34,16 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
     cwd: dir,
     env: { ...serviceEnvironment(dir), ...environment },
     stdio: ['ignore', 'pipe', 'pipe'],
+    detached: true, // so its workers are in a process group of their own
   });
+  const signalAll = (name: NodeJS.Signals): void => {
+    const isRunning = child.exitCode === null && child.signalCode === null;
+    if (child.pid !== undefined && isRunning) process.kill(-child.pid, name);
+  };
   const exited = new Promise<void>((resolve) => child.once('close', () => resolve()));
   const stop = async (): Promise<void> => {
     // A clean end takes seconds and its log is not read. SIGKILL also ends a paused process.
-    child.kill('SIGKILL');
+    signalAll('SIGKILL');
     await exited;
   };
   const log = createWriteStream(logFile, { flags: 'a' });
@@ -70,12 +75,16 @@ export async function spawnService(service: Service): Promise<ServiceProcess> {
     pid,
     stop,
     async pause() {
-      child.kill('SIGSTOP');
+      signalAll('SIGSTOP');
       // The signal is on its way only; without this the service can answer one more request.
-      while (stateOf(pid) !== 'T') await setImmediate();
+      while ([pid, ...childrenOf(pid)].some((each) => stateOf(each) !== 'T')) await setImmediate();
     },
-    resume: () => void child.kill('SIGCONT'),
+    resume: () => signalAll('SIGCONT'),
   };
+}
+
+function childrenOf(pid: number): number[] {
+  return (readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []).map(Number);
 }
 
 /** The letter after the command's name in parentheses: proc(5), /proc/[pid]/stat. */

@@ -2,6 +2,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Lifecycle } from '@quarry/runtime';
+import { glancePackages } from '../glance/describe-with-glance.ts';
 import { startGlance, type Glance } from '../glance/start-glance.ts';
 import type { DebianPackage } from '../setup/describe-with.ts';
 import { startCeph, type Ceph } from './start-ceph.ts';
@@ -25,7 +26,7 @@ const PACKAGES: Readonly<Record<string, readonly DebianPackage[]>> = {
 export function packagesOf(kind: string): readonly DebianPackage[] {
   const packages = PACKAGES[kind];
   if (!packages) throw new Error(`There is no store "${kind}". Choose among ${Object.keys(PACKAGES).join(', ')}.`);
-  return ['glance-api', ...packages];
+  return [...glancePackages, ...packages];
 }
 
 /** The lifecycle stops all parts, and removes their files. */

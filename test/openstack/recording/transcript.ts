@@ -1,6 +1,6 @@
 /**
  * Formats requests and answers as text. Two recordings are equal if they differ only in request ids, dates, generated
- * ids and the address of the server.
+ * ids, the address of the server, and what belongs to one connection.
  */
 import { createHash } from 'node:crypto';
 import { headerOf, type Exchange, type Message } from './parse-exchanges.ts';
@@ -14,7 +14,9 @@ export function transcribe(exchanges: readonly Exchange[], outcomes: readonly st
   const spoken = exchanges.map(({ request, answers }) => {
     const lines = [
       ...linesOf('>', request, neutral, { showsBody: answers.every(({ isWhole }) => isWhole) && request.isWhole }),
-      ...answers.flatMap((answer) => linesOf('<', answer, neutral, { showsBody: true })),
+      ...answers
+        .filter(({ startLine }) => !startLine.includes(' 100 ')) // uWSGI never sends it
+        .flatMap((answer) => linesOf('<', answer, neutral, { showsBody: true })),
     ];
     if (answers.length === 0) lines.push('< (no answer)');
     return lines.join('\n');
@@ -33,9 +35,9 @@ function linesOf(
   const lines = [neutral(message.startLine)];
   for (const [name, value] of message.headers) {
     // These headers belong to a connection, not to the messages: a proxy has its own on each side (RFC 9110, section
-    // 7.6.1).
-    if (sign === '<' && /^(connection|keep-alive)$/i.test(name)) continue;
-    lines.push(`${name}: ${name.toLowerCase() === 'date' ? 'DATE' : neutral(value)}`);
+    // 7.6.1). A proxy also adds the date, which uWSGI leaves out (section 6.6.1).
+    if (sign === '<' && /^(connection|keep-alive|transfer-encoding|date)$/i.test(name)) continue;
+    lines.push(`${name.toLowerCase()}: ${neutral(value)}`);
   }
   // A server that refuses before it has read all of a body may have been sent more or less of it.
   if (showsBody && message.body.length > 0) lines.push(...bodyOf(message, neutral).split('\n'));

@@ -73,7 +73,8 @@ export const uploadScenarios: readonly Scenario[] = [
       await stage.call('GET', file, alice);
       await stage.call('DELETE', `/v2/images/${id}`, alice);
       await stage.call('GET', file, alice);
-      await stage.call('PUT', file, alice, { headers: octets, body: [large] });
+      // uWSGI resets the connection of a large upload that Glance refuses, so its client may miss the answer.
+      await stage.call('PUT', file, alice, { headers: octets, body: [Buffer.from('granite')] });
       await stage.call('POST', '/v2/images', alice, { headers: json, body });
     },
   },

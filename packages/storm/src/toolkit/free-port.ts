@@ -29,10 +29,7 @@ export async function findFreePort(): Promise<number> {
   );
 }
 
-/**
- * Number of sockets that listen on an IPv4 port. Glance uses SO_REUSEPORT: a second Glance can listen on the same port,
- * and the kernel spreads the connections over both.
- */
+/** Number of sockets that listen on an IPv4 port. */
 export async function listenerCount(port: number): Promise<number> {
   const listening = new RegExp(`^\\s*\\d+: [0-9A-F]{8}:${port.toString(16).toUpperCase().padStart(4, '0')} \\S+ 0A `);
   const table = await readFile('/proc/net/tcp', 'utf8');

@@ -1,0 +1,69 @@
+// A new seeder reads slowly from a Glance with two workers. The second worker stays free for Glance's users.
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { seedImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { showWatch } from '../../packages/daemon/src/features/watch/api.ts';
+import { describeWithGlance } from '../glance/describe-with-glance.ts';
+import { startGlance } from '../glance/start-glance.ts';
+import { readAccessLog, readsOfImageData } from '../openstack/access-log.ts';
+import { makeBytes } from '../openstack/scenarios/made-bytes.ts';
+import { createCluster } from './support/cluster.ts';
+import { startGatewayNode } from './support/gateway-node.ts';
+import { startGlanceSeeder } from './support/glance-seeder.ts';
+import { until } from './support/until.ts';
+
+/** Larger than the buffers of a connection, so that a slow read holds its worker. */
+const IMAGE_BYTES = 24 * 2 ** 20;
+/** At this rate, no background read ends during the test. */
+const WATCH = ['--watch', '1h', '--watch-rate', '32KiB/s', '--raw-images', 'false'];
+
+describeWithGlance('a Glance with two workers', () => {
+  test('answers its users and a waiting host, while all background reads of a seeder share one worker', async () => {
+    const cluster = await createCluster();
+    onTestFinished(() => cluster.stop());
+    const policy = join(cluster.root, 'policy.yaml');
+    await writeFile(policy, 'publicize_image: "@"\n');
+    const extraConfig = `[oslo_policy]\npolicy_file = ${policy}\n`;
+    const glance = await startGlance({
+      dir: join(cluster.root, 'glance'),
+      extraConfig,
+      workers: 2,
+      socketTimeoutS: 600,
+    });
+    onTestFinished(() => glance.stop());
+    const create = async (name: string, visibility: string, imageBytes: number) => {
+      const bytes = makeBytes(name, imageBytes);
+      const more = { visibility, owner: 'alpha' };
+      return { id: (await glance.createImage({ name, diskFormat: 'raw', bytes, more })).id, bytes };
+    };
+    const publicImages = [];
+    for (const name of ['one', 'two', 'three']) publicImages.push(await create(name, 'public', IMAGE_BYTES));
+    const named = await create('named', 'private', 2 ** 20);
+    const prefetched = await create('prefetched', 'private', 2 ** 20);
+
+    const seeder = await startGlanceSeeder(cluster, glance.url, { flags: WATCH });
+    const { client } = seeder.member();
+    const node = await startGatewayNode(cluster, 'host', glance.url, seeder.joining);
+    await until(async () => (await node.client.call(showStatus)).members === 2);
+    const findReads = async () => (await client.call(showWatch, { limit: 0 })).reads;
+    await until(async () => (await findReads()).some(({ doneBytes }) => doneBytes > 0));
+    const slow = (await findReads())[0]?.image;
+    const commands = Promise.allSettled([
+      client.call(seedImages, { what: [named.id] }),
+      cluster.run('prefetch', prefetched.id, '--hosts', node.id, '--data', seeder.directory),
+    ]);
+    await until(async () => (await findReads()).some(({ image }) => image === prefetched.id));
+
+    expect((await fetch(`${glance.url}/v2/images`)).status).toBe(200);
+    const awaited = publicImages.find(({ id }) => id !== slow);
+    const answer = await fetch(`${node.url}/v2/images/${awaited?.id}/file`);
+    expect(awaited?.bytes.equals(await answer.bytes())).toBe(true);
+    await expect.poll(() => seeder.countSigned()).toEqual({ offered: 0, adopted: 0, cut: 1 });
+
+    await seeder.kill();
+    await commands;
+    const reads = readsOfImageData(await readAccessLog(glance)).map(({ path }) => path);
+    expect(reads.toSorted()).toEqual([slow, awaited?.id].map((id) => `/v2/images/${id}/file`).toSorted());
+  });
+});
